@@ -156,6 +156,7 @@ install: ## Install under PREFIX=/usr/local (DESTDIR for packagers)
 	for unit in standfast standfast-proxy; do \
 		install -D -m 0644 packaging/$$unit.service \
 			$(DESTDIR)$(PREFIX)/lib/systemd/system/$$unit.service || exit 1; done
+	install -D -m 0755 -t $(DESTDIR)$(PREFIX)/lib/systemd/system-generators packaging/standfast-generator
 	install -D -m 0644 packaging/dbus/standfast.conf $(DESTDIR)/etc/dbus-1/system.d/standfast.conf
 	packaging/pages target/release/standfast $(DESTDIR)$(PREFIX)/share
 	install -d $(DESTDIR)/etc/keepalived $(DESTDIR)/etc/haproxy

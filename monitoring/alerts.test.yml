@@ -166,6 +166,17 @@ tests:
           - { labels: '{alertname="MasterWithoutVirtualIp", instance="lb2"}', value: 1 }
           - { labels: '{alertname="AnnouncedWithoutVirtualIp", instance="lb3"}', value: 1 }
 
+  - name: one node stays unfit, and another is unfit only during a deployment
+    interval: 5s
+    input_series:
+      - { series: 'standfast_unfit{instance="lb1"}', values: "0x10 1x4 0x6" }
+      - { series: 'standfast_unfit{instance="lb2"}', values: "1x20" }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 70s
+        exp_samples:
+          - { labels: '{alertname="NodeUnfit", instance="lb2"}', value: 1 }
+
   - name: a node has started with an empty file
     interval: 5s
     input_series:

@@ -111,6 +111,14 @@ groups:
           summary: "{{ $labels.instance }}: keepalived.conf gives it no virtual IP or server"
           action: "standfast check"
 
+      - alert: NodeUnfit
+        expr: standfast_unfit == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} lacks IPVS, an interface or a tracked check, and takes over only as a last resort"
+          action: "standfast status"
+
       - alert: RoleCrashed
         expr: increase(standfast_role_crashes_total[10m]) > 0
         labels: { severity: warning }

@@ -33,8 +33,8 @@ const MEASURES: &[Measure] = &[
     Measure {
         name: "cable",
         rows: &[
-            Row::new("cable pulled, usual file: median", Unit::Time, Goal::Below(0.2)),
-            Row::new("cable pulled, usual file: worst", Unit::Time, Goal::Below(0.3)),
+            Row::new("cable, fast_takeover on: median", Unit::Time, Goal::Below(0.2)),
+            Row::new("cable, fast_takeover on: worst", Unit::Time, Goal::Below(0.3)),
         ],
         run: outage::cable,
     },

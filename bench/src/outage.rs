@@ -76,10 +76,11 @@ pub(crate) fn usual(priority: u8) -> String {
     config(priority).replace("  version 3\n", "").replace("  advert_int 1\n", "")
 }
 
-/// The longest time between two answers when the master's cable is pulled; median and worst.
+/// The longest time between two answers when the master's cable is pulled, with `fast_takeover on`; median and worst.
 pub(crate) fn cable(subject: &Subject) -> Result<Vec<f64>, LabError> {
     // Each pull moves the VIP, and the next one takes the other cable.
-    let conf = |priority| usual(priority).replace("  priority", "  nopreempt\n  priority");
+    let lines = "  nopreempt\n  @standfast fast_takeover on\n  priority";
+    let conf = |priority| usual(priority).replace("  priority", lines);
     let mut lab = Lab::build(Plan::default())?;
     let mut back = lab.now();
     for (number, priority) in [(1, 150), (2, 100)] {

@@ -391,6 +391,7 @@ fn config() -> Config {
         let interface = Interface { id: INTERFACE, name: "eth0".to_owned() };
         let vrid = NonZeroU8::MIN.saturating_add(routers.len() as u8);
         let mut router = RouterConfig::new(name, interface, version, family, vrid);
+        router.fast_takeover = true;
         let (source, vip): (IpAddr, IpAddr) = match family {
             Family::V4 => (OURS_V4.into(), [198, 51, 100, 100].into()),
             Family::V6 => (OURS_V6.into(), [0xfe80, 0, 0, 0, 0, 0, 0, 0x100].into()),
@@ -423,5 +424,5 @@ fn config() -> Config {
         members: vec!["sync4".to_owned(), "sync6".to_owned()],
         ..GroupConfig::default()
     };
-    Config { routers, groups: vec![group], log_unknown_vrids: true }
+    Config { routers, groups: vec![group], log_unknown_vrids: true, ..Config::default() }
 }

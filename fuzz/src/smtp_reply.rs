@@ -3,23 +3,20 @@
 //!
 //! The bytes: how long the portions are, and the replies.
 
-use probe::smtp::{Malformed, Reply, ReplyReader};
+use probe::smtp::{Malformed, ReplyReader};
 
 pub fn run(data: &[u8]) {
     let Some((length, text)) = data.split_first() else { return };
     let whole = read(text.chunks(text.len().max(1)));
     assert_eq!(read(text.chunks(usize::from(*length) + 1)), whole);
     let (replies, malformed) = whole;
-    for reply in replies {
-        assert!((200..600).contains(&reply.code));
-        assert!(reply.to_string().is_ascii());
-    }
+    assert!(replies.iter().all(|code| (200..600).contains(code)));
     if let Some(malformed) = malformed {
         assert!(!malformed.to_string().is_empty());
     }
 }
 
-fn read<'a>(portions: impl Iterator<Item = &'a [u8]>) -> (Vec<Reply>, Option<Malformed>) {
+fn read<'a>(portions: impl Iterator<Item = &'a [u8]>) -> (Vec<u16>, Option<Malformed>) {
     let (mut reader, mut replies) = (ReplyReader::new(), Vec::new());
     for portion in portions {
         reader.take(portion);

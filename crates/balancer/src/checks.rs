@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use checkers::{Change, CheckId, CheckSpec, Checkers, Environment, Start};
 use notify::settings::ScriptCommand;
+use probe::Cause;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use crate::core::{CheckOrder, CheckResult, Input};
@@ -32,11 +33,8 @@ impl Checks {
         order: CheckOrder,
         script: Option<&ScriptCommand>,
     ) -> Option<Input> {
-        // It keeps the state that it has, until a reload finds the script.
-        if order.check.lacks_script() {
-            return None;
-        }
-        let Some(check) = order.check.checker.of_server(order.server, script) else {
+        let check = order.check.checker.of_server(order.server, script);
+        let Some(check) = check.filter(|_| !order.check.lacks_script()) else {
             let reason = "it cannot be started".to_owned();
             return Some(Input::Check { id: order.id, result: CheckResult::Unable { reason } });
         };
@@ -79,7 +77,14 @@ impl Checks {
             Change::Up(success) | Change::Weight(success) => {
                 CheckResult::Up { weight: success.weight, detail: success.to_string() }
             }
-            Change::Down { failure, .. } => CheckResult::Down { failure: failure.to_string() },
+            Change::Down { failure, .. } if failure.cause.is_lasting() => {
+                CheckResult::Unable { reason: failure.to_string() }
+            }
+            Change::Down { failure, .. } => CheckResult::Down {
+                has_response: matches!(failure.cause, Cause::Answer(_))
+                    && !order.check.checker.kind.is_reported(),
+                failure: failure.to_string(),
+            },
             Change::Attempt { number, of: most, failure } => {
                 if order.check.checker.log_all_failures {
                     log::info!(
@@ -89,8 +94,8 @@ impl Checks {
                 return None;
             }
             Change::LocalFailure(failure) => {
-                log::warn!("{keyword} on service {of} cannot look: {failure}");
-                return None;
+                log::warn!("{keyword} on service {of} cannot run: {failure}");
+                failure.cause.is_lasting().then_some(CheckResult::Skipped)?
             }
         };
         Some(Input::Check { id: event.id, result })

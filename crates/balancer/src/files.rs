@@ -58,7 +58,9 @@ impl Balancer {
             let CheckerKind::File(file) = &order.check.checker.kind else { return None };
             let result = self.checks.checkers.file_result(file).map(|result| match result {
                 Ok(it) => CheckResult::Up { weight: it.weight, detail: it.to_string() },
-                Err(failure) => CheckResult::Down { failure: failure.to_string() },
+                Err(failure) => {
+                    CheckResult::Down { failure: failure.to_string(), has_response: false }
+                }
             });
             Some((order.id, result))
         })

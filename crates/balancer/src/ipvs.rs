@@ -9,6 +9,7 @@ use std::time::Duration;
 use netlink::ReceiveBuffer;
 use netlink::ipvs::{Ipvs, IpvsKernel};
 use status::api::Reply;
+use status::control::{FromRole, IPVS};
 use status::{Severity, Timestamp};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
@@ -138,6 +139,7 @@ impl Balancer {
     pub(crate) fn ipvs_opened(&mut self, opened: Opened) {
         self.ipvs.opening = false;
         let requested = std::mem::take(&mut self.ipvs.requested);
+        self.frame.send(&FromRole::Session { name: IPVS.to_owned(), up: opened.is_ok() });
         let answer = match opened {
             Ok(ipvs) => {
                 if self.ipvs.problem.take().is_some() {

@@ -344,7 +344,7 @@ fn settings(checker: &Checker, target: &str) -> Vec<(String, String)> {
     match &checker.kind {
         CheckerKind::Http(http) => {
             for url in &http.pages {
-                put("Checked url", keepalived_conf::arguments::masked(&url.path));
+                put("Checked url", url.path.split('?').next().unwrap_or_default().to_owned());
                 if let Some(digest) = &url.digest {
                     let hex: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
                     put("  digest", hex);
@@ -357,8 +357,7 @@ fn settings(checker: &Checker, target: &str) -> Vec<(String, String)> {
         CheckerKind::Smtp(smtp) => put("helo", smtp.helo.clone()),
         CheckerKind::Dns(dns) => put("Name", dns.name.clone()),
         CheckerKind::Misc(misc) => {
-            let words: Vec<_> = misc.command.shown().iter().map(|w| format!("'{w}'")).collect();
-            put("script", words.join(" "));
+            put("script", format!("'{}'", misc.command.name()));
             put("timeout", misc.timeout.as_secs().to_string());
             put("dynamic", if misc.dynamic { "YES" } else { "NO" }.to_owned());
         }

@@ -61,7 +61,7 @@ impl<'a> Reading<'a> {
         if let Some(known) = self.known.get(&key) {
             return *known;
         }
-        let what = format!("script {}", command.program());
+        let what = format!("script {}", command.name());
         let resolved = self.resolver.resolve(&what, command, &mut self.notices);
         let id = resolved.map(|command| self.scripts.number(command));
         self.known.insert(key, id);

@@ -204,4 +204,16 @@ mod tests {
         store.put(services(2).into_iter().enumerate(), 2).unwrap();
         assert_eq!(opened(&file).1.services.len(), 2);
     }
+
+    #[test]
+    fn format_1_is_read() {
+        let mut file = tempfile::tempfile().unwrap();
+        let stored =
+            include_bytes!("../../../tests/fixtures/format-1/failover-upgrade/balancer.state");
+        io::Write::write_all(&mut file, stored).unwrap();
+        let (store, found) = opened(&file);
+        assert_eq!((store.resumed, found.kept.generation, found.services.len()), (true, 2, 1));
+        let service = format!("{:?}", found.services[0]);
+        assert!(service.contains("Drain") && service.contains("127.0.0.1:9001"), "{service}");
+    }
 }

@@ -262,7 +262,20 @@ fn a_removal_that_fails_once_leaves_nothing_behind() {
 }
 
 #[test]
-fn a_check_without_its_authorities_keeps_no_server_out() {
+fn a_check_that_cannot_run_fails_beside_a_server_that_passes() {
+    let sockets = [listener(), listener(), listener()];
+    let [good, without_ca, without_script] = [0, 1, 2].map(|n| sockets[n].1);
+    let servers = [
+        real_server(good, "TCP_CHECK {\n }"),
+        real_server(without_ca, "SSL_GET {\n ca /nowhere/ca.pem\n url {\n path /\n }\n }"),
+        real_server(without_script, "MISC_CHECK {\n misc_path /nowhere/check\n }"),
+    ];
+    let stage = Scene::new(&virtual_server("", &servers.each_ref().map(String::as_str))).start();
+    stage.await_table(VIP, &[(good, 1)]);
+}
+
+#[test]
+fn a_check_that_cannot_run_keeps_the_last_server_in() {
     let (_socket, good) = listener();
     let check = "alpha\n SSL_GET {\n ca /nowhere/ca.pem\n url {\n path /\n }\n }";
     let stage = Scene::new(&virtual_server("", &[&real_server(good, check)])).start();
@@ -649,14 +662,14 @@ fn fifo_lines_tell_servers_and_quorum_in_order() {
 }
 
 #[test]
-fn the_dump_hides_the_token_of_a_check() {
+fn the_dump_omits_the_query_of_a_check() {
     let (_socket, at) = listener();
     let check = "HTTP_GET {\n url {\n path /health?token=xyz\n }\n }";
     let stage = Scene::new(&virtual_server("", &[&real_server(at, check)])).start();
     stage.order(&ToRole::Dump { what: Dump::Data }, None);
     let path = stage.path("keepalived_check.data");
-    eventually("the masked path", || {
-        std::fs::read_to_string(&path).ok().filter(|text| text.contains("/health?token=***"))
+    eventually("the path", || {
+        std::fs::read_to_string(&path).ok().filter(|text| text.contains("= /health\n"))
     });
 }
 

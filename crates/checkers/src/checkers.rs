@@ -85,8 +85,8 @@ struct Running {
     failures: u32,
     runs: u64,
     failed: u64,
-    /// Bit set of the steps whose last probe failed for a local reason.
-    local_failure: u64,
+    /// The last failure that was reported is a lasting local one.
+    is_unable: bool,
 }
 
 /// A running probe.
@@ -301,7 +301,7 @@ impl Inner {
                 failures: 0,
                 runs: 0,
                 failed: 0,
-                local_failure: 0,
+                is_unable: false,
             }),
         );
         if is_reported {
@@ -566,28 +566,23 @@ impl Running {
 
     /// Processes a probe's result and returns the resulting change.
     fn take_result(&mut self, result: Result<Success, Failure>, now: Instant) -> Option<Change> {
-        let step = 1 << self.schedule.step().min(u64::BITS - 1);
         if let Err(failure) = &result
             && failure.cause.is_ours()
         {
-            let before = self.local_failure;
-            self.local_failure |= step;
-            if before & step != 0 && failure.cause.is_lasting() {
-                // A file may be missing for a moment. If the problem persists at the next probe it
-                // may be permanent: it must not keep the server out, nor stop the other steps from
-                // being probed.
-                let detail = format!("counts as fine, cannot be judged: {},", failure.cause);
-                let weight = self.weight.flatten();
-                let success = Success { weight, ..Success::new(detail, failure.took) };
-                let verdict = self.schedule.handle_result(true, now);
-                return self.keep(Ok(success), verdict, now);
+            let is_repeated = matches!(&self.last, Some((_, Err(last))) if last.cause.is_ours());
+            let is_lasting = failure.cause.is_lasting();
+            if is_lasting {
+                // The next success is reported.
+                self.weight = None;
             }
-            self.schedule.local_failure(now);
-            let change = (before & step == 0).then(|| Change::LocalFailure(failure.clone()));
-            self.last = Some((now, result));
-            return change;
+            // A file may be missing for a moment, and then for all servers: the first time is only a warning.
+            if !is_lasting || !is_repeated && self.schedule.state() != State::Unknown {
+                self.schedule.local_failure(now);
+                let change = (!is_repeated).then(|| Change::LocalFailure(failure.clone()));
+                self.last = Some((now, result));
+                return change;
+            }
         }
-        self.local_failure &= !step;
         let verdict = self.schedule.handle_result(result.is_ok(), now);
         self.keep(result, verdict, now)
     }
@@ -626,6 +621,9 @@ impl Running {
             (Err(failure), Verdict::Down { retries }) => {
                 Some(Change::Down { failure: failure.clone(), retries })
             }
+            (Err(failure), Verdict::Same) if failure.cause.is_lasting() != self.is_unable => {
+                Some(Change::Down { failure: failure.clone(), retries: 0 })
+            }
             (Err(failure), Verdict::Attempt { number }) => Some(Change::Attempt {
                 number,
                 of: self.check.schedule.retry,
@@ -633,6 +631,9 @@ impl Running {
             }),
             _ => None,
         };
+        if let Some(Change::Down { failure, .. }) = &change {
+            self.is_unable = failure.cause.is_lasting();
+        }
         self.last = Some((now, result));
         change
     }

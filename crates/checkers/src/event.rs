@@ -21,14 +21,14 @@ pub struct Event {
 pub enum Change {
     /// Up: the first success, or the first after it was down.
     Up(Success),
-    /// It is down.
+    /// It is down. Reported again when the failure begins or ceases to be a local one.
     Down {
         /// The last failure.
         failure: Failure,
         /// Retries before this failure; 0 if a first failure counts at once.
         retries: u32,
     },
-    /// Still up, with another weight.
+    /// Still up, with another weight or after a lasting local failure.
     Weight(Success),
     /// Still up: the probe failed and is retried.
     Attempt {
@@ -42,7 +42,7 @@ pub enum Change {
     /// The probe cannot run, for a local reason (no file descriptors left, the `bindto` address
     /// does not exist, a file is missing). The check keeps its state and retries; this is reported
     /// once until a probe runs again. If the reason is permanent ([`probe::Cause::is_lasting`]),
-    /// further probes count as successful.
+    /// further probes count as failed, and so does the very first one.
     LocalFailure(Failure),
 }
 

@@ -2,8 +2,8 @@
 //!
 //! | client | may |
 //! |---|---|
-//! | unix socket, root or the daemon's user | change |
-//! | unix socket, others (the file's mode admits only members of `api_group`) | see traffic and configuration |
+//! | unix socket, root or the daemon's user | change, and see free text |
+//! | unix socket, others (the file's mode admits only members of `api_group`) | see traffic |
 //! | TCP with a token | what the token allows |
 //! | TCP with a token as the password of a browser | read |
 //! | another node that proves that it has a token | ask what nodes ask each other |
@@ -11,7 +11,7 @@
 //! | TCP without a token | ask whether this node is healthy |
 //!
 //! Who may read sees no clients: their addresses and paths are nothing for a monitoring system, or for every
-//! process of this machine. Nor is the configuration, in which only the usual places of secrets are masked.
+//! process of this machine. Free text (script output, configuration values) may contain secrets, so no token opens it.
 //!
 //! A browser may carry requests of foreign pages to a loopback address. Pages that have a name
 //! resolve to it (DNS rebinding) name their own host in `Host`; others are named in `Origin`.
@@ -34,12 +34,14 @@ pub(crate) enum Right {
     /// Ask for this node in short, and for its events. A proof allows no more: without `api_node` it is sent to whoever
     /// sends an advert, who can use it again for some minutes.
     Node,
-    /// Read everything but traffic and the configuration.
+    /// Read everything but traffic and free text.
     Read,
-    /// See who asks for what, and the configuration, as well.
+    /// See who asks for what as well.
     Traffic,
     /// Change things as well.
     Change,
+    /// See free text as well.
+    Root,
 }
 
 /// Where a request comes from.
@@ -81,7 +83,7 @@ pub(crate) fn check(
 /// What a client may do.
 pub(crate) fn right(client: Client, head: &Head, tokens: &[Token]) -> Result<Right, Problem> {
     let is_loopback = match client {
-        Client::Local { is_owner: true } => return Ok(Right::Change),
+        Client::Local { is_owner: true } => return Ok(Right::Root),
         Client::Local { is_owner: false } => return Ok(Right::Traffic),
         Client::Remote { is_loopback } => is_loopback,
     };
@@ -101,6 +103,11 @@ pub(crate) fn right(client: Client, head: &Head, tokens: &[Token]) -> Result<Rig
 
 fn lacking(needed: Right, client: Client, head: &Head) -> Problem {
     match client {
+        _ if needed == Right::Root => Problem::new(
+            403,
+            "only root on the unix socket may see configuration values and script output",
+        )
+        .hint("use sudo on the node"),
         Client::Local { .. } => {
             Problem::new(403, "only root may change something").hint("use sudo")
         }
@@ -231,6 +238,9 @@ mod tests {
             (Right::Change, Client::Local { is_owner: true }, &[][..], None),
             (Right::Change, Client::Local { is_owner: false }, &[], Some(403)),
             (Right::Traffic, Client::Local { is_owner: false }, &[], None),
+            (Right::Root, Client::Local { is_owner: true }, &[], None),
+            (Right::Root, Client::Local { is_owner: false }, &[], Some(403)),
+            (Right::Root, LOOPBACK, &[owner], Some(403)),
             (Right::Read, LOOPBACK, &[host], None),
             (Right::Traffic, LOOPBACK, &[host], Some(401)),
             (Right::Change, LOOPBACK, &[host], Some(401)),

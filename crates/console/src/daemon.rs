@@ -131,9 +131,13 @@ impl Link {
         }
     }
 
-    /// The state of everything, at most 50 ms old.
+    /// The state of everything without free text, at most 50 ms old.
     pub(crate) async fn status(&self) -> Result<Rc<Seen>, Problem> {
-        let look = async { Ok(Seen { status: self.look().await?, json: RefCell::default() }) };
+        let look = async {
+            let mut status = self.private_status().await?;
+            status.withhold();
+            Ok(Seen { status, json: RefCell::default() })
+        };
         fresh(&self.seen, FRESH, look).await
     }
 
@@ -161,7 +165,8 @@ impl Link {
         Some(reply.unwrap_or(Err(Error::Late)))
     }
 
-    async fn look(&self) -> Result<Status, Problem> {
+    /// The state of everything with its free text. Only for root.
+    pub(crate) async fn private_status(&self) -> Result<Status, Problem> {
         let (failover, balancer, proxies, daemon) = tokio::join!(
             self.state(FAILOVER),
             self.state(BALANCER),

@@ -91,6 +91,7 @@ pub(crate) async fn timeline(
     let wanted = Wanted { most: Some(OF_OTHERS), ..wanted };
     for (address, mut other) in neighbours.journals(&seen.status, way, &wanted).await {
         status::journal::name_apart(&entries, &mut other.entries, &address.to_string());
+        other.entries.iter_mut().for_each(Entry::withhold);
         entries.extend(other.entries);
         left_out += other.left_out;
     }

@@ -102,6 +102,9 @@ fn daemon(text: &mut Text, status: &Status) {
     let is_stalled = status.proxies.iter().any(|proxy| proxy.stalled && !proxy.stopping);
     text.gauge("proxy_stalled", "1 if a thread of a proxy stands still")
         .add(&[], u8::from(is_stalled));
+    let is_unfit = status.failover.as_ref().is_some_and(|it| !it.unfit.is_empty());
+    text.gauge("unfit", "1 if this node holds virtual IPs only as a last resort")
+        .add(&[], u8::from(is_unfit));
     let mut up = text.gauge("role_up", "1 if a role works");
     for role in daemon.roles.iter().filter(|role| role.name != "console") {
         up.add(&[("role", &role.name)], u8::from(role.state == RoleState::Running));

@@ -4,9 +4,9 @@ use status::balancing::{Balancing, Health, Order, RealServer, VirtualServer};
 use status::daemon::{RoleState, Status};
 use status::journal::{self, DIED, Entry, STOPPED, STOPPING};
 use status::overview::{Kind, Problem, Weight};
-use status::proxy::{Backend, Failures, ProxyStatus, ServedCertificate, Server};
+use status::proxy::{Backend, Failures, Outage, ProxyStatus, ServedCertificate, Server};
 use status::snapshot::{Announcement, Reach, Snapshot, State, Tracker};
-use status::{Timestamp, attention};
+use status::{Timestamp, attention, termination};
 
 use crate::page::html::plain;
 
@@ -394,6 +394,26 @@ fn proxy(proxy: &ProxyStatus, now: Timestamp, found: &mut Vec<Problem>) {
         failing(&frontend.name, &frontend.failures, now, found);
     }
     proxy.backends.iter().for_each(|backend| self::backend(backend, now, found));
+    let frontends = proxy.frontends.iter().map(|it| (&it.name, &it.outage));
+    let all = frontends.chain(proxy.backends.iter().map(|it| (&it.name, &it.outage)));
+    found.extend(all.filter_map(|(name, it)| Some(outage(name, it.as_ref()?))));
+}
+
+/// Most requests of a frontend or backend fail.
+fn outage(name: &str, outage: &Outage) -> Problem {
+    let Outage { failed, among, seconds, status, ended } = outage;
+    let cause = match termination::explain(ended) {
+        _ if ended == "--" => format!("the server responds with status {status}"),
+        Some(it) if *status == 0 => format!("{} ({ended}--)", it.summary),
+        Some(it) => format!("{} (status {status}, {ended}--)", it.summary),
+        None => format!("status {status}"),
+    };
+    Problem {
+        kind: Some(Kind::FailingRequests),
+        why: format!("{failed} of {among} in the last {seconds} s; {cause}"),
+        command: "standfast tail".to_owned(),
+        ..problem(Weight::Outage, name, "most requests fail")
+    }
 }
 
 /// What failed so many seconds ago fails now.
@@ -479,12 +499,9 @@ fn withdrawn(backend: &Backend) -> Option<Problem> {
 /// Asks a server what its check asked.
 fn by_hand(backend: &Backend, server: &Server) -> String {
     match server.address.rsplit_once(':') {
-        // What a program or an agent asks is not known: the port may well be open.
-        _ if ["External", "Agent"].iter().any(|it| server.check.starts_with(it)) => {
+        // The port may well be open. What the check sends is not published.
+        _ if ["External", "Agent", "Layer7"].iter().any(|it| server.check.starts_with(it)) => {
             format!("standfast explain {}", backend.name)
-        }
-        Some(_) if server.check.starts_with("Layer7") && !server.by_hand.is_empty() => {
-            server.by_hand.clone()
         }
         Some((ip, port)) => format!("nc -zv {} {port}", ip.trim_matches(['[', ']'])),
         None => String::new(),
@@ -534,6 +551,7 @@ mod tests {
             address: None,
             peer: None,
             repeated: 0,
+            public: true,
             what: journal::What::Event(role::journal::event(
                 now,
                 status::Severity::Info,
@@ -631,6 +649,7 @@ mod tests {
             by_hand(&Backend { name: "db".into(), ..Backend::default() }, &server)
         };
         assert_eq!(command("Layer4 timeout"), "nc -zv 192.0.2.7 80");
+        assert_eq!(command("Layer7 wrong status"), "standfast explain db");
         assert_eq!(command("Agent said: down"), "standfast explain db");
         assert_eq!(command("External check error"), "standfast explain db");
     }

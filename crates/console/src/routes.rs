@@ -24,6 +24,7 @@ use crate::{health, history, metrics, overview, requests};
 enum Endpoint {
     Health,
     Status,
+    PrivateStatus,
     Instances,
     Instance,
     Handover,
@@ -56,6 +57,7 @@ struct Route(&'static str, &'static str, Right, Endpoint);
 const ROUTES: &[Route] = &[
     Route("GET", "/v1/health", Right::Health, Endpoint::Health),
     Route("GET", "/v1/status", Right::Read, Endpoint::Status),
+    Route("GET", "/v1/status/private", Right::Root, Endpoint::PrivateStatus),
     Route("GET", "/v1/instances", Right::Read, Endpoint::Instances),
     Route("GET", "/v1/instances/{name}", Right::Read, Endpoint::Instance),
     Route("POST", "/v1/instances/{name}/handover", Right::Change, Endpoint::Handover),
@@ -66,7 +68,7 @@ const ROUTES: &[Route] = &[
     Route("GET", "/v1/requests", Right::Traffic, Endpoint::Requests),
     Route("GET", "/v1/timeline", Right::Read, Endpoint::Timeline),
     Route("GET", "/v1/journal", Right::Node, Endpoint::Journal),
-    Route("GET", "/v1/configuration", Right::Traffic, Endpoint::Configuration),
+    Route("GET", "/v1/configuration", Right::Root, Endpoint::Configuration),
     Route("POST", "/v1/reload", Right::Change, Endpoint::Reload),
     Route("POST", "/v1/upgrade", Right::Change, Endpoint::Upgrade),
     Route("GET", "/v1/servers", Right::Read, Endpoint::Servers),
@@ -168,6 +170,10 @@ async fn carry_out(
             let [] = request.parameters([])?;
             link.status().await?.answer()
         }
+        Endpoint::PrivateStatus => {
+            let [] = request.parameters([])?;
+            Answer::json(200, &link.private_status().await?)
+        }
         Endpoint::Instances => {
             let [] = request.parameters([])?;
             let seen = link.status().await?;
@@ -256,7 +262,10 @@ async fn carry_out(
             let [] = request.parameters([])?;
             let Reload { dry_run } = request.json()?;
             let by = request.by.clone();
-            let verdict: Verdict = link.supervisor(Question::Reload { dry_run, by }).await?;
+            let mut verdict: Verdict = link.supervisor(Question::Reload { dry_run, by }).await?;
+            if access::right(client, &request.head, &console.tokens.borrow())? < Right::Root {
+                verdict.withhold();
+            }
             Answer::json(if verdict.refused.is_some() { 422 } else { 200 }, &verdict)
         }
         Endpoint::Upgrade => {

@@ -1,6 +1,6 @@
 //! The codes of findings that need both keepalived.conf and haproxy.cfg, or those of several nodes.
 
-use std::borrow::Cow;
+use std::ops::Range;
 use std::path::Path;
 
 use findings::{Language, Severity};
@@ -79,11 +79,12 @@ impl Language for Both {
     type Class = Unnoticed;
     const PROGRAM: &'static str = "keepalived";
 
-    fn masked(text: &str) -> Cow<'_, str> {
-        match Keepalived::masked(text) {
-            Cow::Borrowed(text) => HaProxy::masked(text),
-            Cow::Owned(text) => Cow::Owned(HaProxy::masked(&text).into_owned()),
-        }
+    fn is_keyword(word: &str) -> bool {
+        Keepalived::is_keyword(word) || HaProxy::is_keyword(word)
+    }
+
+    fn password(line: &str) -> Option<Range<usize>> {
+        HaProxy::password(line).or_else(|| Keepalived::password(line))
     }
 
     fn log_line(path: &Path, line: u32, message: &str) -> String {

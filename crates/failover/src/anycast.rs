@@ -101,7 +101,13 @@ pub(crate) fn service_addresses(of: &Announcement) -> impl Iterator<Item = Addre
 }
 
 fn look(trackers: &Trackers) -> impl Fn(&Track) -> TrackerState {
-    |track| trackers.get(track.kind, &track.name).map_or(TrackerState::Unknown, |it| it.state)
+    |track| match trackers.get(track.kind, &track.name).map(|it| it.state) {
+        // A script that cannot be run has no result.
+        Some(TrackerState::Absent) if track.kind == vrrp::TrackKind::Script => {
+            TrackerState::Unknown
+        }
+        state => state.unwrap_or_default(),
+    }
 }
 
 impl Role {

@@ -34,7 +34,6 @@ impl Role {
                 interfaces: self.interface_list(),
                 notices: [
                     self.plan.notices.clone(),
-                    self.trackers.notices(),
                     self.kernel_notices(),
                     self.sessions.notices(),
                     self.sync_daemons.notice().into_iter().collect(),
@@ -47,7 +46,7 @@ impl Role {
                 watchers: &|router| self.watchers(router),
             },
         );
-        Snapshot { announcements: self.announcements(), ..snapshot }
+        Snapshot { announcements: self.announcements(), unfit: self.unfit(), ..snapshot }
     }
 
     fn interface_list(&self) -> Vec<Interface> {

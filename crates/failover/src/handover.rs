@@ -107,6 +107,12 @@ fn given_up(name: &str, when: &str) -> Reply {
 fn doubt(router: &RouterSnapshot) -> Option<String> {
     let master = router.master.as_ref()?;
     let (theirs, highest) = (i64::from(master.priority?), i64::from(master.highest_priority));
+    if theirs == 1 && router.terms.iter().all(|term| term.weight.is_none()) {
+        return Some(
+            "\nwarning: its priority is 1, as that of an unfit node: run `standfast status` there"
+                .to_owned(),
+        );
+    }
     // A file's weight is a factor.
     let checks = router.terms.iter().filter(|term| term.kind != TrackKind::File);
     let weights = checks.filter_map(|it| it.weight.map(|by| if it.reverse { -by } else { by }));

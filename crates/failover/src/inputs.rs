@@ -9,6 +9,7 @@ use role::{Asked, Order};
 use status::Severity;
 use status::api::{Reply, Request, RouterRequest};
 use status::attention::REMOVED;
+use status::control::IPVS;
 use vrrp::{Announced, Input, RouterId, TrackKind, TrackerState};
 
 use crate::announce::Forwarding;
@@ -64,6 +65,7 @@ impl Role {
                     self.keep_sessions_for_successor();
                 }
                 Order::Dump(what) => self.dump(what),
+                Order::Session { name, up } if name == IPVS => self.ipvs_reported(up),
                 // The supervisor tells other roles what this one has said.
                 Order::Session { .. } => {}
                 Order::Orphaned => {
@@ -286,7 +288,7 @@ impl Role {
 
     pub(crate) fn worker_report(&mut self, report: Report) {
         match report {
-            Report::CheckUnrunnable { name, reason } => self.trackers.note_unrunnable(name, reason),
+            Report::CheckOutput { name, line } => self.trackers.note_output(name, line),
             Report::ProxyLeaves { parts } => self.proxy_leaves(&parts),
             Report::ProxyLeft => self.proxy_left(),
             _ => {}
@@ -294,7 +296,13 @@ impl Role {
     }
 
     pub(crate) fn tracker_report(&mut self, report: &TrackerReport) {
+        let is_script = report.id.kind == TrackKind::Script;
+        if is_script && self.plan.unrunnable.iter().any(|(name, _)| *name == report.id.name) {
+            // A run from before the reload.
+            return;
+        }
         let detail = match &report.detail {
+            TrackerDetail::Unrunnable(reason) => reason.clone(),
             TrackerDetail::InitFail => "counts as failed until its first results".to_owned(),
             TrackerDetail::ScriptRun { run, in_a_row } => {
                 self.run_text(&report.id.name, run, *in_a_row)
@@ -315,6 +323,9 @@ impl Role {
         let stays =
             !report.first && self.trackers.get(kind, name).is_some_and(|it| it.state == state);
         let text = match (kind, is_up) {
+            (TrackKind::Script, _) if state == TrackerState::Absent => {
+                Some(format!("VRRP_Script({name}) cannot be run: {detail}"))
+            }
             (TrackKind::Script, true) => Some(format!("VRRP_Script({name}) succeeded")),
             (TrackKind::Script, false) => Some(format!("VRRP_Script({name}) failed ({detail})")),
             (TrackKind::Process, true) if self.is_routing_daemon(name) => {
@@ -343,11 +354,11 @@ impl Role {
         }
     }
 
-    /// How a tracked script ended: its user, duration and last line of output.
+    /// How a tracked script ended: its status, duration and user.
     fn run_text(&self, name: &str, run: &Run, in_a_row: u32) -> String {
         let times = if in_a_row > 1 { format!(", {in_a_row} in a row") } else { String::new() };
         let Some(took) = run.took else {
-            return format!("{}{times}; known without running the script", run.last_line);
+            return format!("{}{times}; known without running the script", run.reason);
         };
         let mut text = run.outcome.to_string();
         // The reason for a failed start is a sentence of its own.
@@ -359,8 +370,8 @@ impl Role {
             }
         }
         text += &times;
-        if !run.last_line.is_empty() {
-            text += &format!(": {}", run.last_line);
+        if !run.reason.is_empty() {
+            text += &format!("; {}", run.reason);
         }
         text
     }

@@ -340,8 +340,8 @@ impl KernelState {
         if address.ip.is_ipv6() && !self.held.is_empty() && self.addresses.get(&address).is_none() {
             self.disrupted.insert(Disrupted::Subnets);
         }
-        self.mark_seen(&address);
         self.addresses.insert(address.clone());
+        self.mark_seen(&address);
         self.note_order(&address);
         self.note_dad(&address);
         self.let_the_parent_first(&address, now);

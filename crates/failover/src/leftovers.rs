@@ -38,6 +38,8 @@ pub fn take_away(configuration: &File, store: &File, keep_addresses: bool) -> Re
     if keep_addresses {
         devices.abandon();
     } else {
+        kernel.note_virtual(model.virtual_addresses().map(keepalived_conf::model::Address::ip));
+        kernel.define(Owner::Static, Holding::statics(&model));
         for (instance, id) in model.vrrp.iter().zip(0..) {
             let owner = Owner::Router(RouterId(id));
             kernel.define(owner, Holding::of(instance));

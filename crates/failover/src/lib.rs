@@ -18,6 +18,7 @@
 //! | what should be in the kernel, and is | `kernel`, `vmac`, `firewall`, `reconcile` |
 //! | BFD sessions | `sessions` |
 //! | interfaces, scripts, files, processes and proxies that count | `interfaces`, `linkbeat`, `trackers`, `facts` |
+//! | why the node is unfit | `fitness` |
 //! | what explains that others are silent, or that we were | `barriers`, `mishaps` |
 //! | a second MASTER that sends no adverts | `duplicates` |
 //! | masters are watched by BFD | `watch` decides, `watching` joins |
@@ -41,6 +42,7 @@ mod duplicates;
 mod extra;
 mod facts;
 mod firewall;
+mod fitness;
 mod handover;
 mod ids;
 mod inputs;

@@ -25,6 +25,8 @@ pub(crate) struct Notifications {
     leaving: HashMap<Subject, Scripts>,
     /// Whose notifications wait, and for the lingering addresses of which router.
     waiting: HashMap<Subject, RouterId>,
+    /// STOP was sent. It is the last notification: nothing would end what the script of a later state starts.
+    has_sent_stop: bool,
 }
 
 impl Notifications {
@@ -81,11 +83,22 @@ impl Role {
         self.notifications.leaving = HashMap::new();
     }
 
+    /// Sends STOP for all instances and groups, before any of them resigns: a script may release what the next
+    /// master's script takes, such as a disk or the address of a cloud.
+    pub(crate) fn notify_stop(&mut self, now: Now) {
+        let snapshot = self.engine.snapshot(now);
+        let instances = (snapshot.routers.into_iter())
+            .map(|it| (vrrp::Subject::Instance, Some(it.id), it.name, it.effective_priority));
+        let groups = snapshot.groups.into_iter().map(|it| (vrrp::Subject::Group, None, it.name, 0));
+        for (subject, router, name, priority) in instances.chain(groups) {
+            self.notify(&Notify { subject, router, name, kind: NotifyKind::Stop, priority });
+        }
+        self.notifications.has_sent_stop = true;
+        self.frame.deliver_stop();
+    }
+
     pub(crate) fn notify(&mut self, notify: &Notify) {
-        // `notify_stop` may have run already: nothing would end what the script of a later state starts.
-        let is_state =
-            matches!(notify.kind, NotifyKind::Master | NotifyKind::Backup | NotifyKind::Fault);
-        if is_state && self.frame.is_stopping() {
+        if self.notifications.has_sent_stop {
             return;
         }
         if let (Some(router), NotifyKind::Master) = (notify.router, notify.kind) {

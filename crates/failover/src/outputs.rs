@@ -87,12 +87,6 @@ impl Role {
                 details.push((router, "removing"));
             }
         }
-        // An owner keeps what a killed daemon has left until it knows that it cannot be MASTER.
-        for router in events.iter().filter(|it| is_fault_at_start(it)).filter_map(|it| it.router) {
-            if self.routers.plan(&self.plan, router).is_some_and(|plan| plan.model.is_owner()) {
-                self.kernel.sweep(Owner::Router(router));
-            }
-        }
         for _ in 0..=taken.len() / TAKEOVERS_PER_BATCH {
             self.flush_kernel();
         }
@@ -378,10 +372,6 @@ impl Role {
 
 fn is_transition(output: &Output) -> bool {
     matches!(output, Output::Event(Event { kind: EventKind::Transition { .. }, .. }))
-}
-
-fn is_fault_at_start(event: &Event) -> bool {
-    matches!(event.kind, EventKind::Transition { from: State::Init, to: State::Fault, .. })
 }
 
 /// Whether an event means that another node has the addresses or is about to add them.

@@ -18,7 +18,7 @@ use vrrp::{Auth, Family, GroupConfig, Interface, RouterConfig, Track, TrackKind}
 use crate::anycast;
 use crate::ids::Ids;
 use crate::pacing::{Gaps, Lane};
-use crate::scripts::Scripts;
+use crate::scripts::{Scripts, worker_config};
 
 /// The settings of all parts of the role.
 #[derive(Debug, Default)]
@@ -39,6 +39,8 @@ pub(crate) struct Plan {
     pub(crate) statics: Holding,
     /// For the worker.
     pub(crate) worker: WorkerConfig,
+    /// The tracked scripts that the worker does not get, and why they cannot be run.
+    pub(crate) unrunnable: Vec<(String, &'static str)>,
     /// BFD sessions.
     pub(crate) sessions: Vec<BfdInstance>,
     /// The interfaces in use, with the instances and sync groups that cannot work without them.
@@ -64,9 +66,10 @@ pub(crate) struct Holding {
     pub(crate) routes: Vec<Route>,
     /// Rules.
     pub(crate) rules: Vec<Rule>,
-    /// The addresses may also be in the machine's network configuration: static ones, and those of
-    /// an address owner (priority 255).
-    pub(crate) of_the_machine: bool,
+    /// These are the static lines: what the machine has of them already stays at a stop.
+    pub(crate) is_static: bool,
+    /// The instance has priority 255.
+    pub(crate) is_owner: bool,
     /// What is sent to the addresses is dropped while they are held (`no_accept`).
     pub(crate) is_closed: bool,
     /// The interface by which the instance speaks.
@@ -81,10 +84,27 @@ impl Holding {
             advertised: instance.vips.len(),
             routes: instance.routes.clone(),
             rules: instance.rules.clone(),
-            of_the_machine: instance.is_owner(),
+            is_static: false,
+            is_owner: instance.is_owner(),
             is_closed: crate::firewall::is_closed(instance),
             interface: instance.interface.as_deref().map(str::to_owned),
         }
+    }
+
+    /// What is held from start to stop.
+    pub(crate) fn statics(model: &Model) -> Self {
+        Self {
+            addresses: model.static_addresses.clone(),
+            routes: model.static_routes.clone(),
+            rules: model.static_rules.clone(),
+            is_static: true,
+            ..Self::default()
+        }
+    }
+
+    /// Whether the machine's network configuration may have some of these addresses too.
+    pub(crate) fn may_be_the_machines(&self) -> bool {
+        self.is_static || self.is_owner
     }
 }
 
@@ -175,29 +195,15 @@ pub(crate) fn plan(
     for delay in &model.interface_delays {
         plan.delays.insert(delay.interface.text.clone(), (delay.down, delay.up));
     }
-    plan.worker = crate::scripts::worker_config(model, resolver, &mut plan.notices);
-    let usable: HashSet<&str> = plan.worker.scripts.iter().map(|s| s.name.as_str()).collect();
-    let usable = |name: &str| usable.contains(name);
-    plan.statics = Holding {
-        addresses: model.static_addresses.clone(),
-        advertised: 0,
-        routes: model.static_routes.clone(),
-        rules: model.static_rules.clone(),
-        of_the_machine: true,
-        is_closed: false,
-        interface: None,
-    };
+    plan.worker = worker_config(model, resolver, &mut plan.notices, &mut plan.unrunnable);
+    if !model.vrrp.is_empty() {
+        plan.engine.needs = crate::fitness::needs(model, &plan, ids);
+    }
+    plan.statics = Holding::statics(model);
     let mut interfaces = Interfaces::default();
     for instance in &model.vrrp {
-        let router = router_config(
-            model,
-            instance,
-            ids,
-            machine,
-            &usable,
-            &mut interfaces,
-            &mut plan.notices,
-        );
+        let router =
+            router_config(model, instance, ids, machine, &mut interfaces, &mut plan.notices);
         plan.engine.routers.push(router);
         let device = instance.own_device.as_ref().filter(|_| !instance.vmac_xmit_base);
         let transmit = device.map(OwnDevice::name).or(instance.vrf.as_deref()).map(str::to_owned);
@@ -212,7 +218,7 @@ pub(crate) fn plan(
         });
     }
     for group in &model.sync_groups {
-        plan.engine.groups.push(group_config(group, ids, &usable, &mut interfaces));
+        plan.engine.groups.push(group_config(group, ids, &mut interfaces));
         plan.groups.push(GroupPlan {
             name: group.name.text.clone(),
             scripts: Scripts::of(&group.notify, resolver, &group.name, &mut plan.notices),
@@ -224,7 +230,11 @@ pub(crate) fn plan(
         let tracks = &announcement.tracks;
         let needs = tracks.interfaces.iter().map(|it| weighed(ids, TrackKind::Interface, it));
         let mut needs: Vec<Track> = needs.collect();
-        needs.extend(other_tracks(tracks, ids, &usable));
+        needs.extend(other_tracks(tracks, ids));
+        // There is no election, and a script that is missing on all nodes must not withdraw the address.
+        needs.retain(|it| {
+            it.kind != TrackKind::Script || plan.unrunnable.iter().all(|(name, _)| *name != it.name)
+        });
         plan.announcements.push(anycast::Settings {
             name: announcement.name.text.clone(),
             addresses: announcement.addresses.iter().map(|it| it.network.address).collect(),
@@ -291,7 +301,6 @@ fn router_config(
     instance: &Instance,
     ids: &mut Ids,
     machine: &dyn Machine,
-    usable_script: &dyn Fn(&str) -> bool,
     interfaces: &mut Interfaces,
     notices: &mut Vec<String>,
 ) -> RouterConfig {
@@ -307,7 +316,7 @@ fn router_config(
         settings,
         addresses: instance.advertised().collect(),
         source: source(instance, machine),
-        tracks: tracks(model, instance, ids, usable_script, interfaces),
+        tracks: tracks(model, instance, ids, interfaces),
         mtu: name.and_then(|name| machine.mtu(name)).unwrap_or(1500),
         is_exclusive: instance.all_addresses().any(|address| is_exclusive(instance, address)),
         adverts_draw_clients: adverts_draw_clients(instance),
@@ -417,7 +426,6 @@ fn tracks(
     model: &Model,
     instance: &Instance,
     ids: &mut Ids,
-    usable_script: &dyn Fn(&str) -> bool,
     interfaces: &mut Interfaces,
 ) -> Vec<Track> {
     let own = instance.interface.as_deref();
@@ -481,7 +489,7 @@ fn tracks(
             out.push(track(ids, TrackKind::Interface, name, None, false));
         }
     }
-    out.extend(other_tracks(&instance.tracks, ids, usable_script));
+    out.extend(other_tracks(&instance.tracks, ids));
     out
 }
 
@@ -493,18 +501,10 @@ fn needed_by(route: &Route) -> impl Iterator<Item = &str> {
 }
 
 /// Scripts, files, processes, proxies and BFD sessions.
-fn other_tracks(
-    tracks: &Tracks,
-    ids: &mut Ids,
-    usable_script: &dyn Fn(&str) -> bool,
-) -> Vec<Track> {
+fn other_tracks(tracks: &Tracks, ids: &mut Ids) -> Vec<Track> {
     let mut out = Vec::new();
-    // As in Keepalived, a script that cannot be run is reported and not tracked: a missing check
-    // must not put a working node into FAULT.
-    for item in tracks.scripts.iter().filter(|item| usable_script(&item.name)) {
-        out.push(weighed(ids, TrackKind::Script, item));
-    }
     for (kind, list) in [
+        (TrackKind::Script, &tracks.scripts),
         (TrackKind::File, &tracks.files),
         (TrackKind::Process, &tracks.processes),
         (TrackKind::Proxy, &tracks.proxies),
@@ -531,7 +531,13 @@ fn weighed(ids: &mut Ids, kind: TrackKind, item: &Tracked) -> Track {
     )
 }
 
-fn track(ids: &mut Ids, kind: TrackKind, name: &str, weight: Option<i32>, reverse: bool) -> Track {
+pub(crate) fn track(
+    ids: &mut Ids,
+    kind: TrackKind,
+    name: &str,
+    weight: Option<i32>,
+    reverse: bool,
+) -> Track {
     Track {
         id: ids.tracker(kind, name),
         kind,
@@ -546,18 +552,13 @@ fn track(ids: &mut Ids, kind: TrackKind, name: &str, weight: Option<i32>, revers
     }
 }
 
-fn group_config(
-    group: &SyncGroup,
-    ids: &mut Ids,
-    usable_script: &dyn Fn(&str) -> bool,
-    interfaces: &mut Interfaces,
-) -> GroupConfig {
+fn group_config(group: &SyncGroup, ids: &mut Ids, interfaces: &mut Interfaces) -> GroupConfig {
     let mut tracks = Vec::new();
     for item in &group.tracks.interfaces {
         interfaces.mention(&item.name, is_needed(item).then_some(group.name.text.as_str()));
         tracks.push(weighed(ids, TrackKind::Interface, item));
     }
-    tracks.extend(other_tracks(&group.tracks, ids, usable_script));
+    tracks.extend(other_tracks(&group.tracks, ids));
     GroupConfig {
         name: group.name.text.clone(),
         members: group.members.iter().map(|m| m.text.clone()).collect(),

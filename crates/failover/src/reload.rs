@@ -44,7 +44,6 @@ impl Role {
         let (workers, models) = ([&self.plan.worker, &plan.worker], [&self.model, &model]);
         self.trackers.follow_renamed(workers, models);
         worker_config.forgotten = self.trackers.forget_redefined(workers, models);
-        worker_config.succeeded = self.trackers.succeeded_scripts();
         self.model = model;
         self.notifications.keep_scripts(&self.plan);
         let names: Vec<String> = self.plan.routers.iter().map(|it| it.name.clone()).collect();

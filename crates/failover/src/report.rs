@@ -87,6 +87,7 @@ pub(crate) fn snapshot(engine: &vrrp::Snapshot, facts: ReportSources<'_>) -> Sna
             name: name.to_owned(),
             state: tracker_word(fact.state),
             detail: fact.detail.clone(),
+            output: facts.trackers.output(kind, name),
             since: fact.since,
             failure: fact.failure.clone(),
             changes: fact.changes(timestamp(now.unix)),
@@ -103,6 +104,7 @@ pub(crate) fn snapshot(engine: &vrrp::Snapshot, facts: ReportSources<'_>) -> Sna
         trackers,
         sessions: facts.sessions,
         interfaces: facts.interfaces,
+        unfit: Vec::new(),
         notices: facts.notices,
         mishaps: facts.mishaps,
     }
@@ -164,7 +166,13 @@ fn instance(
                 .map(|term| Term {
                     kind: term.kind.word().to_owned(),
                     name: term.name.clone(),
-                    state: tracker_word(term.state),
+                    state: match (term.kind, term.state) {
+                        // It has no result, and so no effect on this sum.
+                        (TrackKind::Script, TrackerState::Absent) => {
+                            tracker_word(TrackerState::Unknown)
+                        }
+                        (_, state) => tracker_word(state),
+                    },
                     weight: term.weight,
                     reverse: term.reverse,
                     adds: term.adds,

@@ -28,6 +28,7 @@ use crate::barriers::Barriers;
 use crate::departure::Departure;
 use crate::duplicates::Duplicates;
 use crate::firewall::Firewall;
+use crate::fitness::Fitness;
 use crate::handover::Handovers;
 use crate::ids::Ids;
 use crate::interfaces::Interfaces;
@@ -95,6 +96,7 @@ pub struct Role {
     pub(crate) departure: Departure,
     pub(crate) anycast: Anycast,
     pub(crate) trackers: Trackers,
+    pub(crate) fitness: Fitness,
     /// What the engine is about to be told, during [`Role::together`].
     pub(crate) gathered: Option<Facts>,
     pub(crate) store: Store,
@@ -118,7 +120,7 @@ pub(crate) struct Timers {
     pub(crate) begin: Option<Time>,
     /// When memory used by a transition is returned to the kernel.
     pub(crate) trim: Option<Time>,
-    /// Until when a planned stop waits for `notify_stop`.
+    /// Until when a planned stop waits for the scripts of STOP.
     pub(crate) resign: Option<Time>,
     /// Deadline for a successor during a planned stop.
     pub(crate) stop: Option<Time>,
@@ -239,6 +241,7 @@ impl Role {
             departure,
             anycast: Anycast::resume(&store.kept().announcements),
             trackers: Trackers::default(),
+            fitness: Fitness::default(),
             gathered: None,
             store,
             events,
@@ -315,6 +318,7 @@ impl Role {
         }
         let now = self.now();
         self.notice_clock(now);
+        self.log_fitness();
         self.timers(now);
         self.carry_out();
         self.advance_departure();

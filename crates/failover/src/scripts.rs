@@ -40,21 +40,15 @@ impl Scripts {
             ("_master_rx_lower_pri", Some(lower), &from.master_rx_lower_pri),
         ] {
             let Some(command) = command else { continue };
-            let what = format!("({subject}) notify{suffix} {}", command.program());
+            let what = format!("({subject}) notify{suffix} {}", command.name());
             let resolved = resolver.resolve(&what, command, notices);
             out.commands.extend(resolved.map(|command| (kind, command)));
-            out.listed.push((format!("script{suffix}"), command.shown().join(" ")));
+            out.listed.push((format!("script{suffix}"), command.name().to_owned()));
         }
         out
     }
 
-    /// Removes the script that is only for this kind, so that it runs no second time.
-    pub(crate) fn take(&mut self, kind: NotifyKind) -> Vec<NotifyScript> {
-        let taken = self.commands.extract_if(.., |(wanted, _)| *wanted == Some(kind));
-        taken.map(|(_, command)| NotifyScript { command, with_arguments: false }).collect()
-    }
-
-    /// The scripts of a notification, in the order of execution. `notify` has the change as
+    /// The scripts of a notification, in the order of their starts. `notify` has the change as
     /// arguments.
     pub(crate) fn of_kind(&self, kind: NotifyKind) -> Vec<NotifyScript> {
         // Changes of priorities are only written to FIFOs.
@@ -81,6 +75,7 @@ pub(crate) fn worker_config(
     model: &Model,
     resolver: &Resolver<'_>,
     notices: &mut Vec<String>,
+    unrunnable: &mut Vec<(String, &'static str)>,
 ) -> WorkerConfig {
     let all = || model.tracks();
     let tracked = |file: &str| all().any(|t| t.files.iter().any(|f| *f.name == *file));
@@ -108,8 +103,10 @@ pub(crate) fn worker_config(
                 init_fail: script.init_fail && uses().all(|it| it.weight.value != 0),
                 ..ScriptTrackerConfig::new(script.name.text.clone(), command)
             }),
-            None => notices
-                .push(format!("Disabling track script {} since not found/accessible", script.name)),
+            None => {
+                let reason = resolver.refusal(&script.script).unwrap_or_default();
+                unrunnable.push((script.name.text.clone(), reason));
+            }
         }
     }
     let parts = all().flat_map(|tracks| &tracks.proxies).filter_map(|it| it.name.text.parse().ok());

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use notify::event::{KnownTrackers, Notification, StateChange, Subject};
+use notify::event::KnownTrackers;
 use notify::settings::WorkerConfig;
 use status::control::FromRole;
 use vrrp::{EventKind, Input, Notify, NotifyKind, Now, Output, State};
@@ -13,8 +13,8 @@ use crate::role::Role;
 /// Part of the supervisor's timeout that is reserved for removing addresses, the last scripts and
 /// the FIFOs.
 const CLEANING_UP: Duration = Duration::from_secs(2);
-/// The longest wait for `notify_stop` before a resignation. Keepalived's successor leaves it this skew time.
-const RELEASING: Duration = Duration::from_millis(600);
+/// The longest wait for the scripts of STOP before a resignation. Keepalived ends them after this time.
+const RELEASING: Duration = Duration::from_secs(1);
 /// Time for scripts after a release: well within the supervisor's timeout for that.
 const LAST_SCRIPTS: Duration = Duration::from_secs(5);
 /// The kernel reports twice that a multicast group was left, the second time within a second.
@@ -35,38 +35,16 @@ impl Role {
         let now = self.now();
         self.timers.stop = Some(now.mono + timeout.saturating_sub(CLEANING_UP));
         self.timers.resign = Some(now.mono + RELEASING);
-        self.run_releasing_scripts();
+        self.notify_stop(now);
         if self.may_resign() {
             self.resign();
         }
     }
 
-    /// A MASTER tells of its stop only when its successor has started its own scripts. So a `notify_stop` that
-    /// releases something for those runs before the resignation.
-    fn run_releasing_scripts(&mut self) {
-        let engine = &self.engine;
-        let is_master =
-            |name: &str| engine.find(name).and_then(|it| engine.state(it)) == Some(State::Master);
-        let instances = (self.plan.routers.iter_mut())
-            .filter(|plan| plan.model.notify.release_at_stop() && is_master(&plan.name))
-            .map(|plan| (Subject::Instance(plan.name.clone()), &mut plan.scripts));
-        let groups = (self.plan.groups.iter_mut().zip(&self.model.sync_groups))
-            .filter(|(_, group)| group.notify.release_at_stop())
-            .filter(|(_, group)| group.members.iter().any(|it| is_master(it)))
-            .map(|(plan, _)| (Subject::Group(plan.name.clone()), &mut plan.scripts));
-        for (subject, scripts) in instances.chain(groups) {
-            let happening = StateChange::Vrrp(NotifyKind::Stop);
-            let scripts = scripts.take(NotifyKind::Stop);
-            let stop = Notification { subject, happening, priority: 0, scripts, fifo: false };
-            self.frame.await_scripts(&stop);
-            self.frame.defer(stop);
-        }
-    }
-
-    /// Whether those scripts have ended, or no MASTER is left: to wait then could only win another election.
+    /// Whether the scripts of STOP have ended, or no MASTER is left: to wait then could only win another election.
     pub(crate) fn may_resign(&self) -> bool {
         let mut states = self.routers.ids.iter().map(|&it| self.engine.state(it));
-        self.frame.has_run_awaited() || !states.any(|it| it == Some(State::Master))
+        self.frame.has_delivered_stop() || !states.any(|it| it == Some(State::Master))
     }
 
     /// A planned stop that waits for those scripts goes on.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use notify::webhook::WebhookConfig;
 use role::{StartError, timestamp};
 use status::Severity;
-use vrrp::{Input, Output, State, TrackKind, TrackerState};
+use vrrp::{Input, Output, TrackKind, TrackerState};
 
 use crate::kernel::{Goal, KernelState, Owner};
 use crate::linkbeat::Linkbeat;
@@ -105,7 +105,6 @@ impl Role {
         self.tuning.apply(&self.model.global);
         self.resume_punctuality();
         self.promote_secondaries();
-        self.tell_missing_interfaces();
         self.sync_devices();
         self.devices.presume_deaf(&self.kernel);
         self.devices.lift_path_filters(&self.model, &self.kernel);
@@ -121,6 +120,7 @@ impl Role {
         self.flush_kernel();
         self.open_sockets();
         self.feed_interfaces();
+        self.log_fitness();
         let mono = self.now().mono;
         let delay =
             self.timers.begin.take().map_or_else(|| self.startup_delay(), |at| at.since(mono));
@@ -145,12 +145,10 @@ impl Role {
     }
 
     /// Removes what an earlier process has left of routers that do not hold: a backup that has the addresses would
-    /// answer for the master. An owner that starts needs them at once, unless it finds a fault.
+    /// answer for the master.
     pub(crate) fn sweep_routers(&mut self) {
-        for (plan, &router) in self.plan.routers.iter().zip(&self.routers.ids) {
-            if !plan.model.is_owner() || self.engine.state(router) != Some(State::Init) {
-                self.kernel.sweep(Owner::Router(router));
-            }
+        for &router in &self.routers.ids {
+            self.kernel.sweep(Owner::Router(router));
         }
     }
 
@@ -227,21 +225,6 @@ impl Role {
                 self.keep_devices();
                 let now = self.now().mono;
                 self.kernel.let_the_machine_first(index, now);
-            }
-        }
-    }
-
-    fn tell_missing_interfaces(&mut self) {
-        for (name, instances) in &self.plan.interfaces {
-            if self.kernel.index_of(name).is_none() {
-                log::warn!(
-                    "interface {name} does not exist{}; it is taken up when it appears",
-                    if instances.is_empty() {
-                        ", and instances may take over without it (see track_interface)".to_owned()
-                    } else {
-                        format!(": {} cannot work", instances.join(", "))
-                    }
-                );
             }
         }
     }
@@ -323,7 +306,14 @@ impl Role {
         self.together(|role| {
             for name in names {
                 let works = role.interface_works(name);
-                if let Some(up) = role.interfaces.set(name, works, now) {
+                let known = role.trackers.get(TrackKind::Interface, name).map(|it| it.state);
+                // One that is down may come or go.
+                let before = match role.kernel.link(name) {
+                    Some(_) => TrackerState::Absent,
+                    None => TrackerState::Down,
+                };
+                let has_come_or_gone = (known == Some(before)).then_some(false);
+                if let Some(up) = role.interfaces.set(name, works, now).or(has_come_or_gone) {
                     role.interface_is(name, up);
                 }
             }
@@ -389,6 +379,7 @@ impl Role {
             let id = self.ids.tracker(kind, name);
             self.engine.handle(Input::Tracker { id, state: fact.state }, now);
         }
+        self.feed_needs();
     }
 
     /// Reports the current source addresses of all routers to the engine. A MASTER keeps a configured one that it

@@ -453,4 +453,17 @@ mod tests {
             }
         }
     }
+
+    #[test]
+    fn format_1_is_read() {
+        let mut file = tempfile::tempfile().unwrap();
+        let stored =
+            include_bytes!("../../../tests/fixtures/format-1/failover-upgrade/failover.state");
+        io::Write::write_all(&mut file, stored).unwrap();
+        let (store, found) = Store::open(file).unwrap();
+        let routers: Vec<_> = found.routers.iter().map(|it| (&*it.name, it.state)).collect();
+        assert_eq!((store.kept.generation, routers), (2, vec![("WEB", State::Master)]));
+        assert_eq!(found.sessions.len(), 1);
+        assert!(serde_json::to_string(&found.trackers).unwrap().contains("app"));
+    }
 }

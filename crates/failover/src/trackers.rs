@@ -1,6 +1,6 @@
 //! What is known of tracked objects: interfaces, scripts, files, processes, BFD sessions.
 
-use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 
 use keepalived_conf::model::{Model, TrackProcess, Tracked, Tracks};
 use notify::event::{KnownTrackers, TrackerId};
@@ -48,8 +48,8 @@ pub(crate) type SavedTrackers = Vec<(TrackKind, String, TrackerStatus)>;
 #[derive(Debug, Default)]
 pub(crate) struct Trackers {
     facts: HashMap<(TrackKind, String), TrackerStatus>,
-    /// Scripts that cannot be run, and why.
-    unrunnable: BTreeMap<String, String>,
+    /// The last line of each script's output. It may contain secrets, so it is not saved.
+    outputs: HashMap<String, String>,
     /// Changed since they were saved.
     unsaved: bool,
 }
@@ -57,7 +57,16 @@ pub(crate) struct Trackers {
 impl Trackers {
     /// Takes over the states of an earlier process.
     pub(crate) fn recall(kept: SavedTrackers) -> Self {
-        let facts = kept.into_iter().map(|(kind, name, fact)| ((kind, name), fact)).collect();
+        let recall = |(kind, name, mut fact): (TrackKind, String, TrackerStatus)| {
+            if kind == TrackKind::Script {
+                // Earlier versions appended the script's output.
+                for text in [&mut fact.detail, &mut fact.failure] {
+                    text.truncate(text.find(": ").unwrap_or(text.len()));
+                }
+            }
+            ((kind, name), fact)
+        };
+        let facts = kept.into_iter().map(recall).collect();
         Self { facts, ..Self::default() }
     }
 
@@ -102,19 +111,14 @@ impl Trackers {
         doubted.map(|(_, name, _)| name.to_owned()).collect()
     }
 
-    /// A script cannot be run; without a `reason` that is over.
-    pub(crate) fn note_unrunnable(&mut self, script: String, reason: Option<String>) {
-        match reason {
-            Some(reason) => self.unrunnable.insert(script, reason),
-            None => self.unrunnable.remove(&script),
-        };
+    /// Sets the last line of a script's output.
+    pub(crate) fn note_output(&mut self, script: String, line: String) {
+        self.outputs.insert(script, line);
     }
 
-    /// What `status` says of such scripts.
-    pub(crate) fn notices(&self) -> Vec<String> {
-        let notice =
-            |(name, reason)| format!("vrrp_script {name} is not run and guards nothing: {reason}");
-        self.unrunnable.iter().map(notice).collect()
+    /// The last line of an object's output; empty unless it is a script that fails.
+    pub(crate) fn output(&self, kind: TrackKind, name: &str) -> String {
+        self.outputs.get(name).filter(|_| kind == TrackKind::Script).cloned().unwrap_or_default()
     }
 
     /// At a reload: what is known of a script, file or process holds under its new name too, until the first result.
@@ -208,6 +212,7 @@ impl Trackers {
         let proxies: Vec<String> = worker.proxies.parts.iter().map(ToString::to_string).collect();
         let tracked: HashSet<(TrackKind, &str)> = (worker.scripts.iter())
             .map(|script| (TrackKind::Script, script.name.as_str()))
+            .chain(plan.unrunnable.iter().map(|(name, _)| (TrackKind::Script, name.as_str())))
             .chain(worker.files.iter().map(|file| (TrackKind::File, &*file.name)))
             .chain(worker.processes.iter().map(|it| (TrackKind::Process, &*it.name)))
             .chain(proxies.iter().map(|part| (TrackKind::Proxy, part.as_str())))
@@ -215,7 +220,7 @@ impl Trackers {
             .chain(plan.interfaces.iter().map(|(it, _)| (TrackKind::Interface, it.as_str())))
             .collect();
         self.facts.retain(|(kind, name), _| tracked.contains(&(*kind, name.as_str())));
-        self.unrunnable.retain(|name, _| tracked.contains(&(TrackKind::Script, name.as_str())));
+        self.outputs.retain(|name, _| tracked.contains(&(TrackKind::Script, name.as_str())));
         self.unsaved = true;
     }
 
@@ -236,20 +241,13 @@ impl Trackers {
             .then(|| all.map(|((kind, name), fact)| (*kind, name.clone(), fact.clone())).collect())
     }
 
-    /// The names of the scripts that count as succeeded.
-    pub(crate) fn succeeded_scripts(&self) -> HashSet<String> {
-        self.iter()
-            .filter(|(kind, _, fact)| *kind == TrackKind::Script && fact.state == TrackerState::Up)
-            .map(|(_, name, _)| name.to_owned())
-            .collect()
-    }
-
     /// The states that the worker starts with.
     pub(crate) fn known_to_the_worker(&self) -> KnownTrackers {
         use TrackKind::{File, Process, Proxy, Script};
         let of_worker = |kind| matches!(kind, Script | File | Process | Proxy);
+        let is_result = |state| !matches!(state, TrackerState::Unknown | TrackerState::Absent);
         self.iter()
-            .filter(|(kind, _, fact)| of_worker(*kind) && fact.state != TrackerState::Unknown)
+            .filter(|(kind, _, fact)| of_worker(*kind) && is_result(fact.state))
             .map(|(kind, name, fact)| (TrackerId { kind, name: name.to_owned() }, fact.state))
             .collect()
     }

@@ -102,7 +102,7 @@ fn main() -> ExitCode {
         ("a_new_mac_below_a_vmac_is_announced", kernel::a_new_mac_below_a_vmac_is_announced),
         ("routes_of_scripts_come_back", kernel::routes_of_scripts_come_back),
         ("scripts_find_all_addresses", kernel::scripts_find_all_addresses),
-        ("scripts_that_wait_outlive_the_role", kernel::scripts_that_wait_outlive_the_role),
+        ("notify_master_waits_for_no_script", kernel::notify_master_waits_for_no_script),
         ("a_dead_session_counts_once_tracked", kernel::a_dead_session_counts_once_tracked),
     ];
     let trials = tests

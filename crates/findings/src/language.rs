@@ -1,7 +1,7 @@
 //! What a configuration language brings, so that findings about its files can be made and shown.
 
-use std::borrow::Cow;
 use std::fmt::Debug;
+use std::ops::Range;
 use std::path::Path;
 
 use crate::{CodeInfo, Severity};
@@ -18,12 +18,19 @@ pub trait Language: Copy + Debug + Eq + 'static {
     /// The name of that program. In JSON, the field of this name tells whether it complains too.
     const PROGRAM: &'static str;
 
-    /// Each line tells by itself what [`Self::masked`] hides in it: who shows a few lines need not mask all.
-    const MASKS_BY_LINE: bool = false;
+    /// The keywords whose argument names something, such as a section. Names appear in logs and metrics.
+    const NAMING: &'static [&'static str] = &[];
 
-    /// Whole lines of a file with passwords and keys blotted out, byte for byte as long as before:
-    /// findings end up in logs.
-    fn masked(text: &str) -> Cow<'_, str>;
+    /// Whether the grammar has this word.
+    fn is_keyword(word: &str) -> bool;
+
+    /// Whether the message of such a finding is logged whole, because it quotes no value. Its help may quote one.
+    fn is_logged_whole(_: Self::Code) -> bool {
+        false
+    }
+
+    /// Where a line has the value of a keyword that takes a password. Terminals show stars there.
+    fn password(line: &str) -> Option<Range<usize>>;
 
     /// A finding in one line of a log, in the form that the program's users look for.
     fn log_line(path: &Path, line: u32, message: &str) -> String;

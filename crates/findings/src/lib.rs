@@ -10,13 +10,12 @@
 #![forbid(unsafe_code)]
 
 mod code;
-pub mod command_line;
 pub mod files;
 mod finding;
 pub mod invisible;
 mod language;
 pub mod meant;
-mod quoted;
+mod public;
 pub mod render;
 pub mod repeated;
 pub mod source;
@@ -24,3 +23,4 @@ pub mod source;
 pub use code::CodeInfo;
 pub use finding::{Collector, Finding, Label, Severity, Suggestion};
 pub use language::Language;
+pub use public::Public;

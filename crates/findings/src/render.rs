@@ -7,7 +7,7 @@ use std::ops::Range;
 use annotate_snippets::{Annotation, AnnotationKind, Group, Level, Patch, Renderer, Snippet};
 use serde::Serialize;
 
-use crate::quoted::without_secrets;
+use crate::public::words;
 use crate::repeated::{self, Repeated};
 use crate::source::{Expander, FileId, SourceMap, Span};
 use crate::{CodeInfo, Finding, Label, Language, Severity, Suggestion};
@@ -30,9 +30,6 @@ impl Default for Style {
 /// As many steps of a chain of expansions or includes are shown.
 const MOST_STEPS: usize = 3;
 
-/// As many findings of a group are told each in its own words.
-const MOST_ALIKE: usize = 5;
-
 /// One finding as text, without a newline at the end.
 #[must_use]
 pub fn text<L: Language>(finding: &Finding<L>, sources: &SourceMap, style: Style) -> String {
@@ -42,7 +39,7 @@ pub fn text<L: Language>(finding: &Finding<L>, sources: &SourceMap, style: Style
 /// A finding with all its places as text, without a newline at the end.
 #[must_use]
 pub fn group<L: Language>(group: &Repeated<'_, L>, sources: &SourceMap, style: Style) -> String {
-    let finding = &*without_secrets(group.first, sources);
+    let finding = &*without_password(group.first, sources);
     let width = style.width.max(40);
     let info: CodeInfo = finding.code.into();
     let level = level(finding.severity);
@@ -72,11 +69,10 @@ pub fn group<L: Language>(group: &Repeated<'_, L>, sources: &SourceMap, style: S
         let file = sources.file(suggestion.span.file);
         let (range, line) = lines(sources, suggestion.span.file, [suggestion.span]);
         let at = within(file.text(), suggestion.span, &range);
-        let mut snippet =
-            Snippet::source(shown::<L>(&file.text()[range.clone()], &sources.texts()))
-                .line_start(line)
-                .path(file.path().to_string_lossy().into_owned())
-                .patch(Patch::new(at, suggestion.replacement.clone()));
+        let mut snippet = Snippet::source(shown::<L>(&file.text()[range.clone()]))
+            .line_start(line)
+            .path(file.path().to_string_lossy().into_owned())
+            .patch(Patch::new(at, suggestion.replacement.clone()));
         let near = |it: &&Suggestion| {
             let (start, end) = (it.span.start as usize, it.span.end as usize);
             it.span.file == suggestion.span.file && range.start <= start && end <= range.end
@@ -98,20 +94,18 @@ fn others<L: Language>(group: &Repeated<'_, L>, sources: &SourceMap) -> Vec<Stri
         let places = repeated::places(group, sources);
         return places.into_iter().map(|place| format!("the same in {place}")).collect();
     }
+    let home = group.first.primary.as_ref().map(|it| sources.outermost(it.span).file);
     let line = |finding: &&Finding<L>| match &finding.primary {
         Some(label) => {
             let at = sources.outermost(label.span);
-            let shown = without_secrets(finding, sources);
-            format!("line {}: {}", sources.location(at).line, shown.message)
+            let path = sources.file(at.file).path().display();
+            let of = if home == Some(at.file) { String::new() } else { format!("{path}, ") };
+            let shown = without_password(finding, sources);
+            format!("{of}line {}: {}", sources.location(at).line, shown.message)
         }
         None => finding.message.clone(),
     };
-    let mut notes: Vec<String> = group.others.iter().take(MOST_ALIKE).map(line).collect();
-    let more = group.others.len().saturating_sub(MOST_ALIKE);
-    if more > 0 {
-        notes.push(format!("and {more} more of this kind; --json lists all"));
-    }
-    notes
+    group.others.iter().map(line).collect()
 }
 
 fn level(severity: Severity) -> Level<'static> {
@@ -175,10 +169,9 @@ fn snippets<'a, L: Language>(
     for (file, labels) in first.into_iter().chain(labels) {
         let (range, line) = lines(sources, file, labels.iter().map(|(_, span, _)| *span));
         let source = sources.file(file);
-        let mut snippet =
-            Snippet::source(shown::<L>(&source.text()[range.clone()], &sources.texts()))
-                .line_start(line)
-                .path(source.path().to_string_lossy().into_owned());
+        let mut snippet = Snippet::source(shown::<L>(&source.text()[range.clone()]))
+            .line_start(line)
+            .path(source.path().to_string_lossy().into_owned());
         for (kind, span, text) in labels {
             let annotation = kind.span(within(source.text(), span, &range));
             snippet = snippet.annotation(match text {
@@ -236,71 +229,59 @@ fn within(text: &str, span: Span, lines: &Range<usize>) -> Range<usize> {
     place(start)..place(end.max(start))
 }
 
-/// Whole lines of a file as they may be shown: without secrets, and with a space for each vertical
-/// tab, which has no width of its own and would make the drawing stumble. `files`: the texts of the
-/// whole configuration, since a definition is a secret where another line uses it as one.
+/// Whole lines of a file for a terminal, byte for byte as long as before: with stars for passwords, and with a space
+/// for each vertical tab, which has no width of its own and would make the drawing stumble. Quotes, braces, comment
+/// signs and spaces stay, because they can be the cause of a finding.
 #[must_use]
-pub fn shown<'t, L: Language>(text: &'t str, files: &[&str]) -> Cow<'t, str> {
-    if text.contains('\x0b') {
-        return Cow::Owned(shown::<L>(&text.replace('\x0b', " "), files).into_owned());
+pub fn shown<L: Language>(text: &str) -> String {
+    let mut out = String::with_capacity(text.len());
+    for line in text.split_inclusive('\n') {
+        let password = L::password(line).unwrap_or_default();
+        for (at, c) in line.char_indices() {
+            if password.contains(&at) && !c.is_whitespace() && !"\"'#!{}\\".contains(c) {
+                out.extend(std::iter::repeat_n('*', c.len_utf8()));
+            } else {
+                out.push(if c == '\x0b' { ' ' } else { c });
+            }
+        }
     }
-    if !text.contains('$') {
-        return L::masked(text);
-    }
-    // In front of the text the lines that use definitions; masking keeps the length.
-    let mut all = String::new();
-    for line in files.iter().flat_map(|file| file.lines()).filter(|line| line.contains('$')) {
-        all.push_str(line);
-        all.push('\n');
-    }
-    let start = all.len();
-    all.push_str(text);
-    Cow::Owned(L::masked(&all)[start..].to_owned())
+    out
 }
 
-/// A whole file as it may be shown, each line with a newline. `files` as for [`shown`].
+/// A whole file as [`shown`] shows it, each line with a newline.
 #[must_use]
-pub fn whole<L: Language>(text: &str, files: &[&str]) -> String {
-    shown::<L>(text, files).lines().flat_map(|line| [line, "\n"]).collect()
+pub fn whole<L: Language>(text: &str) -> String {
+    shown::<L>(text).lines().flat_map(|line| [line, "\n"]).collect()
 }
 
-/// All files of a configuration, each as [`whole`] shows it.
-#[must_use]
-pub fn all<L: Language>(files: &[&str]) -> Vec<String> {
-    let joined: String = files.iter().flat_map(|file| [file, "\n"]).collect();
-    let masked = shown::<L>(&joined, &[]);
-    let mut rest = &*masked;
-    let mut next = |file: &&str| {
-        // Masking keeps the length.
-        let (text, more) = rest.split_at(file.len());
-        rest = &more[1..];
-        text.lines().flat_map(|line| [line, "\n"]).collect()
+/// A finding that points at a password, with stars where its sentences quote it.
+fn without_password<'f, L: Language>(
+    finding: &'f Finding<L>,
+    sources: &SourceMap,
+) -> Cow<'f, Finding<L>> {
+    // Any sentence may contain a shorter word by chance.
+    const SHORTEST: usize = 3;
+    let password = finding.primary.as_ref().and_then(|label| {
+        let file = sources.file(label.span.file);
+        let line = &file.text()[file.line_range(sources.location(label.span).line)?];
+        Some(&line[L::password(line)?])
+    });
+    let Some(password) = password.filter(|_| !L::is_logged_whole(finding.code)) else {
+        return Cow::Borrowed(finding);
     };
-    files.iter().map(&mut next).collect()
-}
-
-/// Whether something of this name is a secret: a variable, a header. `DB_PASSWORD` is one, `PASSWORD_FILE` and
-/// `PASSIVE_IP` are none.
-#[must_use]
-pub fn names_secret(name: &str) -> bool {
-    let is_letter = |c: char| c.is_ascii_alphabetic();
-    let name = name.trim_end_matches(|c| !is_letter(c)).to_ascii_lowercase();
-    let last = name.rsplit(|c| !is_letter(c)).next().unwrap_or_default();
-    let nouns =
-        ["pass", "password", "passwd", "pwd", "pw", "secret", "token", "key", "authorization"];
-    last != "bypass" && nouns.iter().any(|noun| last.ends_with(noun))
-}
-
-/// The parts of a URL, behind its host, that look like tokens: chats and pagers take them in the path.
-pub fn tokens_of_url(word: &str) -> impl Iterator<Item = &str> {
-    const SHORTEST: usize = 20;
-    let behind_host = word.split_once("://").and_then(|(_, rest)| rest.split_once(['/', '?']));
-    let parts = behind_host.unwrap_or_default().1.split(['/', '?', '&', '=', ';', ')', '"', '\'']);
-    parts.filter(|part| {
-        part.len() >= SHORTEST
-            && part.chars().all(|c| c.is_ascii_alphanumeric() || "-_:@%".contains(c))
-            && part.chars().any(|c| c.is_ascii_digit() || c.is_ascii_uppercase())
-    })
+    let mut shown = finding.clone();
+    for word in words(password).filter(|it| it.len() >= SHORTEST && !L::is_keyword(it)) {
+        let labels = shown.primary.iter_mut().chain(&mut shown.secondary).map(|it| &mut it.text);
+        for text in labels.chain(&mut shown.help).chain([&mut shown.message]) {
+            if words(text).any(|it| it == word) {
+                *text = text.replace(word, &"*".repeat(word.len()));
+            }
+        }
+        if finding.edits().any(|it| it.replacement.contains(word)) {
+            (shown.suggestion, shown.further) = (None, Vec::new());
+        }
+    }
+    Cow::Owned(shown)
 }
 
 /// Breaks a text into lines of at most `width` columns, at spaces.
@@ -400,7 +381,7 @@ pub struct Record {
 /// One finding as a record.
 #[must_use]
 pub fn record<L: Language>(finding: &Finding<L>, sources: &SourceMap) -> Record {
-    let finding = without_secrets(finding, sources);
+    let finding = without_password(finding, sources);
     let place = |label: &Label| Place::new(label.span, &label.text, sources);
     let replaced = |it: &Suggestion| Place::new(it.span, &it.replacement, sources);
     let primary = finding.primary.as_ref();
@@ -454,13 +435,22 @@ pub fn json<L: Language>(findings: &[Finding<L>], sources: &SourceMap) -> String
     text
 }
 
-/// One finding in one line of a log. For text that was expanded, the line that asked for it.
+/// One finding in one line, with the configuration values that it quotes. For a terminal: logs get
+/// [`Public::line`](crate::Public::line).
 #[must_use]
-pub fn log_line<L: Language>(finding: &Finding<L>, sources: &SourceMap) -> String {
-    let finding = without_secrets(finding, sources);
-    let Some(label) = &finding.primary else { return finding.message.clone() };
+pub fn line<L: Language>(finding: &Finding<L>, sources: &SourceMap) -> String {
+    located(finding, sources, &without_password(finding, sources).message)
+}
+
+/// A message with the place of its finding. For text that was expanded, the line that asked for it.
+pub(crate) fn located<L: Language>(
+    finding: &Finding<L>,
+    sources: &SourceMap,
+    message: &str,
+) -> String {
+    let Some(label) = &finding.primary else { return message.to_owned() };
     let span = sources.outermost(label.span);
-    L::log_line(sources.file(span.file).path(), sources.location(span).line, &finding.message)
+    L::log_line(sources.file(span.file).path(), sources.location(span).line, message)
 }
 
 /// Puts findings in the order of the text, those without a place first.

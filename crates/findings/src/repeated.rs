@@ -96,8 +96,6 @@ fn shape(message: &str) -> String {
 /// name before it unless it is that of `first`.
 #[must_use]
 pub fn places<L: Language>(group: &Repeated<'_, L>, sources: &SourceMap) -> Vec<String> {
-    /// So many runs of lines are listed.
-    const MOST: usize = 12;
     let place = |finding: &Finding<L>| {
         let span = sources.outermost(finding.primary.as_ref()?.span);
         let file = sources.file(span.file).path().display().to_string();
@@ -122,20 +120,15 @@ pub fn places<L: Language>(group: &Repeated<'_, L>, sources: &SourceMap) -> Vec<
                 _ => runs.push((line, line)),
             }
         }
-        let more: u32 = runs.iter().skip(MOST).map(|(first, last)| last - first + 1).sum();
         let many = runs.len() > 1 || runs.iter().any(|(first, last)| first < last);
         let mut parts: Vec<String> = runs
             .iter()
-            .take(MOST)
             .map(|(first, last)| match last - first {
                 0 => first.to_string(),
                 1 => format!("{first}, {last}"),
                 _ => format!("{first} to {last}"),
             })
             .collect();
-        if more > 0 {
-            parts.push(format!("{more} more"));
-        }
         let last = parts.pop().unwrap_or_default();
         let list = if parts.is_empty() { last } else { format!("{} and {last}", parts.join(", ")) };
         let word = if many { "lines" } else { "line" };

@@ -2,7 +2,7 @@
 //! configuration is a folder of files with one statement a line, words may be quoted, and what is
 //! wrong may be one argument within a word.
 
-use std::borrow::Cow;
+use std::ops::Range;
 use std::path::Path;
 
 use findings::files::{FileSystem, MemoryFiles};
@@ -37,14 +37,12 @@ impl findings::Language for Proxy {
     type Class = Refused;
     const PROGRAM: &'static str = "proxy";
 
-    fn masked(text: &str) -> Cow<'_, str> {
-        match text.find("password ") {
-            None => Cow::Borrowed(text),
-            Some(at) => {
-                let (before, secret) = text.split_at(at + "password ".len());
-                Cow::Owned(format!("{before}{}", "*".repeat(secret.len())))
-            }
-        }
+    fn is_keyword(word: &str) -> bool {
+        ["bind", "password", "ssl"].contains(&word)
+    }
+
+    fn password(line: &str) -> Option<Range<usize>> {
+        line.starts_with("password ").then_some("password ".len()..line.len())
     }
 
     fn log_line(path: &Path, line: u32, message: &str) -> String {
@@ -133,7 +131,7 @@ fn one_finding_may_point_into_several_files_and_shows_no_secret() {
 fn programs_and_logs_get_the_languages_own_words() {
     let (sources, found) = check(&two_files());
     assert_eq!(
-        render::log_line(&found[1], &sources),
+        findings::Public::new(&sources).line(&found[1]),
         "[/etc/proxy/20-site.cfg:2] : `bnid` is no statement"
     );
     let json = render::json(&found, &sources);
@@ -141,4 +139,24 @@ fn programs_and_logs_get_the_languages_own_words() {
     assert!(json.contains("\"severity\": \"error\",\n    \"proxy\": true,\n"), "{json}");
     assert_eq!(render::summary(&found), "1 error, 1 warning");
     assert_eq!(Code::find("UNKNOWN-WORD"), Some(Statements::UnknownWord.into()));
+}
+
+#[test]
+fn only_keywords_and_addresses_of_a_line_are_published() {
+    let mut sources = SourceMap::new();
+    let file = sources.add_file("a.cfg", "ssl 192.0.2.1 Pa$$w0rd \"$VAR\" # is not", None);
+    for (message, published) in [
+        ("`ssl` has no option 'Pa$$w0rd'", "`ssl` has no option '…'"),
+        ("Pa$$w0rd is not for (192.0.2.1)", "… is not for (192.0.2.1)"),
+        ("the server's 'bind from-a-variable' isn't \"one\"", "the server's 'bind …' isn't \"…\""),
+        ("cannot use 'don't tell' here", "cannot use '… …' here"),
+        ("unmatched 'from a variable", "unmatched '… … …"),
+    ] {
+        let finding: Finding<Proxy> =
+            Finding::error(Statements::UnknownWord, message).at(Span::new(file, 0, 3), "");
+        assert_eq!(
+            findings::Public::new(&sources).line(&finding),
+            format!("[a.cfg:1] : {published}")
+        );
+    }
 }

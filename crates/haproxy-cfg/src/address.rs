@@ -39,6 +39,8 @@ pub(crate) struct Address {
     pub(crate) port: Port,
     /// `udp@`, `quic4@` and the like: another protocol than TCP.
     pub(crate) foreign: Option<String>,
+    /// `mptcp@`: plain TCP is used in its place.
+    pub(crate) is_multipath: bool,
 }
 
 /// Reads an address. `$NAME` and `${NAME}` stand for environment variables, as in a shell; unlike
@@ -82,7 +84,7 @@ fn parse_plain(text: &str) -> Result<Address, String> {
     {
         (prefix, rest) = (before, after);
     }
-    let local = |host| Ok(Address { host, port: Port::None, foreign: None });
+    let local = |host| Ok(Address { host, port: Port::None, foreign: None, is_multipath: false });
     let path = || PathBuf::from(rest);
     let family = match prefix {
         "" if rest.starts_with('/') => "unix",
@@ -92,7 +94,6 @@ fn parse_plain(text: &str) -> Result<Address, String> {
         family => family,
     };
     let (v6, foreign) = match family {
-        // Who speaks Multipath TCP falls back to TCP by himself.
         "" | "ip" | "tcp" | "mptcp" => (None, None),
         "ipv4" | "tcp4" | "mptcp4" => (Some(false), None),
         "ipv6" | "tcp6" | "mptcp6" => (Some(true), None),
@@ -109,7 +110,12 @@ fn parse_plain(text: &str) -> Result<Address, String> {
         "udp6" | "quic6" => (Some(true), Some(family.to_owned())),
         "sockpair" => {
             let foreign = Some(prefix.to_owned());
-            return Ok(Address { host: Host::Any(false), port: Port::None, foreign });
+            return Ok(Address {
+                host: Host::Any(false),
+                port: Port::None,
+                foreign,
+                is_multipath: false,
+            });
         }
         _ => return Err(format!("unknown address family '{prefix}@' in '{text}'")),
     };
@@ -120,7 +126,13 @@ fn parse_plain(text: &str) -> Result<Address, String> {
         Some(parts) => parts,
         None => (rest, ""),
     };
-    Ok(Address { host: self::host(host, v6)?, port: self::port(port, text)?, foreign })
+    let is_multipath = family.starts_with("mptcp");
+    Ok(Address {
+        host: self::host(host, v6)?,
+        port: self::port(port, text)?,
+        foreign,
+        is_multipath,
+    })
 }
 
 fn host(text: &str, v6: Option<bool>) -> Result<Host, String> {

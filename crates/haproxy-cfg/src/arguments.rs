@@ -302,9 +302,7 @@ impl<'l> Args<'l> {
     /// Nothing may be left; `form`: what may stand here, for people.
     pub(crate) fn end(&self, form: impl FnOnce() -> String) -> Result<(), Fault> {
         let Some(word) = self.words.get(self.at) else { return Ok(()) };
-        let is_secret =
-            self.words[..self.at].last().is_some_and(|it| crate::secrets::is_scheme(&it.text));
-        let text: &str = if is_secret { "***" } else { &word.text };
+        let text = &word.text;
         let message = format!("'{}' cannot handle unexpected argument '{text}'", self.keyword);
         let finding = Finding::error(Usage::Arguments, message).at(word.place, "");
         Err(Box::new(match form().as_str() {
@@ -318,6 +316,17 @@ impl<'l> Args<'l> {
         let message = format!("'{}' expects {what}", self.keyword);
         Box::new(Finding::error(Usage::Arguments, message).at(self.place, ""))
     }
+}
+
+/// The warning for everything that is accepted and has no effect. `what` is logged: it holds no free text of the file.
+pub(crate) fn no_effect(what: &str, place: Span) -> Finding {
+    Finding::warning(Usage::NotActedOn, format!("'{what}' has no effect here")).at(place, "")
+}
+
+/// The error for a restriction of access, or a security level, that would have no effect.
+pub(crate) fn unenforced(what: &str, place: Span, why: &str) -> Fault {
+    let message = format!("'{what}' cannot be enforced: {why}");
+    Box::new(Finding::error(Usage::Unenforced, message).at(place, ""))
 }
 
 /// A value that cannot be taken.

@@ -9,7 +9,8 @@ use findings::source::Span;
 
 use crate::acme;
 use crate::address::{self, Host, Port};
-use crate::arguments::{Args, Fault, bad};
+use crate::algorithms::List;
+use crate::arguments::{Args, Fault, bad, unenforced};
 use crate::context::Context;
 use crate::diagnostics::{Finding, Usage};
 use crate::keyword::{Keyword, Table, field, ignored_option, option, options};
@@ -80,7 +81,10 @@ static OPTIONS: &[Keyword<Draft>] = &[
         Ok(())
     }),
     field("expose-fd", words(&[("listeners", true)]), |it| &mut it.bind.expose_listeners),
-    field("proto", text("h1|h2", "a protocol"), |it| &mut it.bind.protocol),
+    option("proto", "h1|h2", |context, it, args| {
+        set(&mut it.bind.protocol, protocol(context, args))
+    }),
+    md5_signature(),
     // ---- HTTP/3 -------------------------------------------------------------------------------
     field("quic-force-retry", ON, |it| &mut it.quic.proof),
     option("quic-cc-algo", "cubic|newreno|bbr[(<window>)]", |context, it, args| {
@@ -135,7 +139,9 @@ static OPTIONS: &[Keyword<Draft>] = &[
     option("ca-ignore-err", "all|<errors>", |_, it, args| {
         ignored_errors(&mut it.tls.ignored_ca_errors, args)
     }),
-    field("ecdhe", text("<curve>", "a named curve"), |it| &mut it.curve),
+    option("ecdhe", "<curve>", |context, it, args| {
+        set(&mut it.curve, List::Curves.read(args, &mut context.findings))
+    }),
     field("no-tls-tickets", ON, |it| &mut it.tls.no_tickets),
     field("tls-tickets", OFF, |it| &mut it.tls.no_tickets),
     option("tls-ticket-keys", "<file>", |context, it, args| {
@@ -171,9 +177,15 @@ static OPTIONS: &[Keyword<Draft>] = &[
     ignored_option("nbconn", "<number>"),
     ignored_option("ocsp-update", "<on>"),
     ignored_option("quic-socket", "<mode>"),
-    ignored_option("tcp-md5sig", "<key>"),
     ignored_option("tcp-ss", "<number>"),
 ];
+
+/// `tcp-md5sig` of `bind` and `server` lines.
+pub(crate) const fn md5_signature<T>() -> Keyword<T> {
+    option("tcp-md5sig", "<key>", |_, _, args| {
+        Err(unenforced("tcp-md5sig", args.place, "TCP segments are neither signed nor verified"))
+    })
+}
 
 /// `all`, or OpenSSL's numbers of errors.
 fn ignored_errors(known: &mut Option<Vec<u32>>, args: &mut Args<'_>) -> Result<(), Fault> {
@@ -192,6 +204,15 @@ fn ignored_errors(known: &mut Option<Vec<u32>>, args: &mut Args<'_>) -> Result<(
         known.get_or_insert_default().extend(numbers);
     }
     Ok(())
+}
+
+/// The argument of `proto`.
+pub(crate) fn protocol(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<String, Fault> {
+    let name = args.text("a protocol")?;
+    if !matches!(name.as_str(), "h1" | "h2" | "fcgi" | "none") {
+        context.not_acted_on("proto other than h1, h2 and fcgi", args.place);
+    }
+    Ok(name)
 }
 
 /// An octal mode.
@@ -288,12 +309,17 @@ pub(crate) fn line(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Bin
         if !tls.versions.settle(&context.bind_tls.versions) {
             context.findings.push(tls::overruled(word));
         }
+        context.findings.append(&mut context.default_tls_warnings[0]);
         tls.versions.curves = tls.versions.curves.take().or(curve);
         if bind.quic.is_some() {
             // Whatever is allowed for TCP: QUIC has TLS 1.3 only.
             (tls.versions.least, tls.versions.most) = (None, None);
         }
         bind.tls = Some(Box::new(tls));
+    } else if tls.verify == Verify::Required {
+        return Err(unenforced("verify required", word.place, "the line has no 'ssl'"));
+    } else if tls.verify == Verify::Optional {
+        context.not_acted_on("verify optional without ssl", word.place);
     } else if !tls.certificates.is_empty() {
         let message = format!("{what} : certificates are ignored without 'ssl'");
         context.findings.push(Finding::warning(Usage::Arguments, message).at(word.place, ""));
@@ -314,15 +340,24 @@ pub(crate) fn api(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Bind
         endpoints(context, word, &text, "stats socket", &mut draft.bind.endpoints)?;
     }
     options(TABLES, "'stats socket'", context, &mut draft, args)?;
-    // HAProxy 2.6 passes over it too, but who wrote it believes that strangers are kept out.
-    if draft.ssl {
-        context.not_acted_on("ssl of a stats socket", args.place);
+    if draft.ssl || draft.tls.verify != Verify::None {
+        let what = if draft.ssl { "ssl" } else { "verify" };
+        let mut fault = unenforced(what, draft.bind.place, "a stats socket has no TLS");
+        let help = "use a unix socket, and a 'listen' section with TLS that has it as its server";
+        fault.help.push(help.to_owned());
+        return Err(fault);
     }
-    if draft.bind.maxconn.is_some() {
-        context.not_acted_on("maxconn of a stats socket", args.place);
+    let has_file = draft.bind.endpoints.iter().any(|it| matches!(it, Endpoint::Unix(_)));
+    let others = [
+        ("maxconn", draft.bind.maxconn.is_some()),
+        ("accept-proxy", draft.bind.accept_proxy),
+        ("crt", !draft.tls.certificates.is_empty()),
+    ];
+    for (what, _) in others.iter().filter(|(_, is_asked)| *is_asked) {
+        context.not_acted_on(&format!("{what} of a stats socket"), args.place);
     }
-    if draft.bind.accept_proxy {
-        context.not_acted_on("accept-proxy of a stats socket", args.place);
+    if !has_file && draft.bind.permissions != (None, None, None) {
+        context.not_acted_on("mode, user or group of a socket without a file", args.place);
     }
     Ok(draft.bind)
 }
@@ -337,6 +372,9 @@ fn endpoints(
 ) -> Result<(), Fault> {
     let wrong = |message: String| bad(word, format!("'{keyword}' : {message}"));
     let address = address::parse(text, context.environment).map_err(wrong)?;
+    if address.is_multipath {
+        context.not_acted_on("mptcp@", word.place);
+    }
     let is_quic = keyword == "bind"
         && address.foreign.as_deref().is_some_and(|protocol| protocol.starts_with("quic"));
     let takes_datagrams = keyword == "dgram-bind";

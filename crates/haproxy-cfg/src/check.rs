@@ -23,7 +23,7 @@ use crate::model::check::{Checks, Expect, Expected, HttpRequest, Step, StepActio
 use crate::proxy;
 
 /// What is asked of a server.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub enum CheckKind {
     /// The connection stands (and the TLS session, where there is one).
     #[default]

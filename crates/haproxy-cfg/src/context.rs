@@ -11,7 +11,7 @@ use sample::variables::Scope;
 use sample::{Condition, Expression, Format, Makes, Mention, Needs, pattern, variables};
 
 use crate::action::patterns::Target;
-use crate::arguments::{Args, Fault, bad};
+use crate::arguments::{Args, Fault, bad, no_effect};
 use crate::certificate_chain::ExtraFiles;
 use crate::crt_store::Stored;
 use crate::diagnostics::{Consistency, Finding, Usage};
@@ -28,7 +28,7 @@ use crate::model::{Global, When};
 use crate::overlay::{Moment, Overlay};
 use crate::rule::{Answer, SCOPES, list};
 use crate::saved::SavedAddresses;
-use crate::{Environment, NotActedOn, Options};
+use crate::{Environment, Options};
 
 pub(crate) struct Context<'a> {
     pub(crate) environment: &'a dyn Environment,
@@ -36,7 +36,8 @@ pub(crate) struct Context<'a> {
     pub(crate) findings: Vec<Finding>,
     /// Of the tables of keywords.
     pub(crate) indexes: Indexes,
-    pub(crate) not_acted_on: Vec<NotActedOn>,
+    /// Warnings about the lists of `ssl-default-bind-…` and `ssl-default-server-…`, until a line with TLS uses them.
+    pub(crate) default_tls_warnings: [Vec<Finding>; 2],
     /// Keywords of `global` that were there, if only the first of them counts.
     pub(crate) said: Vec<&'static str>,
     /// `global`, once it is read.
@@ -92,8 +93,6 @@ pub(crate) struct Context<'a> {
     pub(crate) overlay: &'a Overlay<'a>,
     /// What it was at each of [`Global::lua_files`].
     pub(crate) lua_moments: Vec<Moment>,
-    /// For [`Global::lua_digests`].
-    pub(crate) lua_digests: BTreeSet<u64>,
     pub(crate) ca_base: Option<PathBuf>,
     pub(crate) crt_base: Option<PathBuf>,
     pub(crate) key_base: Option<PathBuf>,
@@ -141,7 +140,7 @@ impl<'a> Context<'a> {
             options,
             findings: Vec::new(),
             indexes: Indexes::default(),
-            not_acted_on: Vec::new(),
+            default_tls_warnings: Default::default(),
             said: Vec::new(),
             global: Global::default(),
             http_errors: Vec::new(),
@@ -170,7 +169,6 @@ impl<'a> Context<'a> {
             saved: SavedAddresses::default(),
             overlay: environment,
             lua_moments: Vec::new(),
-            lua_digests: BTreeSet::new(),
             ca_base: None,
             crt_base: None,
             key_base: None,
@@ -220,7 +218,7 @@ impl<'a> Context<'a> {
 
     /// A known keyword has no effect.
     pub(crate) fn not_acted_on(&mut self, word: &str, place: Span) {
-        self.not_acted_on.push(NotActedOn { word: word.to_owned(), place });
+        self.findings.push(no_effect(word, place));
     }
 
     /// The name of this host in statistics.

@@ -1,11 +1,14 @@
-//! What haproxy.cfg brings to the crate `findings`: its codes, what HAProxy would say, secrets.
+//! What haproxy.cfg brings to the crate `findings`: its codes, what HAProxy would say, passwords.
 
-use std::borrow::Cow;
+use std::collections::HashSet;
+use std::ops::Range;
 use std::path::Path;
+use std::sync::LazyLock;
 
 use findings::Severity;
 
-use crate::secrets;
+use crate::password;
+use crate::small_sections::KINDS;
 
 findings::family! {
     /// What is wrong with the text itself.
@@ -28,7 +31,9 @@ findings::family! {
         Arguments = "SH0203" "arguments": "An argument is missing, or there is one too many.";
         Value = "SH0204" "value": "The value is not of the right kind, or out of range.";
         Misplaced = "SH0205" "misplaced": "The keyword has no effect in this section.";
-        NotActedOn = "SH0206" "not-acted-on": "The keyword is known, and nothing is done with it.";
+        NotActedOn = "SH0206" "not-acted-on": "The keyword or value is known, and has no effect in Standfast. `zero-warning` does not count this warning; `check --strict` does.";
+        Unenforced = "SH0209" "unenforced": "The line restricts access or sets a security level, and Standfast cannot enforce it. Provide the protection in another way, and remove the keyword.";
+        UnsetSecret = "SH0210" "unset-secret": "A password or key is empty because its variable is unset or empty. The service takes variables from /etc/default/haproxy; a drop-in counts only for the unit that it belongs to.";
         Never = "SH0208" "never": "A condition looks at what is not there when its rule runs: it finds nothing, as in HAProxy.";
         Expression = "SH0207" "expression": "A sample expression, an ACL, a condition or a log format is not understood.";
     }
@@ -105,10 +110,36 @@ impl findings::Language for HaProxy {
     type Code = Code;
     type Class = HaproxyLevel;
     const PROGRAM: &'static str = "haproxy";
-    const MASKS_BY_LINE: bool = true;
+    const NAMING: &'static [&'static str] = &[
+        "frontend",
+        "backend",
+        "listen",
+        "server",
+        "default_backend",
+        "peers",
+        "resolvers",
+        "acl",
+    ];
 
-    fn masked(text: &str) -> Cow<'_, str> {
-        secrets::masked(text)
+    fn is_keyword(word: &str) -> bool {
+        static WORDS: LazyLock<HashSet<&str>> = LazyLock::new(|| {
+            let names = crate::keywords().into_iter().flat_map(|(_, names)| names);
+            names.flat_map(|(name, _)| name.split(' ')).chain(KINDS.iter().copied()).collect()
+        });
+        WORDS.contains(word)
+    }
+
+    /// One names words of the grammar; the other is a text that the file asks to log.
+    fn is_logged_whole(code: Code) -> bool {
+        matches!(
+            code,
+            Code::Usage(Usage::NotActedOn | Usage::Unenforced | Usage::UnsetSecret)
+                | Code::Syntax(Syntax::Message)
+        )
+    }
+
+    fn password(line: &str) -> Option<Range<usize>> {
+        password::of(line)
     }
 
     fn log_line(path: &Path, line: u32, message: &str) -> String {

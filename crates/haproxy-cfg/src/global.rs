@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use sample::variables::{Conditions, Name, Scope};
 
-use self::without_effect::{IDLE, MOOT};
-use crate::arguments::{Args, Fault, bad};
+use self::without_effect::{IDLE, SATISFIED};
+use crate::algorithms::{self, List};
+use crate::arguments::{Args, Fault, bad, unenforced};
 use crate::context::Context;
 use crate::diagnostics::{Finding, Usage};
 use crate::keyword::{Keyword, done, field, ignored, key, listed, place::ANY};
@@ -175,7 +176,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
         Ok(())
     }),
     field("set-dumpable", SWITCH, |it| &mut it.core_dumps),
-    field("insecure-fork-wanted", SWITCH, |it| &mut it.wants_forks),
+    field("insecure-fork-wanted", SWITCH, |it| &mut it.lua.may_fork),
     field("insecure-setuid-wanted", SWITCH, |it| &mut it.wants_setuid),
     field("strict-limits", SWITCH, |it| &mut it.strict_limits),
     field("quiet", ON, |it| &mut it.quiet),
@@ -286,19 +287,24 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
         })
     }),
     key("ssl-default-bind-ciphers", "<ciphers>", ANY, |context, _, args| {
-        set(&mut context.bind_tls.versions.ciphers, args.text("a cipher suite"))
+        let list = List::Ciphers.read(args, &mut context.default_tls_warnings[0]);
+        set(&mut context.bind_tls.versions.ciphers, list)
     }),
     key("ssl-default-bind-ciphersuites", "<ciphers>", ANY, |context, _, args| {
-        set(&mut context.bind_tls.versions.suites, args.text("a cipher suite"))
+        let list = List::Suites.read(args, &mut context.default_tls_warnings[0]);
+        set(&mut context.bind_tls.versions.suites, list)
     }),
     key("ssl-default-bind-curves", "<curves>", ANY, |context, _, args| {
-        set(&mut context.bind_tls.versions.curves, args.text("a curves suite"))
+        let list = List::Curves.read(args, &mut context.default_tls_warnings[0]);
+        set(&mut context.bind_tls.versions.curves, list)
     }),
     key("ssl-default-bind-sigalgs", "<list>", ANY, |context, _, args| {
-        set(&mut context.bind_tls.versions.signatures, args.text(tls::SIGNATURES))
+        let list = List::Signatures.read(args, &mut context.default_tls_warnings[0]);
+        set(&mut context.bind_tls.versions.signatures, list)
     }),
     key("ssl-default-bind-client-sigalgs", "<list>", ANY, |context, _, args| {
-        set(&mut context.bind_tls.versions.client_signatures, args.text(tls::SIGNATURES))
+        let list = List::Signatures.read(args, &mut context.default_tls_warnings[0]);
+        set(&mut context.bind_tls.versions.client_signatures, list)
     }),
     key("ssl-default-bind-options", "<option>…", ANY, |context, _, args| {
         let mut all = std::mem::take(&mut context.bind_tls);
@@ -321,19 +327,24 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
         result
     }),
     key("ssl-default-server-ciphers", "<ciphers>", ANY, |context, _, args| {
-        set(&mut context.server_versions.ciphers, args.text("a cipher suite"))
+        let list = List::Ciphers.read(args, &mut context.default_tls_warnings[1]);
+        set(&mut context.server_versions.ciphers, list)
     }),
     key("ssl-default-server-ciphersuites", "<ciphers>", ANY, |context, _, args| {
-        set(&mut context.server_versions.suites, args.text("a cipher suite"))
+        let list = List::Suites.read(args, &mut context.default_tls_warnings[1]);
+        set(&mut context.server_versions.suites, list)
     }),
     key("ssl-default-server-curves", "<curves>", ANY, |context, _, args| {
-        set(&mut context.server_versions.curves, args.text("a curves suite"))
+        let list = List::Curves.read(args, &mut context.default_tls_warnings[1]);
+        set(&mut context.server_versions.curves, list)
     }),
     key("ssl-default-server-sigalgs", "<list>", ANY, |context, _, args| {
-        set(&mut context.server_versions.signatures, args.text(tls::SIGNATURES))
+        let list = List::Signatures.read(args, &mut context.default_tls_warnings[1]);
+        set(&mut context.server_versions.signatures, list)
     }),
     key("ssl-default-server-client-sigalgs", "<list>", ANY, |context, _, args| {
-        set(&mut context.server_versions.client_signatures, args.text(tls::SIGNATURES))
+        let list = List::Signatures.read(args, &mut context.default_tls_warnings[1]);
+        set(&mut context.server_versions.client_signatures, list)
     }),
     key("ssl-default-server-options", "<option>…", ANY, |context, _, args| {
         let mut versions = std::mem::take(&mut context.server_versions);
@@ -348,6 +359,19 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     key("ssl-server-verify", "none|required", ANY, |context, _, args| {
         put(&mut context.verify_servers, args.choice(&[("none", false), ("required", true)])?)
     }),
+    key("ssl-security-level", "<0..5>", ANY, |context, _, args| {
+        let level = args.number(0..=5)?;
+        let what = format!("ssl-security-level {level}");
+        algorithms::security_level(level, &what, args.place, &mut context.findings)
+    }),
+    key("ssl-provider", "<name>", ANY, |context, _: &mut Global, args| {
+        if joined(args).to_ascii_lowercase().contains("fips") {
+            return Err(unenforced(&args.keyword, args.place, "there is no FIPS mode"));
+        }
+        context.not_acted_on(&args.keyword, args.place);
+        Ok(())
+    })
+    .also(&["ssl-propquery"]),
     field("tune.ssl.cachesize", NUMBER, |it| &mut it.tls.sessions),
     key("tune.ssl.capture-buffer-size", "<bytes>", ANY, |context, _: &mut Global, args| {
         put(&mut context.bind_tls.captured, args.amount(65536)? as usize)
@@ -451,6 +475,20 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
         words(&[("normal", true), ("pre-3.1-bug", false)]),
         |it| &mut it.lua_booleans,
     ),
+    key("tune.lua.openlibs", "all|none|<library>[,…]", ANY, |_, it, args| {
+        let word = args.need("'all', 'none' or a list of libraries")?;
+        let named: Vec<&str> = match word.text.as_str() {
+            "all" => lua::LIBRARIES.to_vec(),
+            "none" => Vec::new(),
+            list => list.split(',').collect(),
+        };
+        if let Some(unknown) = named.iter().find(|name| !lua::LIBRARIES.contains(name)) {
+            let known = listed(&lua::LIBRARIES);
+            return Err(bad(word, format!("'tune.lua.openlibs' knows {known} (got '{unknown}')")));
+        }
+        it.lua.closed = lua::LIBRARIES.into_iter().filter(|name| !named.contains(name)).collect();
+        Ok(())
+    }),
     field("tune.lua.forced-yield", NUMBER, |it| &mut it.lua.forced_yield),
     key("tune.lua.maxmem", "<megabytes>", ANY, |_, it, args| {
         put(&mut it.lua.memory, (args.amount(usize::MAX as u64 >> 20)? as usize) << 20)
@@ -460,7 +498,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     field("tune.lua.task-timeout", TIMEOUT, |it| &mut it.lua.task),
     // ---- dealt with while the text is read ----------------------------------------------------
     done(&["setenv", "presetenv", "unsetenv", "resetenv"], ANY),
-    done(MOOT, ANY).negatable(),
+    done(SATISFIED, ANY).negatable(),
     // ---- known, and without effect here -------------------------------------------------------
     ignored(IDLE, ANY),
 ];
@@ -530,7 +568,7 @@ fn tls_options(
             continue;
         }
         match word.text.as_str() {
-            "ssl-min-ver" => versions.least = Some(tls::version(args)?),
+            "ssl-min-ver" => versions.least = Some(tls::least_version(args)?),
             "ssl-max-ver" => versions.most = Some(tls::version(args)?),
             _ => {
                 let message = format!(

@@ -44,15 +44,34 @@ impl Word {
 /// What is wrong with a line: at which byte, and what.
 pub(crate) type SyntaxError = (usize, String);
 
+/// A word with a variable that is unset or empty.
+pub(crate) struct Unset {
+    /// The name of the variable; of several, the last.
+    pub(crate) name: String,
+    /// The word, which the line may lack if nothing is left of it.
+    pub(crate) word: Word,
+    /// How many words precede it.
+    pub(crate) index: usize,
+}
+
 /// Splits a line. `whole` is its place; `variable` gives the environment.
 pub(crate) fn split(
     line: &str,
     whole: Span,
     variable: &dyn Fn(&str) -> Option<String>,
 ) -> Result<Vec<Word>, SyntaxError> {
+    split_with_unset(line, whole, variable).map(|(words, _)| words)
+}
+
+/// The same, and the words whose variables have no value.
+pub(crate) fn split_with_unset(
+    line: &str,
+    whole: Span,
+    variable: &dyn Fn(&str) -> Option<String>,
+) -> Result<(Vec<Word>, Vec<Unset>), SyntaxError> {
     let bytes = line.as_bytes();
     if !bytes.iter().any(|byte| matches!(byte, b'\'' | b'"' | b'\\' | b'#')) {
-        return Ok(plain(line, whole));
+        return Ok((plain(line, whole), Vec::new()));
     }
     let mut splitter = Splitter {
         line,
@@ -62,6 +81,8 @@ pub(crate) fn split(
         text: Vec::new(),
         start: None,
         unset: false,
+        empty: None,
+        all_unset: Vec::new(),
     };
     // The place of the quote that is open.
     let (mut single, mut double) = (None, None);
@@ -102,7 +123,7 @@ pub(crate) fn split(
         return Err((open, "unmatched quote".to_owned()));
     }
     splitter.end(at);
-    Ok(splitter.words)
+    Ok((splitter.words, splitter.all_unset))
 }
 
 /// Splits a line in which every character stands for itself, as most do.
@@ -150,6 +171,9 @@ struct Splitter<'l> {
     start: Option<usize>,
     /// The word names a variable that is not set and has no default.
     unset: bool,
+    /// The last variable of the word that is unset or empty.
+    empty: Option<String>,
+    all_unset: Vec<Unset>,
 }
 
 impl Splitter<'_> {
@@ -160,14 +184,17 @@ impl Splitter<'_> {
     fn end(&mut self, at: usize) {
         let Some(start) = self.start.take() else { return };
         let is_nothing = std::mem::take(&mut self.unset) && self.text.is_empty();
-        // HAProxy 2.6 has an empty word here, which ends the line.
-        if is_nothing && conditional::WrittenFor::named(self.variable).is_at_least(3, 0) {
-            return;
-        }
         // Bytes of the line are hidden already, those of escapes are not.
         let text = sample::raw::hide(&sample::raw::show(&std::mem::take(&mut self.text)));
         let offset = self.line.get(start..at).and_then(|raw| raw.find(&text));
-        self.words.push(Word { text, place: self.whole.part(start, at - start), offset });
+        let word = Word { text, place: self.whole.part(start, at - start), offset };
+        if let Some(name) = self.empty.take() {
+            self.all_unset.push(Unset { name, word: word.clone(), index: self.words.len() });
+        }
+        // HAProxy 2.6 has an empty word here, which ends the line.
+        if !(is_nothing && conditional::WrittenFor::named(self.variable).is_at_least(3, 0)) {
+            self.words.push(word);
+        }
     }
 
     /// `$NAME`, `${NAME}`, `${NAME-default}`, `${LIST[*]}`: how long it is.
@@ -212,6 +239,9 @@ impl Splitter<'_> {
         let value = (self.variable)(name).or_else(|| default.map(str::to_owned));
         self.unset |= value.is_none();
         let value = value.unwrap_or_default();
+        if value.is_empty() {
+            self.empty = Some(name.to_owned());
+        }
         if !list {
             self.text.extend_from_slice(value.as_bytes());
             return Ok(used);

@@ -10,6 +10,8 @@
 //! | quotes, escapes, variables | `lexer` |
 //! | files, `.if`, sections | `reader`, `conditional` |
 //! | the lines that count, for a comparison | `outline` |
+//! | secrets that a variable leaves empty | `unset` |
+//! | OpenSSL's names of ciphers, curves and signatures | `algorithms` |
 //! | times, sizes, addresses | `arguments`, `address` |
 //! | what a row of a table is, and how lines are read by it | `keyword` |
 //! | plain settings: how the value of a field is read | `value` |
@@ -29,6 +31,7 @@ mod acls;
 mod acme;
 mod action;
 mod address;
+pub mod algorithms;
 mod arguments;
 mod balancing;
 mod bandwidth;
@@ -55,6 +58,7 @@ mod option;
 pub mod outages;
 mod outline;
 mod overlay;
+mod password;
 mod peers;
 mod pem;
 mod proxy;
@@ -63,7 +67,6 @@ mod reply;
 mod resolve;
 mod rule;
 mod saved;
-mod secrets;
 mod sections;
 mod server;
 mod small_sections;
@@ -72,6 +75,7 @@ mod spoe;
 mod stats;
 mod stick_table;
 mod tls;
+mod unset;
 mod users;
 mod value;
 
@@ -80,7 +84,7 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use findings::source::{FileId, SourceMap, Span};
-use findings::{CodeInfo, render};
+use findings::{CodeInfo, Public, render};
 
 pub use certificate_chain::ExtraFiles;
 pub use conditional::{FEATURES, WrittenFor};
@@ -90,7 +94,6 @@ pub use lua_files::{change_list as change_list_for_scripts, proxies as proxies_f
 pub use model::Config;
 pub use outline::Outline;
 pub use saved::{States, publication_line, restore_publication, restore_tls};
-pub use secrets::secrets_of;
 pub use tls::{based, system_authorities};
 
 /// The version that we tell, and that `version_atleast()` compares with unless the file names another one.
@@ -138,15 +141,6 @@ pub struct Options {
     pub only_checks: bool,
 }
 
-/// A keyword that is known and has no effect here.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NotActedOn {
-    /// The keyword with the words that belong to it, as in `option checkcache`.
-    pub word: String,
-    /// Where.
-    pub place: Span,
-}
-
 /// What came of reading.
 #[derive(Clone, Debug)]
 pub struct Loaded {
@@ -156,8 +150,6 @@ pub struct Loaded {
     pub findings: Vec<Finding>,
     /// The text.
     pub sources: SourceMap,
-    /// What was read and is not acted on: to be said at the start.
-    pub not_acted_on: Vec<NotActedOn>,
     zero_warning: bool,
 }
 
@@ -203,10 +195,9 @@ impl Loaded {
     #[must_use]
     pub fn refused_warnings(&self) -> Option<Finding> {
         let strict = self.config.as_ref()?.global.zero_warning || self.zero_warning;
-        // HAProxy 2.6 has no doubt about its version, and starts.
-        let counts = |it: &&Finding| {
-            it.class == HaproxyLevel::Warning && it.code != diagnostics::Syntax::Version.into()
-        };
+        // HAProxy has neither of these warnings, and starts.
+        let own = [diagnostics::Syntax::Version.into(), diagnostics::Usage::NotActedOn.into()];
+        let counts = |it: &&Finding| it.class == HaproxyLevel::Warning && !own.contains(&it.code);
         let first = self.findings.iter().find(counts).filter(|_| strict)?;
         let message = "Some warnings were found and 'zero-warning' is set";
         let mut finding = Finding::error(diagnostics::Consistency::Warned, message);
@@ -214,9 +205,26 @@ impl Loaded {
         Some(finding)
     }
 
-    /// The findings as HAProxy writes them to stderr, a line each (and what explains it below).
+    /// The findings as HAProxy writes them to stderr, a line each (and what explains it below). For a terminal.
     #[must_use]
     pub fn lines(&self, pid: u32) -> String {
+        self.render(pid, None)
+    }
+
+    /// The same without configuration values, for a log.
+    #[must_use]
+    pub fn public_lines(&self, pid: u32) -> String {
+        let mut out = self.render(pid, Some(&Public::new(&self.sources)));
+        if out.contains('…') {
+            let _ = writeln!(
+                out,
+                "[NOTICE]   ({pid}) : config : values are not logged: 'haproxy -c' shows them"
+            );
+        }
+        out
+    }
+
+    fn render(&self, pid: u32, public: Option<&Public<'_, HaProxy>>) -> String {
         let mut out = String::new();
         let refusal = self.refused_warnings();
         for finding in self.findings.iter().chain(&refusal) {
@@ -226,12 +234,13 @@ impl Loaded {
                 HaproxyLevel::Warning => "[WARNING] ",
                 HaproxyLevel::Alert => "[ALERT]   ",
             };
-            let _ = writeln!(
-                out,
-                "{label} ({pid}) : config : {}",
-                render::log_line(finding, &self.sources)
-            );
+            let line = match public {
+                Some(public) => public.line(finding),
+                None => render::line(finding, &self.sources),
+            };
+            let _ = writeln!(out, "{label} ({pid}) : config : {line}");
             for help in &finding.help {
+                let help = public.map_or_else(|| help.clone(), |it| it.text(finding, help));
                 let _ = writeln!(out, "   | {help}");
             }
         }
@@ -240,22 +249,6 @@ impl Loaded {
             let _ = writeln!(
                 out,
                 "[ALERT]    ({pid}) : config : Error(s) found in configuration file : {path}"
-            );
-        }
-        if !self.not_acted_on.is_empty() {
-            let words: Vec<String> = self
-                .not_acted_on
-                .iter()
-                .map(|it| {
-                    let file = self.sources.file(it.place.file);
-                    let line = self.sources.location(it.place).line;
-                    format!("'{}' [{}:{line}]", it.word, file.path().display())
-                })
-                .collect();
-            let _ = writeln!(
-                out,
-                "[NOTICE]   ({pid}) : config : read but not acted on: {}",
-                words.join(", ")
             );
         }
         out

@@ -1,6 +1,5 @@
 //! Files of Lua: they are loaded as soon as `global` is read, since they add words to the language.
 
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -29,7 +28,6 @@ pub(crate) fn load(context: &mut Context<'_>, global: &mut Global) {
     for ((path, arguments, shared, place), moment) in global.lua_files.iter().zip(moments) {
         let loaded = overlay.back_at(moment, || {
             let text = context.environment.read(path).map_err(|error| error.to_string())?;
-            note(context, (&text, arguments));
             let mut host = Loading { context, config: None };
             scripts.load(*shared, &path.to_string_lossy(), &text, arguments, &mut host)
         });
@@ -44,11 +42,6 @@ pub(crate) fn load(context: &mut Context<'_>, global: &mut Global) {
     };
     context.compiler.know_scripts(names(Kind::Fetch), names(Kind::Converter));
     global.scripts = Some(Arc::new(scripts));
-}
-
-/// Adds to [`Global::lua_digests`].
-fn note(context: &mut Context<'_>, part: impl Hash) {
-    context.lua_digests.insert(BuildHasherDefault::<DefaultHasher>::new().hash_one(part));
 }
 
 /// Loads the scripts of the other threads, and runs those of `register_init`: before `chroot` and `user` count, and
@@ -170,7 +163,6 @@ impl lua::Host for Loading<'_, '_> {
         match name {
             "file" => {
                 let content = self.context.environment.read(Path::new(&text(0))).ok();
-                note(self.context, &content);
                 Ok(vec![content.into()])
             }
             "log" => {
@@ -181,7 +173,8 @@ impl lua::Host for Loading<'_, '_> {
             "look up" => {
                 let map = self.context.load_map(&text(0), &text(1))?;
                 let key = args.get(2).and_then(Datum::text).ok_or("a key is needed")?;
-                Ok(vec![map.look_up(&key).map(|found| found.bytes().into_owned()).into()])
+                let found = map.look_up(&key).map_err(|error| error.to_string())?;
+                Ok(vec![found.map(|found| found.bytes().into_owned()).into()])
             }
             "patterns" => change_list(self.context.compiler.lists(), &args).map(|()| Vec::new()),
             "environment" => Ok(vec![self.context.environment.variable(&text(0)).into()]),
@@ -232,7 +225,6 @@ pub(crate) fn action(
     args: &mut Args<'_>,
     word: &Word,
 ) -> Result<Action, Fault> {
-    note(context, &word.text);
     let place = match context.list {
         list::REQUEST => "http-req",
         list::RESPONSE => "http-res",

@@ -63,17 +63,8 @@ pub(crate) static OPTIONS: &[Keyword<Draft>] = &[
     mode!("option httpclose", ConnectionMode::Close),
     mode!("option forceclose", ConnectionMode::Close),
     mode!("option http-tunnel", ConnectionMode::KeepAlive),
-    // Nothing waits for more, and bytes need no pipe between two sockets.
-    done(
-        &[
-            "option http-no-delay",
-            "option splice-auto",
-            "option splice-request",
-            "option splice-response",
-        ],
-        ALL,
-    )
-    .negatable(),
+    // Data is never delayed.
+    done(&["option http-no-delay"], ALL).negatable(),
     switch!("option http-pretend-keepalive", BACK, pretend_keep_alive),
     switch!("option http-buffer-request", ALL, buffer_request),
     switch!("option http-ignore-probes", FRONT, ignore_probes),
@@ -103,8 +94,6 @@ pub(crate) static OPTIONS: &[Keyword<Draft>] = &[
     })
     .negatable(),
     field_in("option tcp-smart-accept", FRONT, SWITCH, |it| &mut it.proxy.options.smart_accept),
-    // It would save one packet, and can cost an answer 40 ms.
-    done(&["option tcp-smart-connect"], BACK).negatable(),
     // ---- headers ------------------------------------------------------------------------------
     key("option forwardfor", FORWARDED, ALL, |context, draft, args| {
         draft.proxy.options.forwarded_for = forwarded(context, args, "x-forwarded-for")?;
@@ -207,6 +196,8 @@ pub(crate) static OPTIONS: &[Keyword<Draft>] = &[
     removed!("srvtimeout", BACK, "timeout server", server),
     // ---- known, and without effect here -------------------------------------------------------
     ignored(&["option log-steps", "option use-small-buffers"], ALL),
+    ignored(&["option splice-auto", "option splice-request", "option splice-response"], ALL),
+    ignored(&["option tcp-smart-connect"], BACK),
 ];
 
 /// The parameters of `option forwarded`.

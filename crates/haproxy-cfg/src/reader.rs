@@ -90,7 +90,7 @@ pub(crate) fn read(paths: &[PathBuf], options: &Options, environment: &dyn Envir
         let finding = Finding::error(Syntax::Version, message);
         findings.push(where_set(finding, [WRITTEN_FOR, &named], &sections));
     }
-    let (mut config, not_acted_on) =
+    let mut config =
         sections::configuration(&sections, options, (&environment, &sources), &mut findings);
     match environment.variable(RELOAD).as_deref() {
         None | Some("") => {}
@@ -110,12 +110,13 @@ pub(crate) fn read(paths: &[PathBuf], options: &Options, environment: &dyn Envir
         invisible::explain(finding, &sources);
     }
     render::sort(&mut findings, &sources);
+    // A line of `defaults` may be judged once for each proxy.
+    findings.dedup_by(|next, last| next.code == Usage::NotActedOn.into() && next == last);
     let wrong = findings.iter().any(|it| it.class == HaproxyLevel::Alert);
     Loaded {
         config: (!wrong).then_some(config),
         findings,
         sources,
-        not_acted_on,
         zero_warning: options.zero_warning,
     }
 }
@@ -229,8 +230,12 @@ impl<'a> Reader<'a> {
                 ".SECTION" => Some(section.unwrap_or_default().to_owned()),
                 _ => environment.variable(name),
             };
-            let words = match lexer::split(line, place, &variable) {
-                Ok(words) => words,
+            let words = match lexer::split_with_unset(line, place, &variable) {
+                Ok((words, unset)) => {
+                    let empty = unset.iter().filter_map(|it| crate::unset::secret(&words, it));
+                    self.findings.extend(empty);
+                    words
+                }
                 Err(_) if self.is_masked => {
                     self.uncertain.push(place);
                     line.split_whitespace().map(|it| Word::made(it, place)).collect()

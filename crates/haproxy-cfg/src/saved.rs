@@ -112,29 +112,9 @@ impl<'a> States<'a> {
         }
     }
 
-    /// There are none.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// Backend and name of the servers that were up, and that nothing had set aside; and whether each was a backup.
-    pub fn serving(&self) -> impl Iterator<Item = ([&'a str; 2], bool)> {
-        /// `srv_op_state`. 1: in a slow start; 2: running.
-        const STATE: usize = 5;
-        /// `srv_admin_state`: the bits of maintenance and drain.
-        const ADMIN: usize = 6;
-        /// `srv_uweight`
-        const WEIGHT: usize = 7;
-        /// Only masters have this one.
-        const BACKUP: usize = 29;
-        let serves = |line: &[&str]| {
-            matches!(line.get(STATE), Some(&("1" | "2")))
-                && line.get(ADMIN) == Some(&"0")
-                && line.get(WEIGHT) != Some(&"0")
-        };
-        let serving = self.0.iter().filter(move |(_, line)| serves(line));
-        serving.map(|(names, line)| (*names, line.get(BACKUP) == Some(&"1")))
+    /// The backend and name of each server.
+    pub fn servers(&self) -> impl Iterator<Item = [&'a str; 2]> {
+        self.0.keys().copied()
     }
 
     /// The columns of one server.

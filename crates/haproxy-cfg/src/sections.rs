@@ -19,8 +19,8 @@ use crate::overlay::Overlay;
 use crate::proxy::Draft;
 use crate::reader::{Line, Prefix, Section};
 use crate::{
-    Environment as _, NotActedOn, Options, WrittenFor, acls, acme, bind, cache, crt_store, fcgi,
-    global, lua_files, option, peers, proxy, resolve, small_sections, stats, users,
+    Environment as _, Options, WrittenFor, acls, acme, bind, cache, crt_store, fcgi, global,
+    lua_files, option, peers, proxy, resolve, small_sections, stats, users,
 };
 
 pub(crate) static GLOBAL: &[&[crate::keyword::Keyword<Global>]] = &[global::KEYWORDS];
@@ -41,7 +41,7 @@ pub(crate) fn configuration(
     options: &Options,
     (environment, sources): (&Overlay<'_>, &SourceMap),
     findings: &mut Vec<Finding>,
-) -> (Config, Vec<NotActedOn>) {
+) -> Config {
     let outside = ExpressionFiles(environment);
     let mut context = Context::new(environment, &outside, options);
     let file = |section: &Section| sources.file(section.head.words[0].place.file).path();
@@ -127,7 +127,6 @@ pub(crate) fn configuration(
         lua_files::initialize(&mut context, &config);
         crate::action::patterns::find_lists(&mut context);
     }
-    config.global.lua_digests = std::mem::take(&mut context.lua_digests);
     context.compiler.number_lists();
     config.public_keys = context.compiler.keys().clone();
     config.lists = context.compiler.lists().to_vec();
@@ -144,7 +143,7 @@ pub(crate) fn configuration(
         None => context.compiler.needs(),
     };
     findings.append(&mut context.findings);
-    (config, context.not_acted_on)
+    config
 }
 
 /// The word that begins a section.

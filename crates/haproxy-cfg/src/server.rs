@@ -228,7 +228,9 @@ static OPTIONS: &[Keyword<Draft>] = &[
     option("namespace", "<name>|*", |context, it, args| {
         set(&mut it.server.namespace, context.namespace(args))
     }),
-    field("proto", text("h1|h2|fcgi", "a protocol"), |it| &mut it.server.protocol),
+    option("proto", "h1|h2|fcgi", |context, it, args| {
+        set(&mut it.server.protocol, crate::bind::protocol(context, args))
+    }),
     field("pool-conn-name", EXPRESSION, |it| &mut it.server.pool_name),
     option("ws", "auto|h1|h2", |_, it, args| {
         it.server.websocket = args.choice(&[
@@ -323,6 +325,9 @@ static OPTIONS: &[Keyword<Draft>] = &[
     field("ssl-reuse", OFF, |it| &mut it.tls.no_reuse),
     field("no-tls-tickets", ON, |it| &mut it.no_tickets),
     field("tls-tickets", OFF, |it| &mut it.no_tickets),
+    // The TLS library never renegotiates.
+    option("no-renegotiate", "", |_, _, _| Ok(())),
+    crate::bind::md5_signature(),
     // ---- known, and without effect here -------------------------------------------------------
     ignored_option("allow-0rtt", ""),
     ignored_option("cc", "<algorithm>"),
@@ -335,9 +340,7 @@ static OPTIONS: &[Keyword<Draft>] = &[
     ignored_option("no-check-reuse-pool", ""),
     ignored_option("npn", "<protocols>"),
     ignored_option("renegotiate", ""),
-    ignored_option("no-renegotiate", ""),
     ignored_option("shard", "<number>"),
-    ignored_option("tcp-md5sig", "<key>"),
 ];
 
 impl Draft {
@@ -378,6 +381,9 @@ impl Draft {
         let what = format!("'server {}/{}'", context.name, self.server.name);
         let wrong = |message: String| bad(word, format!("{what} : {message}"));
         let address = address::parse(&word.text, context.environment).map_err(wrong)?;
+        if address.is_multipath {
+            context.not_acted_on("mptcp@", word.place);
+        }
         self.server.takes_datagrams =
             address.foreign.as_ref().is_some_and(|it| it.starts_with("udp"));
         if let Some(protocol) = address.foreign.filter(|_| !self.server.takes_datagrams) {
@@ -463,6 +469,9 @@ impl Draft {
         if used || server.had_tls || self.verify.is_some() || has_files {
             if !self.tls.versions.settle(&context.server_versions) && used {
                 context.findings.push(tls::overruled(word));
+            }
+            if used {
+                context.findings.append(&mut context.default_tls_warnings[1]);
             }
             self.tls.no_tickets = self.no_tickets.unwrap_or(context.server_no_tickets);
             let default = if context.verify_servers { Verify::Required } else { Verify::None };

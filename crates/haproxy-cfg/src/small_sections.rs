@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use crate::address;
-use crate::arguments::{Args, Fault};
+use crate::arguments::{Args, Fault, unenforced};
 use crate::context::Context;
 use crate::global::socket;
 use crate::keyword::{Keyword, SectionInfo, apply, done, field, ignored, key, place::ANY};
@@ -209,9 +209,8 @@ pub(crate) static RING: &[&[Keyword<Ring>]] = &[&[
     field("format", CHOICE, |it| &mut it.format),
     field("maxlen", COUNT, |it| &mut it.length),
     key("server", "<name> <address> [log-proto legacy|octet-count] [<option>…]", ANY, ring_server),
-    // A server that is away gets its lines later, and lines that no longer fit are dropped.
-    done(&["description", "timeout connect", "timeout server", "timeout client"], ANY),
-    ignored(&["backing-file"], ANY),
+    done(&["description"], ANY),
+    ignored(&["backing-file", "timeout connect", "timeout server", "timeout client"], ANY),
 ]];
 
 /// A `server` of a `ring`.
@@ -292,6 +291,9 @@ pub(crate) static LOG_FORWARD: &[&[Keyword<Forward>]] = &[&[
     }),
     key("dgram-bind", "<address>[,…] [<option>…]", ANY, |context, it, args| {
         let mut bind = bind::line(context, args)?;
+        if bind.tls.is_some() {
+            return Err(unenforced("ssl", bind.place, "there is no TLS for datagrams"));
+        }
         for endpoint in &mut bind.endpoints {
             if let Endpoint::Ip(address) = endpoint {
                 *endpoint = Endpoint::Datagram(*address);

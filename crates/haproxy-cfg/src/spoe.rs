@@ -12,7 +12,7 @@ use sample::variables::{Name, Scope};
 use crate::arguments::{Args, Fault, bad};
 use crate::context::Context;
 use crate::diagnostics::{Consistency, Finding, HaproxyLevel, Syntax};
-use crate::keyword::{Keyword, SectionInfo, apply, field, key, place::ANY};
+use crate::keyword::{Keyword, SectionInfo, apply, field, ignored, key, place::ANY};
 use crate::lexer::{self, Word};
 use crate::log;
 use crate::model::Name as Named;
@@ -98,8 +98,7 @@ static AGENT: &[&[Keyword<Agent>]] = &[&[
     key("max-waiting-frames", "<number>", ANY, |_, it, args| {
         put(&mut it.engine.most_waiting, args.number(1..=u32::MAX)? as usize)
     }),
-    // Answers come over the connection of their question: this has nothing to do.
-    key("option async", "", ANY, |_, _, _| Ok(())).negatable(),
+    ignored(&["option async"], ANY),
     key("register-var-names", "<name> …", ANY, |_, it, args| {
         it.engine.registered.extend(args.rest().iter().map(|word| word.text.as_str().into()));
         Ok(())

@@ -8,7 +8,8 @@ use x509::{ocsp, tidy_pem};
 
 use crate::Environment;
 use crate::acme::{self, AcmeOptions};
-use crate::arguments::{Args, Fault, bad};
+use crate::algorithms::List;
+use crate::arguments::{Args, Fault, bad, no_effect};
 use crate::context::Context;
 use crate::crt_store;
 use crate::diagnostics::{Consistency, Finding, HaproxyLevel, Usage};
@@ -17,10 +18,7 @@ use crate::lexer::Word;
 use crate::model::bind::{Certificate, Listed, OwnTls, PemFile, Versions};
 use crate::pem::{first_certificate, lacks_root, readable_certificates, without_damage};
 use crate::reader::Prefix;
-use crate::value::{CHOICE, FILE, ON, ON_OFF, PROTOCOLS, put, set, text};
-
-/// What follows `sigalgs` and its siblings.
-pub(crate) const SIGNATURES: &str = "a list of signature algorithms";
+use crate::value::{CHOICE, FILE, ON, ON_OFF, PROTOCOLS, put, set};
 
 /// A line that may allow only some versions, ciphers and curves.
 pub(crate) trait HasVersions {
@@ -31,19 +29,26 @@ pub(crate) trait HasVersions {
 /// The options for that: `bind` and `server` lines have them, and the lines of a `crt-list`.
 pub(crate) const fn limits<T: HasVersions>() -> [Keyword<T>; 7] {
     [
-        field("ciphers", text("<ciphers>", "a cipher suite"), |it: &mut T| {
-            &mut it.limits().ciphers
+        option("ciphers", "<list>", |context, it, args| {
+            set(&mut it.limits().ciphers, List::Ciphers.read(args, &mut context.findings))
         }),
-        field("ciphersuites", text("<ciphers>", "a cipher suite"), |it: &mut T| {
-            &mut it.limits().suites
+        option("ciphersuites", "<list>", |context, it, args| {
+            set(&mut it.limits().suites, List::Suites.read(args, &mut context.findings))
         }),
-        field("curves", text("<curves>", "a curve suite"), |it: &mut T| &mut it.limits().curves),
-        field("sigalgs", text("<list>", SIGNATURES), |it: &mut T| &mut it.limits().signatures),
-        field("client-sigalgs", text("<list>", SIGNATURES), |it: &mut T| {
-            &mut it.limits().client_signatures
+        option("curves", "<list>", |context, it, args| {
+            set(&mut it.limits().curves, List::Curves.read(args, &mut context.findings))
+        }),
+        option("sigalgs", "<list>", |context, it, args| {
+            set(&mut it.limits().signatures, List::Signatures.read(args, &mut context.findings))
+        }),
+        option("client-sigalgs", "<list>", |context, it, args| {
+            set(
+                &mut it.limits().client_signatures,
+                List::Signatures.read(args, &mut context.findings),
+            )
         }),
         option("ssl-min-ver", "<version>", |_, it, args| {
-            set(&mut it.limits().least, version(args))
+            set(&mut it.limits().least, least_version(args))
         }),
         option("ssl-max-ver", "<version>", |_, it, args| set(&mut it.limits().most, version(args))),
     ]
@@ -89,7 +94,9 @@ static OPTIONS: &[Keyword<OwnTls>] = &[
     field("verify", CHOICE, |it| &mut it.verify),
     field("ca-file", FILE, |it| &mut it.authorities),
     field("crl-file", FILE, |it| &mut it.revoked),
-    field("ecdhe", text("<curve>", "a named curve"), |it| &mut it.versions.curves),
+    option("ecdhe", "<curve>", |context, it, args| {
+        set(&mut it.versions.curves, List::Curves.read(args, &mut context.findings))
+    }),
     ignored_option("allow-0rtt", ""),
     field("ca-verify-file", FILE, |it| &mut it.unnamed_authorities),
     field("no-ca-names", ON, |it| &mut it.no_names),
@@ -109,6 +116,17 @@ pub(crate) fn version(args: &mut Args<'_>) -> Result<u8, Fault> {
         ("TLSv1.2", 12),
         ("TLSv1.3", 13),
     ])
+}
+
+/// `ssl-min-ver`
+pub(crate) fn least_version(args: &mut Args<'_>) -> Result<u8, Fault> {
+    let written = args.peek().unwrap_or_default();
+    let least = version(args)?;
+    if least < 12 {
+        let warning = no_effect(&format!("ssl-min-ver {written}"), args.place);
+        args.warnings.push(warning.help("only TLS 1.2 and 1.3 are supported"));
+    }
+    Ok(least)
 }
 
 /// `no-sslv3`, `no-tlsv10`, `force-tlsv12` and the like; `false` if it is none of them.

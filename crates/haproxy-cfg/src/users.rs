@@ -52,7 +52,7 @@ fn user(context: &mut Context<'_>, it: &mut Draft, args: &mut Args<'_>) -> Resul
     while let Some(word) = args.word() {
         match word.text.as_str() {
             "password" => {
-                // An empty one, as of a variable that is not set, lets nobody in.
+                // An empty one lets nobody in.
                 let empty = word.with_text("");
                 let hash = args.word().unwrap_or(&empty);
                 if let Some(objection) = Password::objection(&hash.text) {
@@ -64,7 +64,6 @@ fn user(context: &mut Context<'_>, it: &mut Draft, args: &mut Args<'_>) -> Resul
                 }
                 user.password = Password::Hashed(Hash::new(hash.text.clone()));
             }
-            // It may be empty, as a variable that is not set.
             "insecure-password" => {
                 let password = args.word().map_or("", |word| word.text.as_str());
                 if password.is_empty() {
@@ -93,7 +92,6 @@ pub(crate) fn empty_password(word: &Word) -> Finding {
     Finding::warning(Usage::Value, "the password is empty: whoever knows this user's name gets in")
         .class(HaproxyLevel::Notice)
         .at(word.place, "")
-        .help("is it a variable that is not set?")
 }
 
 /// Reads a section, and those of the same name that follow it before any other list: HAProxy ignores only their heads.

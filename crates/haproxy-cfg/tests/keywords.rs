@@ -1,5 +1,5 @@
-//! No keyword is forgotten: what the model holds somebody reads, and what HAProxy knows works here or stands in
-//! docs/compatibility.md with its reason.
+//! No keyword is forgotten: what the model holds somebody reads, and what HAProxy knows works here, gets a warning, or
+//! is listed in docs/compatibility.md with its reason.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -92,9 +92,7 @@ fn what_haproxy_knows_works_or_has_a_reason() {
     let works = |word: &str, place: &str| {
         let tables = own.iter().filter(|(name, _)| name.starts_with(place));
         let mut names = tables.flat_map(|(_, names)| names);
-        names.any(|(name, acted_on)| {
-            *acted_on && (*name == word || name.split(' ').next() == Some(word))
-        })
+        names.any(|(name, _)| *name == word || name.split(' ').next() == Some(word))
     };
     let mut missing = BTreeSet::new();
     let mut part = "";

@@ -1,5 +1,7 @@
 //! What a haproxy.cfg means, and what is said about it.
 
+#[path = "language/no_effect.rs"]
+mod no_effect;
 #[path = "language/numbers.rs"]
 mod numbers;
 #[path = "language/order.rs"]
@@ -8,6 +10,8 @@ mod order;
 mod overdue;
 #[path = "language/state_file.rs"]
 mod state_file;
+#[path = "language/unset.rs"]
+mod unset;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -152,7 +156,7 @@ fn messages_have_the_form_that_tools_look_for() {
         "[ALERT]    (42) : config : parsing [a.cfg:2] : unknown keyword 'chrot' in 'global' section; did you mean 'chroot' maybe ?\n",
         "parsing [a.cfg:8] : error detected while parsing an 'http-request deny' condition : no such ACL : 'foo'",
         "parsing [a.cfg:9] : Proxy 'a': unable to find required default_backend: 'b'",
-        "[NOTICE]   (42) : config : read but not acted on: '51degrees-data-file' [a.cfg:3]\n",
+        "[WARNING]  (42) : config : parsing [a.cfg:3] : '51degrees-data-file' has no effect here\n",
     ] {
         assert!(lines.contains(part), "{part}\nis not in\n{lines}");
     }
@@ -545,7 +549,7 @@ fn a_log_format_may_ask_for_what_is_not_known_here() {
         let loaded = read(&format!("listen a\n mode http\n bind :80\n log-format %[{fetch}]"));
         assert!(loaded.config.is_some(), "{}", loaded.lines(1));
         let name = fetch.split(',').next().expect("a name");
-        assert!(loaded.not_acted_on.iter().any(|it| it.word.starts_with(name)), "{name}");
+        assert!(no_effect::named(&loaded).iter().any(|(_, it)| it.starts_with(name)), "{name}");
     }
 }
 
@@ -555,7 +559,7 @@ fn options_that_servers_for_logs_and_names_do_not_take_are_named() {
         for (name, value) in [("send-proxy", ""), ("socks4", "127.0.0.1:1080"), ("namespace", "n")]
         {
             let loaded = read(&format!("{start} s tcp@127.0.0.1:514 {name} {value}"));
-            let is_named = loaded.not_acted_on.iter().any(|it| it.word.starts_with(name));
+            let is_named = no_effect::named(&loaded).iter().any(|(_, it)| it.starts_with(name));
             assert!(is_named, "{start} {name}");
         }
     }
@@ -564,7 +568,7 @@ fn options_that_servers_for_logs_and_names_do_not_take_are_named() {
 #[test]
 fn options_that_peers_do_not_take_are_named() {
     let loaded = read("peers a\n server s 127.0.0.1:1024 namespace n socks4 127.0.0.1:1080");
-    let named: Vec<_> = loaded.not_acted_on.iter().map(|it| it.word.as_str()).collect();
+    let named: Vec<_> = no_effect::named(&loaded).into_iter().map(|(_, what)| what).collect();
     assert_eq!(named, ["namespace of a peer", "socks4 of a peer"]);
 }
 

@@ -346,8 +346,7 @@ impl Head {
 
     /// The path, without the query.
     pub fn path(&self) -> &[u8] {
-        let all = self.path_and_query();
-        all.iter().position(|&b| b == b'?').map_or(all, |at| &all[..at])
+        url::path(self.target())
     }
 
     /// What follows the first `?`; `None` without one.

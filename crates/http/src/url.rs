@@ -20,6 +20,69 @@ pub fn path_and_query(target: &[u8]) -> &[u8] {
     rest.iter().position(|&byte| matches!(byte, b'/' | b'?')).map_or(b"", |at| &rest[at..])
 }
 
+/// The path of a request's target, without the query.
+pub fn path(target: &[u8]) -> &[u8] {
+    let all = path_and_query(target);
+    all.iter().position(|&byte| byte == b'?').map_or(all, |at| &all[..at])
+}
+
+/// The target with its path in normal form (RFC 3986, 6.2.2) and without empty segments; none if it is in that form already.
+/// There may be several, because servers disagree on whether `%2F` is a slash, and on whether `..` removes an empty segment.
+pub fn normal_forms(target: &[u8]) -> Vec<Vec<u8>> {
+    let (path, mut forms) = (path(target), Vec::new());
+    if is_normal(path) {
+        return forms;
+    }
+    let start = target.len() - path_and_query(target).len();
+    let apply = |steps: &[&str], path: Option<Vec<u8>>| {
+        steps.iter().try_fold(path?, |path, how| normalize(&path, how, true))
+    };
+    let (merge, dot, dots) = ("path-merge-slashes", "path-strip-dot", "path-strip-dotdot");
+    for decodes_slash in [false, true] {
+        let decoded = escapes(path, false, |out, escape, byte| {
+            match is_unreserved(byte) || decodes_slash && byte == b'/' {
+                true => out.push(byte),
+                false => out.extend(escape.iter().map(u8::to_ascii_uppercase)),
+            }
+        });
+        let normal =
+            [[merge, dot, dots], [dot, dots, merge]].map(|steps| apply(&steps, decoded.clone()));
+        for normal in normal.into_iter().flatten() {
+            let form = [&target[..start], &normal, &target[start + path.len()..]].concat();
+            if form != target && !forms.contains(&form) {
+                forms.push(form);
+            }
+        }
+    }
+    forms
+}
+
+/// Whether the path has a `..` segment in any spelling, and so may leave the directory that it starts with.
+pub fn has_parent_segment(target: &[u8]) -> bool {
+    let decoded = escapes(path(target), false, |out, _, byte| out.push(byte)).unwrap_or_default();
+    decoded.split(|byte| *byte == b'/').any(|segment| segment == b"..")
+}
+
+/// Whether [`normal_forms`] would change nothing.
+fn is_normal(path: &[u8]) -> bool {
+    !(0..path.len()).any(|at| match path[at..] {
+        [b'/', b'/', ..] | [b'/', b'.'] | [b'/', b'.', b'.'] => true,
+        [b'/', b'.', b'/', ..] | [b'/', b'.', b'.', b'/', ..] => true,
+        [b'%', high, low, ..] => unescaped(high, low)
+            .is_some_and(|byte| is_unreserved(byte) || byte == b'/' || high.max(low) >= b'a'),
+        _ => false,
+    })
+}
+
+fn is_unreserved(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || b"-._~".contains(&byte)
+}
+
+/// The byte that two hexadecimal digits stand for.
+fn unescaped(high: u8, low: u8) -> Option<u8> {
+    Some((char::from(high).to_digit(16)? * 16 + char::from(low).to_digit(16)?) as u8)
+}
+
 /// The target without scheme and host, for a server that gets them in another way.
 pub(crate) fn without_host(request: &Head) -> Cow<'_, [u8]> {
     let target = request.target();
@@ -213,7 +276,7 @@ pub fn normalize(target: &[u8], how: &str, strong: bool) -> Option<Vec<u8>> {
             out.extend(escape.iter().map(u8::to_ascii_uppercase));
         })?,
         "percent-decode-unreserved" => escapes(target, strong, |out, escape, byte| {
-            if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+            if is_unreserved(byte) {
                 out.push(byte);
             } else {
                 out.extend_from_slice(escape);
@@ -257,9 +320,10 @@ fn escapes(
     let mut at = 0;
     while at < target.len() {
         if target[at] == b'%' {
-            let digit = |at: usize| (*target.get(at)? as char).to_digit(16);
-            if let (Some(high), Some(low)) = (digit(at + 1), digit(at + 2)) {
-                write(&mut out, &target[at..at + 3], (high * 16 + low) as u8);
+            if let [_, high, low, ..] = target[at..]
+                && let Some(byte) = unescaped(high, low)
+            {
+                write(&mut out, &target[at..at + 3], byte);
                 at += 3;
                 continue;
             }
@@ -310,6 +374,29 @@ mod tests {
             let request =
                 Head::request(method.as_bytes(), target.as_bytes(), crate::Version::Http11);
             assert_eq!(with_path(&request, None, Some(b"c")), with_query.as_bytes());
+        }
+    }
+
+    #[test]
+    fn the_normal_forms_of_a_target() {
+        for (target, wanted) in [
+            ("/%61dmin", "/admin"),
+            ("//admin?a=//%61", "/admin?a=//%61"),
+            ("/x/../admin", "/admin"),
+            ("/../.././admin/.", "/admin/"),
+            ("/x/%2e%2E//%41/..", "/"),
+            ("http://h//a/./b?c", "http://h/a/b?c"),
+            ("/caf%c3%a9%zz%", "/caf%C3%A9%zz%"),
+            ("/x/..%2Fadmin", "/admin"),
+            ("/a%2Fb/../admin", "/admin /a/admin"),
+            ("/./admin//../x", "/x /admin/x"),
+            ("/", ""),
+            ("*", ""),
+            ("/.well-known/a..b/.../%20%2561%C3%?//", ""),
+        ] {
+            let forms = normal_forms(target.as_bytes()).join(&b' ');
+            assert_eq!(String::from_utf8_lossy(&forms), wanted, "{target}");
+            assert_eq!(is_normal(path(target.as_bytes())), wanted.is_empty(), "{target}");
         }
     }
 

@@ -49,23 +49,13 @@ pub(crate) fn piece(line: &str, at: usize) -> Option<(Piece, usize)> {
     }
 }
 
-/// How long the unquoted word at the start of `text` is. `${NAME}` that nobody defined is part of
-/// the word, though it has braces.
+/// How long the unquoted word at the start of `text` is.
 fn word_length(text: &str) -> usize {
     let bytes = text.as_bytes();
     let mut i = 0;
     while let Some(length) = bytes[i..].iter().position(|b| TELLING[usize::from(*b)]) {
         i += length;
         match bytes[i] {
-            b'$' if bytes.get(i + 1) == Some(&b'{') => {
-                let inner = bytes[i + 2..]
-                    .iter()
-                    .position(|b| matches!(b, b'}' | b'{' | b'"') || b.is_ascii_whitespace());
-                match inner {
-                    Some(length) if bytes[i + 2 + length] == b'}' => i += length + 2,
-                    _ => return i + 1,
-                }
-            }
             b'{' if template_length(&text[i..]).is_some() => {
                 i += template_length(&text[i..]).unwrap_or(1) - 1;
             }
@@ -84,7 +74,7 @@ const TELLING: [bool; 256] = {
     let mut byte = 0;
     while byte < 256 {
         let b = byte as u8;
-        telling[byte] = is_space_byte(b) || matches!(b, b'$' | b'{' | b'}' | b'"');
+        telling[byte] = is_space_byte(b) || matches!(b, b'{' | b'}' | b'"');
         byte += 1;
     }
     telling
@@ -216,7 +206,7 @@ mod tests {
         assert_eq!(pieces("a{b} \"c {d}\"e"), ["a", "{", "b", "}", "<c {d}>", "e"]);
         assert_eq!(pieces(" u\"v\"w 'q r'"), ["u", "<v>", "w", "'q", "r'"]);
         assert_eq!(pieces("\"\" \"a"), ["<>", "<a>"]);
-        assert_eq!(pieces("x${A}y ${B ${"), ["x${A}y", "$", "{", "B", "$", "{"]);
+        assert_eq!(pieces("x${A}y ${B ${"), ["x$", "{", "A", "}", "y", "$", "{", "B", "$", "{"]);
         assert_eq!(pieces("a\tb\r"), ["a", "b"]);
         assert_eq!(
             pieces("p {{ x }} {{y}}/24 a{% z %}b{"),

@@ -13,7 +13,6 @@
 #![forbid(unsafe_code)]
 
 pub mod adverts;
-pub mod arguments;
 mod bytes;
 mod checker;
 pub mod checks;
@@ -24,6 +23,7 @@ mod lexer;
 mod load;
 pub mod lower;
 pub mod model;
+mod nesting;
 pub mod pair;
 mod parser;
 pub mod passing;

@@ -236,6 +236,7 @@ fn part(model: &Model, share: Share) -> Cow<'_, Model> {
             address_vmacs: model.address_vmacs.clone(),
             announcements: model.announcements.clone(),
             sync_groups: model.sync_groups.clone(),
+            needs_ipvs: !model.virtual_servers.is_empty(),
             ..Model::default()
         }),
         Share::Balancer => Cow::Owned(Model {

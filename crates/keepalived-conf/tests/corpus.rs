@@ -143,15 +143,11 @@ fn findings(path: &Path, machine: &Machine) -> (Vec<Diagnostic>, findings::sourc
 
 /// Files for which our status differs, and why. First with the scripts missing, then present.
 const DIFFERENT: &[(&str, Option<u8>, Option<u8>, &str)] = &[
-    ("036.conf", Some(5), Some(6), BRACES),
     ("055.conf", Some(6), Some(6), INTERFACE),
     ("071.conf", None, Some(6), INTERFACE),
     ("077.conf", None, Some(5), VOID),
 ];
 
-const BRACES: &str = "`interface ${interface}` without such a definition: Keepalived takes the \
-    braces for a block, so that the interface lacks its argument, and stops with 2. We take \
-    `${interface}` for a word that was not replaced, report it and read on";
 const INTERFACE: &str = "Keepalived stops at an interface that does not exist before it looks at the \
     scripts; here nobody looked at interfaces, so the scripts decide";
 const VOID: &str =

@@ -386,7 +386,7 @@ fn allowed(keyword: &Keyword, d: &Diagnostic) -> bool {
             | "unicast_ttl"
             | "check_unicast_src"
             | "vrf" => language(Language::Conflict),
-            "vrrp_sync_group" | "group" => language(Language::NoEffect),
+            "vrrp_sync_group" | "group" | "bindto" => language(Language::NoEffect),
             _ => false,
         },
     }

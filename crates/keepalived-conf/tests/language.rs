@@ -71,7 +71,7 @@ fn surplus_and_missing_braces_are_reported_and_survived() {
     assert_eq!(shape("{ a\n}\n{ b } }\nc"), "a; b; c");
     assert_eq!(said("a {\nb"), ["unclosed-block a {"]);
     let lost = "vrrp_instance A {\n  virtual_ipaddress {\n    10.0.0.1\n}\nvrrp_instance B {\n}\n";
-    assert_eq!(shape(lost), "vrrp_instance A {virtual_ipaddress {10.0.0.1}}; vrrp_instance B {}");
+    assert_eq!(shape(lost), "vrrp_instance A {virtual_ipaddress {10.0.0.1}; vrrp_instance B}");
     let loaded = text(lost);
     assert_eq!(findings(&loaded), ["unclosed-block vrrp_instance A {"]);
     let labels: Vec<&str> =
@@ -82,11 +82,6 @@ fn surplus_and_missing_braces_are_reported_and_survived() {
         "vrrp_instance A {interface eth0}; vrrp_script x {}"
     );
     assert_eq!(said("vrrp_instance A\n  interface eth0\n}"), ["missing-brace "]);
-    // What follows belongs to the block around it: there is no block, and no brace is missing.
-    assert_eq!(
-        shape("vrrp_instance A {\n  track_interface eth0\n  priority 10\n}"),
-        "vrrp_instance A {track_interface eth0; priority 10}"
-    );
 }
 
 #[test]
@@ -173,7 +168,7 @@ fn predefined_names() {
 
 #[test]
 fn undefined_names_stay_and_are_explained() {
-    assert_eq!(shape("router_id ${NOPE}"), "router_id ${NOPE}");
+    assert_eq!(shape("router_id ${NOPE}"), "router_id $ {NOPE}");
     assert_eq!(said("router_id ${NOPE}"), ["undefined-definition ${NOPE}"]);
     assert!(said("script \"/bin/x $1 ${HOME}\"").is_empty());
     let late = text("x ${A}\n$A=1\ny ${A}");
@@ -409,42 +404,68 @@ fn a_brace_within_a_value_opens_no_block() {
     let with_a_comment = password.replace("12{4", "12{\"4");
     assert!(shape(&with_a_comment).ends_with("priority 5}"));
     let closed = "virtual_server 192.0.2.1 80 {\n lb_algo rr{4}\n quorum 2\n}";
-    assert_eq!(shape(closed), "virtual_server 192.0.2.1 80 {lb_algo rr {4}; quorum 2}");
+    assert_eq!(shape(closed), "virtual_server 192.0.2.1 80 {lb_algo rr; 4}; quorum 2");
 
     let at_the_end =
         "vrrp_instance V {\n interface eth0 {\n virtual_router_id 5\n}\nglobal_defs {\n}";
-    assert_eq!(
-        shape(at_the_end),
-        "vrrp_instance V {interface eth0; virtual_router_id 5}; global_defs {}"
-    );
-    assert_eq!(said(at_the_end), ["unexpected-brace {"]);
+    assert_eq!(shape(at_the_end), "vrrp_instance V {interface eth0; virtual_router_id 5}");
+    assert_eq!(said(at_the_end), ["unexpected-brace {", "unclosed-block global_defs"]);
 }
 
 #[test]
-fn a_block_that_lacks_its_end_takes_no_lines_that_keepalived_runs() {
-    for (slip, read) in [
-        ("authentication {\n track_script {\n c\n }", "authentication {track_script {c}}"),
-        ("authentication {\n {\n auth_pass a\n }", "authentication {auth_pass a}"),
-        ("nopreempt {", "nopreempt {}"),
+fn slips_in_braces_are_read_as_keepalived_reads_them_and_reported() {
+    for (slip, read, code) in [
+        (
+            "track_script c",
+            "{track_script c {priority 5; authentication; auth_pass p}; nopreempt}",
+            "missing-brace",
+        ),
+        (
+            "track_scripts {\n c\n }",
+            "{track_scripts; c}; priority 5; authentication; auth_pass p; nopreempt",
+            "unexpected-brace",
+        ),
+        (
+            "dev ${X}",
+            "{dev $; X}; priority 5; authentication; auth_pass p; nopreempt",
+            "unexpected-brace",
+        ),
+        (
+            "track_script {\n c",
+            "{track_script {c; priority 5; authentication; auth_pass p}; nopreempt}",
+            "unclosed-block",
+        ),
     ] {
-        let input = format!("vrrp_instance V {{\n {slip}\n virtual_ipaddress {{\n a\n }}\n}}\n");
-        let expected = format!("vrrp_instance V {{{read}; virtual_ipaddress {{a}}}}");
-        assert_eq!(shape(&input), expected);
-        assert_eq!(shape(&format!("{input}SSL {{\n}}")), format!("{expected}; SSL {{}}"));
-        assert_eq!(said(&input).last().unwrap(), "unclosed-block vrrp_instance V {");
+        let input = format!(
+            "vrrp_instance V {{\n {slip}\n priority 5\n authentication {{\n auth_pass p\n }}\n nopreempt\n}}\n"
+        );
+        assert_eq!(shape(&input), format!("vrrp_instance V {read}"));
+        assert!(said(&input)[0].starts_with(code), "{slip}: {:?}", said(&input));
     }
-    let farm = |check: &str| {
-        let others = "real_server b {\n}\nreal_server c {\n}";
-        shape(&format!("virtual_server v {{\nreal_server a {{\n{check}\n}}\n{others}\n}}"))
-    };
     assert_eq!(
-        farm("TCP_CHECK {"),
-        "virtual_server v {real_server a {TCP_CHECK {}; real_server b {}}; real_server c {}}"
+        shape(
+            "virtual_server v {\nreal_server a {\nTCP_CHECK\n}\nreal_server b {\n}\nreal_server c {\n}\n}"
+        ),
+        "virtual_server v {real_server a {TCP_CHECK {}; real_server b}; real_server c {}}"
     );
     assert_eq!(
-        farm("TCP_CHECK {\n{\n}\nweight 2"),
-        "virtual_server v {real_server a {TCP_CHECK {}; weight 2}; real_server b {}; real_server c {}}"
+        shape("vrrp_scrip s {\nvrrp_instance V {\n}\n"),
+        "vrrp_scrip s {}; vrrp_instance V {}"
     );
+}
+
+#[test]
+fn each_process_skips_the_blocks_of_the_others_by_their_braces() {
+    let farm = "virtual_server v {\n quorum 2\n}\n";
+    assert_eq!(
+        shape(&format!("vrrp_instance V {{\n track_script c\n}}\n{farm}")),
+        "vrrp_instance V {track_script c {}; virtual_server v; quorum 2}; virtual_server v {quorum 2}"
+    );
+    let mail = shape("global_defs {\n notification_email a\n}\nvrrp_instance V {\n}\n");
+    assert!(mail.ends_with("; vrrp_instance V {}"), "{mail}");
+    let unclosed = "virtual_server v {\n quorum 2\nvrrp_script s {\n}\nvrrp_instance V {\n}\n";
+    assert!(!shape(unclosed).contains("vrrp_instance V {"), "{}", shape(unclosed));
+    assert_eq!(said(unclosed).last().unwrap(), "unclosed-block vrrp_script");
 }
 
 #[test]
@@ -497,4 +518,12 @@ fn a_name_that_is_no_utf8_does_not_disturb_a_pattern() {
     let pattern = format!("{}/*.conf", root.display());
     let found = findings::files::RealFiles.glob(&pattern);
     assert_eq!(found, [root.join("a.conf"), root.join("\u{fffd}.conf")]);
+}
+
+#[test]
+fn an_unset_environment_variable_is_an_error_also_in_quotes() {
+    let files = MemoryFiles::new().with("c", "auth_pass \"${_ENV WORD}\"\n");
+    let loaded = keepalived_conf::load(&files, "c".as_ref(), &keepalived_conf::Options::default());
+    let said: Vec<_> = loaded.diagnostics.iter().map(|it| (it.severity, &*it.message)).collect();
+    assert_eq!(said, [(findings::Severity::Error, "the environment has no variable WORD")]);
 }

@@ -362,52 +362,16 @@ fn definition_before_use() {
 }
 
 #[test]
-fn a_takeover_that_a_script_tells_to_a_cloud_is_not_hurried() {
+fn fast_takeover_is_off_unless_the_file_turns_it_on() {
     let is_fast = |before: &str, lines: &str| {
         read(&(before.to_owned() + &router(lines))).model.vrrp[0].fast_takeover
     };
-    let (peer, script) = ("unicast_peer {\n 192.0.2.9\n }\n", "notify_master /bin/true\n");
-    let both = format!("{peer}{script}");
-    assert!(is_fast("", peer) && is_fast("", script) && !is_fast("", &both));
-    assert!(!is_fast("vrrp_sync_group G {\n group {\n V\n }\n notify /bin/true\n}\n", peer));
-    for (kind, fast) in [("notify", false), ("vrrp_notify", false), ("lvs_notify", true)] {
-        for reader in [format!("{kind}_fifo_script /bin/f"), String::new()] {
-            let fifo = format!("global_defs {{\n {kind}_fifo /run/f\n {reader}\n}}\n");
-            assert_eq!((is_fast(&fifo, peer), is_fast(&fifo, "")), (fast, true), "{fifo}");
-        }
-    }
-    assert!(is_fast("", &format!("{both}fast_takeover")));
-    assert!(is_fast("global_defs {\n vrrp_fast_takeover on\n}\n", &both));
-}
-
-#[test]
-fn who_bears_interruptions_is_not_hurried() {
-    let is_fast =
-        |lines: &str, after: &str| read(&(router(lines) + after)).model.vrrp[0].fast_takeover;
-    assert!(is_fast("down_timer_adverts 3", "") && !is_fast("down_timer_adverts 4", ""));
-    assert!(is_fast("down_timer_adverts 4\nfast_takeover", ""));
-    for (line, fast) in [("eth0 1.5", false), ("eth0 0 1.5", true), ("eth1 1.5", true)] {
-        assert_eq!(is_fast("", &format!("interface_up_down_delays {{\n {line}\n}}\n")), fast);
-    }
-}
-
-#[test]
-fn a_takeover_of_addresses_on_another_link_is_not_hurried() {
-    for (lines, device, fast) in [
-        ("", "eth0", true),
-        ("", "lo", true),
-        ("use_vmac", "vrrp.5", true),
-        ("", "eth1", false),
-        ("use_vmac\nuse_vmac_addr", "eth1", false),
-        ("fast_takeover", "eth1", true),
-    ] {
-        let advertised = router(lines).replace("/24", &format!("/24 dev {device}"));
-        let excluded =
-            format!("{lines}\nvirtual_ipaddress_excluded {{\n 192.0.2.2 dev {device}\n }}");
-        for text in [advertised, router(&excluded)] {
-            assert_eq!(read(&text).model.vrrp[0].fast_takeover, fast, "{text}");
-        }
-    }
+    let for_all = "global_defs {\n vrrp_fast_takeover on\n}\n";
+    assert!(!is_fast("", ""));
+    assert!(is_fast("", "fast_takeover on"));
+    assert!(is_fast("", "down_timer_adverts 4\nfast_takeover"));
+    assert!(is_fast(for_all, ""));
+    assert!(!is_fast(for_all, "fast_takeover off"));
 }
 
 #[test]
@@ -437,14 +401,6 @@ fn one_id_twice_without_an_interface() {
     let lowered = read(&texts.concat());
     let said = "`red` and `blue` both are IPv4 virtual router 5 without an interface";
     assert_eq!(lowered.model.vrrp[1].broken.as_deref(), Some(said));
-}
-
-#[test]
-fn an_unknown_block_is_skipped_as_a_whole() {
-    let lowered = read(&router("foo {\n bar 1\n priority 7\n }\nadvert_int 3"));
-    assert_eq!(codes(&lowered), [Language::UnknownKeyword]);
-    let i = &lowered.model.vrrp[0];
-    assert_eq!((i.priority.get(), i.advert_interval, i.vips.len()), (100, ms(3000), 1));
 }
 
 #[test]
@@ -617,13 +573,6 @@ fn a_backslash_behind_a_keyword_does_not_stop_the_start() {
     let loaded = load_text(&router("notify_fault \\\n /bin/n"), &Options::default());
     let lowered = lower(&loaded.tree, &BuiltinNames);
     assert_eq!(codes(&lowered), [Language::UnknownKeyword; 2]);
-}
-
-#[test]
-fn an_unknown_block_tells_that_keepalived_loses_what_follows() {
-    let tells = |text: &str| read(text).diagnostics[0].help.iter().any(|it| it.contains("ends `"));
-    assert!(tells(&router("track_scripts {\n s\n }")));
-    assert!(!tells("vrrp_scripts s {\n}\n"));
 }
 
 #[test]

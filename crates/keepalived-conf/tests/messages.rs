@@ -1,6 +1,7 @@
 //! How findings look.
 
-use findings::render::{Style, json, log_line, summary, text, whole};
+use findings::Public;
+use findings::render::{Style, json, summary, text, whole};
 use keepalived_conf::diagnostic::{Balancing, Diagnostic, Keepalived};
 use keepalived_conf::lower::{BuiltinNames, lower};
 use keepalived_conf::{Options, load_text};
@@ -42,11 +43,10 @@ error[SF0101]: a `}` is missing
 4 | }
   | - this one closes it, though it is indented further left
 5 | vrrp_instance B {
-  | ------------- this block can only stand outside all others
+  | ------------- this block cannot stand in it
   |
-  = help: write a `}` before it; it is read as if there were one
-  = help: Keepalived reads on in the open block: mend all nodes before one
-          changes
+  = help: its lines count for the open block, and its `}` ends that, as in
+          Keepalived
 ",
     );
 }
@@ -127,10 +127,6 @@ fn comments_behind_secrets_stay() {
     assert_eq!(shown("auth_pass \"a # ậ\" # b"), "auth_pass \"* # ***\" # b");
     assert_eq!(shown("auth_pass a b#c # d"), "auth_pass * *#* # d");
     assert_eq!(shown("auth_pass #abc"), "auth_pass #***");
-    assert_eq!(shown("auth-pass abc"), "auth-pass ***");
-    assert_eq!(shown("AUTH_PAS abc"), "AUTH_PAS ***");
-    assert_eq!(shown("key x abc"), "key x ***");
-    assert_eq!(shown("key abc"), "key ***");
     assert_eq!(shown("key /etc/key.pem"), "key /etc/key.pem");
     assert_eq!(shown("webhook https://a.example/T0/B1 # x"), "webhook https://a.example/***** # x");
     assert_eq!(shown("webhook https://a.example # x"), "webhook https://a.example # x");
@@ -139,136 +135,47 @@ fn comments_behind_secrets_stay() {
     assert_eq!(shown("smtp_login lb1 \"x y\" # b"), "smtp_login lb1 \"* *\" # b");
     assert_eq!(shown("key 1 abc # b"), "key 1 *** # b");
     assert_eq!(shown("auth_hmac { key 1 abc } # b"), "auth_hmac { key 1 *** } # b");
-    assert_eq!(
-        whole::<Keepalived>("$A=ab # c\n$DB_PWD=d\n$E=f\nauth_pass ${A}g\n", &[]),
-        "$A=** # c\n$DB_PWD=*\n$E=f\nauth_pass *{*}*\n"
-    );
+    assert_eq!(whole::<Keepalived>("@a #key 1 xy\nkey 1 file:/a"), "@a #key 1 **\nkey 1 file:/a\n");
+}
+
+fn findings_of(line: &str) -> (Vec<Diagnostic>, findings::source::SourceMap) {
+    let input = format!("vrrp_instance A {{\nauthentication {{\n{line}\n}}\n}}\n");
+    let loaded = load_text(&input, &Options::default());
+    ([lower(&loaded.tree, &BuiltinNames).diagnostics, loaded.diagnostics].concat(), loaded.sources)
 }
 
 #[test]
-fn secrets_in_templates_and_in_lines_that_are_commented_out() {
-    for text in [
-        "@standfast smtp_login lb1 XX",
-        " @standfast webhook https://a.example/XX",
-        "@^a key 1 XX",
-        " # @a password XX",
-        "!webhook https://a.example/XX",
-        "$LOGIN=smtp_login lb1 XX",
-        "webhook https://a.example?XX",
-    ] {
-        assert_eq!(whole::<Keepalived>(text, &[]), text.replace("XX", "**") + "\n");
-    }
-    for (text, uses) in [
-        ("#$A=XX", "auth_pass $A"),
-        ("$lb1_A=XX\n$lb1_B=x", "auth_pass ${${_INSTANCE}_A}"),
-        ("~LST({n, p}, {1, XX}, {2, XX}) $I", "priority $n\nauth_pass ${p}${n}"),
-        ("$A=XX\n~SEQ(i, 2) ~LST(p, XX) $I", "~LST(q, $A) key 1 ${p}${q}"),
-    ] {
-        assert_eq!(whole::<Keepalived>(text, &[uses]), text.replace("XX", "**") + "\n");
-    }
-    assert!(!whole::<Keepalived>("webhook https://me:XX@a.example/", &[]).contains("XX"));
-    let composed = whole::<Keepalived>("$A_1=XX\n$B=x\nauth_pass ${A_${i}}", &[]);
-    assert!(composed.starts_with("$A_1=**\n$B=x\n"), "{composed}");
-}
-
-#[test]
-fn a_secret_behind_a_misspelt_keyword_is_not_shown() {
-    for text in [
-        "webhok https://a.example/XX",
-        "@a Web-Hook https://a.example/XX",
-        "webhook_url https://a.example/XX",
-        "webhook = https://a.example/XX",
-        "webhook: https://a.example/XX",
-        "smtp_logn me XX",
-        "smtp_password XX",
-        "pasword XX",
-        "auht_pass XX",
-        "kye 1 XX",
-        "api_token XX",
-        "api_tokn XX",
-        "api_read_token \"XX\"",
-        "api_token \"/etc/token\"",
-        "webhook_secret XX",
-        "webhook_secrt XX",
-        "scirpt \"/bin/mysqladmin -pXX ping\"",
-        "path /health?token=XX",
-        "alert https://me:XX@a.example/",
-        "# keep it so",
-        "webhook_secret /etc/secret",
-        "api_token /data/Keepalived/api.token",
-        "chk_pass weight 20",
-    ] {
-        assert_eq!(whole::<Keepalived>(text, &[]), text.replace("XX", "**") + "\n");
-    }
-    let defined = whole::<Keepalived>("$HOOK=https://a.example/XX", &["webhook $HOOK"]);
-    assert!(!defined.contains("XX"), "{defined}");
-}
-
-#[test]
-fn a_token_that_a_definition_puts_in_place_of_its_file_is_not_shown() {
-    let text =
-        "$A=XX\n$B=/etc/token\n$C=XX\napi_token $A\napi_read_token $B\nwebhook_secret \"${C}\"\n";
-    assert_eq!(whole::<Keepalived>(text, &[]), text.replace("XX", "**"));
-}
-
-#[test]
-fn the_line_of_an_included_token_or_key_is_masked() {
-    for secret in ["0a".repeat(16), "Zq+7/".repeat(8) + "=", format!("whsec_{}", "Zq7".repeat(11))]
-    {
-        assert_eq!(whole::<Keepalived>(&secret, &[]), "*".repeat(secret.len()) + "\n");
-    }
-    for line in ["check_of_the_service_on_port_8080\n", "/usr/local/libexec/keepalived/check2\n"] {
-        assert_eq!(whole::<Keepalived>(line, &[]), line);
-    }
-}
-
-/// With a look behind each brace this would take hours.
-#[test]
-fn a_secret_behind_a_line_full_of_braces_is_masked() {
-    for unit in ["{", "a)"] {
-        let line = unit.repeat(100_000) + " password XX";
-        assert!(whole::<Keepalived>(&line, &[]).ends_with(" password **\n"));
-    }
-}
-
-#[test]
-fn no_finding_quotes_a_secret() {
-    for line in [
-        "auth_pass Pa$$geheim",
-        "auth_pass=geheim",
-        "AUTH-PASS=geheim",
-        "password=geheim",
-        "smtp_login=me geheim",
-        "$A=geheim\nauth_pass=$A",
-        "$A=geheim\nauth_pass:x${A}y",
-        "$A=geheim\n$B=auth_pass=$A\n$B",
-        "~LST(p, geheim) auth_pass=$p",
-        "~LST(p, geheim1234) auth_pass $p",
-        "auth_pass a}geheim",
-        "$PASS=a$geheim\nauth_pass $PASS",
-        "$A=a$geheim\nauth_pass $A",
-        "$A=a$geheim\n$B=b${A}\nauth_pass ${B}",
-    ] {
-        let input = format!("vrrp_instance A {{\nauthentication {{\n{line}\n}}\n}}\n");
-        let loaded = load_text(&input, &Options::default());
-        let findings =
-            [lower(&loaded.tree, &BuiltinNames).diagnostics, loaded.diagnostics].concat();
-        let mut told = json(&findings, &loaded.sources);
-        for finding in &findings {
-            told += &log_line(finding, &loaded.sources);
-            told += &text(finding, &loaded.sources, Style::default());
-        }
+fn no_finding_quotes_a_password() {
+    for line in ["auth_pass Pa$$geheim", "auth_pass a}geheim"] {
+        let (findings, sources) = findings_of(line);
+        let mut told = json(&findings, &sources);
+        told.extend(findings.iter().map(|it| text(it, &sources, Style::default())));
         assert!(told.contains("******") && !told.contains("geheim"), "{told}");
     }
 }
 
 #[test]
-fn stars_do_not_tell_which_word_is_the_secret() {
-    let told = |word: &str| shown(&format!("auth_pass a${word}\n"));
-    for word in ["defined", "not", "line", "pass"] {
-        assert!(told(word).contains("*` is not defined"), "{}", told(word));
-        assert_eq!(told(word), told(&"x".repeat(word.len())));
+fn the_log_has_no_configuration_value() {
+    for line in [
+        "auth_pass Pa$$geheim",
+        "auth_pass=geheim",
+        "auth_type geheim",
+        "geheim7",
+        "$A=geheim\nauth_pass:x${A}y",
+        "$A=geheim\n$B=auth_pass=$A\n$B",
+        "$A=geheim\nauth_type x${A}",
+        "~LST(p, geheim) auth_pass=$p",
+        "$A=a$geheim\n$B=b${A}\nauth_pass ${B}",
+        "}\nnotify /bin/a root root geheim\npriority geheim\nauthentication {",
+    ] {
+        let (findings, sources) = findings_of(line);
+        let told: String = findings.iter().map(|it| Public::new(&sources).line(it)).collect();
+        assert!(told.contains('…') && !told.contains("geheim"), "{line}: {told}");
     }
+    let (findings, sources) = findings_of("auth_pas geheim");
+    let told: Vec<_> = findings.iter().map(|it| Public::new(&sources).line(it)).collect();
+    let expected = "(keepalived.conf: Line 3) unknown keyword `auth_pas` in `authentication`";
+    assert!(told.iter().any(|it| it == expected), "{told:?}");
 }
 
 #[test]
@@ -299,7 +206,7 @@ fn the_record_for_programs() {
     "name": "unclosed-block",
     "severity": "error",
     "keepalived": true,
-    "message": "`a` is not closed",
+    "message": "a `}` is missing",
     "place": {
       "path": "keepalived.conf",
       "line": 1,

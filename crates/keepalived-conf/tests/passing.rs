@@ -101,6 +101,7 @@ fn each_role_gets_its_share() {
         ssl: None,
         virtual_server_groups: Vec::new(),
         virtual_servers: Vec::new(),
+        needs_ipvs: true,
         ..whole.clone()
     };
     assert_eq!(failover, expected);

@@ -61,10 +61,6 @@ fn derailed(messages: &str) -> bool {
         .any(|sign| messages.contains(sign))
 }
 
-/// `${NAME}` that stands for nothing: Keepalived takes the braces for a block and is lost; we take
-/// it for a word that was not replaced.
-const PLACEHOLDERS: [&str; 1] = ["117.conf"];
-
 #[test]
 fn the_same_words_are_unknown() {
     let Some(folder) = folder() else { return };
@@ -73,9 +69,6 @@ fn the_same_words_are_unknown() {
     for line in table.lines().skip(1) {
         let columns: Vec<&str> = line.split('\t').collect();
         let (file, messages) = (columns[0], columns[7]);
-        if PLACEHOLDERS.contains(&file) {
-            continue;
-        }
         let (theirs, ours) = (theirs(messages), ours(&folder.join(file)));
         let same = if derailed(messages) {
             // Of an unknown block we tell the head, and nothing of what follows from it.

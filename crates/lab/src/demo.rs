@@ -134,7 +134,8 @@ fn configuration(number: usize, subject: &Subject) -> String {
         return ours.to_owned();
     }
     let [definition, line] = SCRIPT;
-    definition.to_owned() + &ours.replace("track_proxy", line)
+    let common = ours.split_inclusive('\n').filter(|it| !it.contains("fast_takeover"));
+    definition.to_owned() + &common.collect::<String>().replace("track_proxy", line)
 }
 
 /// What HAProxy's users set on a node that does not have the virtual IP yet.

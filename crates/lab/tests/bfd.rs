@@ -210,7 +210,8 @@ fn stand_still(ours: &Subject) -> Outcome {
     let mut lab = Lab::build_for(Plan { nodes: 2, links: 2 }, &[ours, ours])?;
     for (number, priority, weight) in [(1, 110, -20), (2, 100, -1)] {
         let path = session(ours, number).replace(" 10\n", " 900\n");
-        let router = router(priority, &format!("track_bfd {{\n    path weight {weight}\n  }}"));
+        let tracks = format!("fast_takeover on\n  track_bfd {{\n    path weight {weight}\n  }}");
+        let router = router(priority, &tracks);
         let conf = format!("{path}{router}").replace("multiplier 3", "multiplier 2");
         lab.start(number, ours, &conf.replace("advert_int 0.2", "advert_int 1"))?;
         let ready = if number == 1 { "Entering MASTER STATE" } else { "is watched by BFD" };
@@ -327,7 +328,7 @@ fn cut(first: &Subject, second: &Subject) -> Outcome {
 /// than the neighbour of a `bfd_instance` waits.
 fn replace_vmacs(ours: &Subject) -> Outcome {
     let mut lab = Lab::build_for(Plan { nodes: 2, links: 2 }, &[ours, ours])?;
-    let watched = |priority| router(priority, "").replace("int 0.2", "int 0.4");
+    let watched = |priority| router(priority, "fast_takeover on").replace("int 0.2", "int 0.4");
     let path = |number| session(ours, number).replace("multiplier 3", "multiplier 10");
     let with_vmacs = |name: &str| {
         let other = |vrid: u8| {

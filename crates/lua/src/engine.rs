@@ -439,6 +439,15 @@ impl State {
                 let text = format!("local {STANDARD} = {STANDARD}; {text}");
                 lua.load(text).set_name(format!("={CLASS}{name})")).call::<()>(inner.clone())?;
             }
+            inner.raw_set("may_fork", settings.may_fork)?;
+            let loaded: Table = lua.globals().raw_get::<Table>("package")?.raw_get("loaded")?;
+            for name in &settings.closed {
+                lua.globals().raw_set(*name, Value::Nil)?;
+                loaded.raw_set(*name, Value::Nil)?;
+            }
+            if settings.closed.contains(&"package") {
+                lua.globals().raw_set("require", Value::Nil)?;
+            }
             Ok((lua, inner))
         };
         let (lua, inner) = make().map_err(|error| describe(&error))?;
@@ -550,7 +559,8 @@ impl State {
                 function.call::<()>(())
             })?;
         }
-        Ok(())
+        let _busy = lock(&self.busy);
+        self.inner.raw_set("is_initialized", true).map_err(|error| describe(&error))
     }
 
     /// What was put into a list by scripts; it is empty then.

@@ -43,12 +43,13 @@ pub(crate) fn call(name: &str, args: &[Datum]) -> Option<Answer> {
             Err(why) => vec![Datum::Nil, Datum::Nil, why.into()],
         }),
         "match regex" => {
-            held(args.first()).ok_or_else(|| "a regex is needed".to_owned()).map(|regex| {
+            held(args.first()).ok_or_else(|| "a regex is needed".to_owned()).and_then(|regex| {
                 let subject = args.get(1).and_then(Datum::text).unwrap_or_default();
-                let Ok(Some(groups)) = regex.groups(&subject, 0) else { return vec![Datum::Nil] };
+                let groups = regex.groups(&subject, 0).map_err(|error| error.to_string())?;
+                let Some(groups) = groups else { return Ok(vec![Datum::Nil]) };
                 // As in HAProxy the list ends before the first group that took no part.
                 let ranges = groups.iter().map_while(Clone::clone);
-                vec![Datum::list(ranges.map(|range| subject[range].into()))]
+                Ok(vec![Datum::list(ranges.map(|range| subject[range].into()))])
             })
         }
         _ => return None,

@@ -38,6 +38,10 @@ pub const IS_THERE: bool = cfg!(feature = "engine");
 /// What [`Step::Failed`] says of a module that HAProxy would have loaded: the function fails only here.
 pub const ONLY_IN_C: &str = "is there, but modules in C are not supported";
 
+/// The standard libraries that `tune.lua.openlibs` may leave out.
+pub const LIBRARIES: [&str; 8] =
+    ["table", "io", "os", "string", "math", "utf8", "package", "debug"];
+
 /// What a script asks of its surroundings.
 pub trait Host {
     /// Answers a call by its name.
@@ -115,6 +119,10 @@ pub struct Settings {
     pub task: Option<Duration>,
     /// `lua-prepend-path`: patterns, and whether they are for `package.cpath`.
     pub paths: Vec<(String, bool)>,
+    /// The [`LIBRARIES`] that scripts do not get.
+    pub closed: Vec<&'static str>,
+    /// `insecure-fork-wanted`: programs may be started after the configuration is loaded, too.
+    pub may_fork: bool,
 }
 
 impl Default for Settings {
@@ -127,6 +135,8 @@ impl Default for Settings {
             service: usual,
             task: None,
             paths: Vec::new(),
+            closed: Vec::new(),
+            may_fork: false,
         }
     }
 }

@@ -333,3 +333,38 @@ fn done_does_nothing_before_the_proxy_runs() {
     let scripts = load("core.register_init(function() core.done() error('goes on') end)");
     assert!(scripts.initialize(1, &mut Echo).unwrap_err().contains("goes on"));
 }
+
+#[test]
+fn programs_are_started_after_the_load_only_if_that_is_wanted() {
+    let text = "assert(os.execute('true'))
+        core.register_init(function() assert(io.popen('true')):close() end)
+        local execute = os.execute
+        core.register_action('run', { 'http-req' }, function()
+            return tostring(execute('true')) .. ' ' .. tostring(io.popen('true') ~= nil)
+        end)";
+    for (may_fork, result) in [(false, "nil false"), (true, "true true")] {
+        let mut scripts = Scripts::new(Settings { may_fork, ..Settings::default() });
+        scripts.load(true, "test.lua", text.as_bytes(), &[], &mut Echo).unwrap();
+        scripts.initialize(1, &mut Echo).unwrap();
+        assert_eq!(run(&scripts, "run").0, Step::Done(vec![result.into()]));
+    }
+}
+
+#[test]
+fn closed_libraries_cannot_be_reached() {
+    let load = |closed: &[&'static str], text: &str| {
+        let mut scripts = Scripts::new(Settings { closed: closed.into(), ..Settings::default() });
+        scripts.load(true, "test.lua", text.as_bytes(), &[], &mut Echo).unwrap();
+        scripts
+    };
+    load(
+        &["os", "io"],
+        "assert(not (os or io or package.loaded.io or pcall(require, 'os')) and math)",
+    );
+    let bare = load(
+        &crate::LIBRARIES,
+        "assert(not (table or io or os or string or math or utf8 or package or debug or require))
+        core.register_action('bare', { 'http-req' }, function() core.msleep(1) return 'ran' end)",
+    );
+    assert_eq!(run(&bare, "bare").0, Step::Done(vec!["ran".into()]));
+}

@@ -1,8 +1,8 @@
 //! Scheduling of notification scripts: in order for each subject, in parallel for different
-//! subjects, with limits.
+//! subjects, with limits. Scripts of instances and groups only pass through: they are finished here once started.
 //!
-//! When a rack fails, hundreds of real servers have something to tell at once. They have a budget of
-//! their own, so that instances and virtual servers do not wait for them.
+//! When a rack fails, hundreds of real servers have something to report at once. They have a budget of
+//! their own, so that virtual servers do not wait for them.
 //!
 //! A reload may replace a subject by one of another name whose scripts act on the same thing, such as an
 //! address. So the scripts of a removed subject run before all others of its class.
@@ -16,8 +16,6 @@ use crate::event::Subject;
 const PATIENCE: Duration = Duration::from_secs(5);
 /// Maximum number of running scripts of a class, slow ones included.
 const MOST_RUNNING: usize = 512;
-/// However late the next item is, the running one has this fraction of the patience: quick ones keep their order.
-const HEAD_START: u32 = 10;
 
 /// Queues by subject. Only one item of a subject is running; the next one follows after
 /// [`Delivery::finished`].
@@ -33,10 +31,7 @@ pub(crate) struct Delivery<T> {
 
 #[derive(Debug)]
 struct Lane<T> {
-    /// Each with the time when it came.
-    items: VecDeque<(T, Instant)>,
-    /// When its first item was started. Until then the others have waited for the budget, not for this one.
-    opened: Option<Instant>,
+    items: VecDeque<T>,
     /// Since when its item is running.
     running: Option<Instant>,
 }
@@ -99,19 +94,10 @@ impl<T> Delivery<T> {
     /// Appends an item. If more than `most` are queued that a later one follows, the oldest of the
     /// longest queue is returned: it belongs to the subject whose scripts hang. The last item of a
     /// subject is never dropped, because it tells the current state.
-    pub(crate) fn push(
-        &mut self,
-        subject: &Subject,
-        item: T,
-        most: usize,
-        now: Instant,
-    ) -> Option<(Subject, T)> {
-        let lane = self.lanes.entry(subject.clone()).or_insert_with(|| Lane {
-            items: VecDeque::new(),
-            opened: None,
-            running: None,
-        });
-        lane.items.push_back((item, now));
+    pub(crate) fn push(&mut self, subject: &Subject, item: T, most: usize) -> Option<(Subject, T)> {
+        let empty = || Lane { items: VecDeque::new(), running: None };
+        let lane = self.lanes.entry(subject.clone()).or_insert_with(empty);
+        lane.items.push_back(item);
         if lane.running.is_none() && lane.items.len() == 1 {
             self.class(subject).ready.push_back(subject.clone());
         }
@@ -125,7 +111,7 @@ impl<T> Delivery<T> {
             return None;
         }
         let (longest, lane) = self.lanes.iter_mut().max_by_key(|(_, lane)| lane.items.len())?;
-        let (item, _) = lane.items.pop_front()?;
+        let item = lane.items.pop_front()?;
         self.waiting -= 1;
         Some((longest.clone(), item))
     }
@@ -149,9 +135,8 @@ impl<T> Delivery<T> {
         let class = [&mut self.services, &mut self.servers].into_iter().find(open)?;
         let subject = class.ready.remove(class.turn(now).ok()?)?;
         let lane = self.lanes.get_mut(&subject)?;
-        let (item, _) = lane.items.pop_front()?;
+        let item = lane.items.pop_front()?;
         lane.running = Some(now);
-        lane.opened.get_or_insert(now);
         class.running.push(now);
         self.waiting -= 1;
         Some((subject, item))
@@ -183,26 +168,16 @@ impl<T> Delivery<T> {
 
     /// A subject's item could not be run now: it is the next one again.
     pub(crate) fn put_back(&mut self, subject: &Subject, item: T) {
-        if let Some(lane) = self.lanes.get_mut(subject)
-            && let Some(began) = lane.running
-        {
-            lane.items.push_front((item, began));
+        if let Some(lane) = self.lanes.get_mut(subject) {
+            lane.items.push_front(item);
             self.waiting += 1;
         }
         self.finished(subject);
     }
 
-    /// Until when the next item of this subject waits for the running one, if there are both: until that one has run
-    /// for `patience`, or it has itself waited so long. Otherwise the delays would add up when a link flaps.
-    /// Real servers wait for their budget too often to tell who has kept them waiting.
-    pub(crate) fn patience_ends(&self, subject: &Subject, patience: Duration) -> Option<Instant> {
-        let lane = self.lanes.get(subject)?;
-        let (started, &(_, came)) = (lane.running?, lane.items.front()?);
-        let since = match subject {
-            Subject::RealServer { .. } => started,
-            _ => came.max(lane.opened?).min(started),
-        };
-        Some((since + patience).max(started + patience / HEAD_START))
+    /// Whether an item of this subject is queued.
+    pub(crate) fn has_waiting(&self, subject: &Subject) -> bool {
+        self.lanes.get(subject).is_some_and(|lane| !lane.items.is_empty())
     }
 
     /// Whether nothing is queued or running.
@@ -217,7 +192,7 @@ impl<T> Delivery<T> {
         self.waiting = 0;
         let mut taken = Vec::new();
         for (subject, lane) in &mut self.lanes {
-            taken.extend(lane.items.drain(..).map(|(item, _)| (subject.clone(), item)));
+            taken.extend(lane.items.drain(..).map(|item| (subject.clone(), item)));
         }
         self.lanes.retain(|_, lane| lane.running.is_some());
         taken
@@ -229,7 +204,7 @@ mod tests {
     use super::*;
 
     fn subject(name: &str) -> Subject {
-        Subject::Instance(name.into())
+        Subject::VirtualServer(name.into())
     }
 
     fn server(number: usize) -> Subject {
@@ -244,8 +219,8 @@ mod tests {
     fn what_is_put_back_is_the_next_one() {
         let (mut delivery, now) = (Delivery::new(), Instant::now());
         let a = subject("a");
-        delivery.push(&a, 1, 10, now);
-        delivery.push(&a, 2, 10, now);
+        delivery.push(&a, 1, 10);
+        delivery.push(&a, 2, 10);
         assert_eq!(delivery.next(8, now), Some((a.clone(), 1)));
         delivery.put_back(&a, 1);
         assert_eq!(delivery.next(8, now), Some((a.clone(), 1)));
@@ -260,7 +235,7 @@ mod tests {
         let (mut delivery, now) = (Delivery::new(), Instant::now());
         let a = subject("a");
         for n in 0..3 {
-            assert_eq!(delivery.push(&a, n, 10, now), None);
+            assert_eq!(delivery.push(&a, n, 10), None);
         }
         for n in 0..3 {
             assert_eq!(delivery.next(8, now), Some((a.clone(), n)));
@@ -277,7 +252,7 @@ mod tests {
         let (a, b, c) = (subject("a"), subject("b"), subject("c"));
         for n in 0..2 {
             for s in [&a, &b, &c] {
-                delivery.push(s, n, 10, now);
+                delivery.push(s, n, 10);
             }
         }
         assert_eq!(delivery.next(2, now), Some((a.clone(), 0)));
@@ -291,18 +266,18 @@ mod tests {
 
     #[test]
     fn beyond_the_bound_the_longest_lane_loses_its_oldest_and_nobody_the_last() {
-        let (mut delivery, now) = (Delivery::new(), Instant::now());
+        let mut delivery = Delivery::new();
         let (a, b) = (subject("a"), subject("b"));
         for n in 0..4 {
-            assert_eq!(delivery.push(&b, n, 3, now), None);
+            assert_eq!(delivery.push(&b, n, 3), None);
         }
-        assert_eq!(delivery.push(&a, 10, 3, now), None);
-        assert_eq!(delivery.push(&a, 11, 3, now), Some((b.clone(), 0)));
-        assert_eq!(delivery.push(&b, 4, 3, now), Some((b, 1)));
+        assert_eq!(delivery.push(&a, 10, 3), None);
+        assert_eq!(delivery.push(&a, 11, 3), Some((b.clone(), 0)));
+        assert_eq!(delivery.push(&b, 4, 3), Some((b, 1)));
         assert_eq!(delivery.take_waiting().len(), 5);
         assert!(delivery.is_idle());
         for n in 0..5_000 {
-            assert_eq!(delivery.push(&server(n), n, 0, now), None);
+            assert_eq!(delivery.push(&server(n), n, 0), None);
         }
         assert_eq!(delivery.take_waiting().len(), 5_000);
     }
@@ -310,9 +285,9 @@ mod tests {
     #[test]
     fn a_virtual_server_does_not_wait_for_its_real_servers() {
         let (mut delivery, now) = (Delivery::new(), Instant::now());
-        (0..100).for_each(|n| assert_eq!(delivery.push(&server(n), n, 1_000, now), None));
+        (0..100).for_each(|n| assert_eq!(delivery.push(&server(n), n, 1_000), None));
         assert_eq!(all_of(&mut delivery, 8, now), (0..8).collect::<Vec<_>>());
-        delivery.push(&Subject::VirtualServer("v".into()), 100, 1_000, now);
+        delivery.push(&Subject::VirtualServer("v".into()), 100, 1_000);
         assert_eq!(all_of(&mut delivery, 8, now), [100]);
     }
 
@@ -320,10 +295,10 @@ mod tests {
     fn a_removed_subject_goes_first_but_not_for_ever() {
         let (mut delivery, now) = (Delivery::new(), Instant::now());
         for (subject, item) in [(0, 0), (0, 1), (1, 2)] {
-            delivery.push(&server(subject), item, 10, now);
+            delivery.push(&server(subject), item, 10);
         }
         delivery.let_finish(&server(0), now);
-        delivery.push(&subject("a"), 3, 10, now);
+        delivery.push(&subject("a"), 3, 10);
         assert_eq!(all_of(&mut delivery, 8, now), [3, 0]);
         delivery.finished(&server(0));
         assert_eq!(all_of(&mut delivery, 8, now), [1]);
@@ -332,32 +307,9 @@ mod tests {
     }
 
     #[test]
-    fn the_delays_of_slow_items_do_not_add_up() {
-        let began = Instant::now();
-        // When items that never end are started, which have come at these times; in ms.
-        let starts = |subject: Subject, came: &[u64], first: u64| {
-            let at = |ms| began + Duration::from_millis(ms);
-            let mut delivery = Delivery::new();
-            for ms in came {
-                delivery.push(&subject, (), 10, at(*ms));
-            }
-            let (mut now, mut starts) = (at(first), Vec::new());
-            while delivery.next(8, now).is_some() {
-                starts.push((now - began).as_millis());
-                now = delivery.patience_ends(&subject, PATIENCE).unwrap_or(now);
-                delivery.finished(&subject);
-            }
-            starts
-        };
-        assert_eq!(starts(subject("a"), &[0, 1000, 2000, 2000], 0), [0, 5000, 7000, 7500]);
-        assert_eq!(starts(subject("a"), &[0, 1000], 20_000), [20_000, 25_000], "after others");
-        assert_eq!(starts(server(0), &[0, 0, 0], 0), [0, 5000, 10_000]);
-    }
-
-    #[test]
     fn who_hangs_gives_way() {
         let (mut delivery, began) = (Delivery::new(), Instant::now());
-        (0..20).for_each(|n| assert_eq!(delivery.push(&server(n), n, 1_000, began), None));
+        (0..20).for_each(|n| assert_eq!(delivery.push(&server(n), n, 1_000), None));
         assert_eq!(delivery.deadline(8, began), Some(began));
         assert_eq!(all_of(&mut delivery, 8, began), (0..8).collect::<Vec<_>>());
         assert_eq!(delivery.deadline(8, began), Some(began + PATIENCE));

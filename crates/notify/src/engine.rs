@@ -50,6 +50,8 @@ pub(crate) enum Command {
     },
     /// Another process is about to take our place.
     InterruptChecks,
+    /// All STOP notifications have been sent.
+    ConfirmStop,
 }
 
 /// Why a process was started.
@@ -142,8 +144,10 @@ pub(crate) struct Engine {
     loss_followed: bool,
     /// Checks were interrupted, and their end is not reported yet.
     ends_checks: bool,
-    /// STOP was told: a proxy that leaves now is not being restarted by a script.
-    told_stop: bool,
+    /// When the first STOP came. A proxy that leaves after it is not being restarted by a script.
+    first_stop: Option<Instant>,
+    /// [`Report::StopDelivered`] is owed.
+    confirms_stop: bool,
     stop: Option<Stop>,
 }
 
@@ -169,7 +173,8 @@ impl Engine {
             notified: None,
             loss_followed: false,
             ends_checks: false,
-            told_stop: false,
+            first_stop: None,
+            confirms_stop: false,
             stop: None,
         };
         engine.configure(config, known, Instant::now());
@@ -186,6 +191,10 @@ impl Engine {
             if self.ends_checks && !self.checks_run() {
                 self.ends_checks = false;
                 self.outbox.put(Report::ChecksEnded);
+            }
+            if self.confirms_stop && self.has_delivered_stop() {
+                self.confirms_stop = false;
+                self.outbox.put(Report::StopDelivered);
             }
             if self.is_done() {
                 break;
@@ -228,6 +237,7 @@ impl Engine {
                     self.scripts.interrupt(&mut self.jobs, Instant::now());
                     self.ends_checks = true;
                 }
+                Ok(Command::ConfirmStop) => self.confirms_stop = true,
                 Err(TryRecvError::Empty) => break,
                 Err(TryRecvError::Disconnected) => {
                     // The handle was dropped without a stop: nobody waits for us.
@@ -249,7 +259,9 @@ impl Engine {
 
     fn deliver(&mut self, notification: &Notification) {
         let now = Instant::now();
-        self.told_stop |= notification.happening == StateChange::Vrrp(NotifyKind::Stop);
+        if notification.happening == StateChange::Vrrp(NotifyKind::Stop) {
+            self.first_stop.get_or_insert(now);
+        }
         if notification.fifo && !self.config.channels.fifos.is_empty() {
             self.channels.tell(notification, &mut self.jobs, &mut self.outbox, now);
             self.notified = Some(now);
@@ -257,7 +269,7 @@ impl Engine {
         for command in notification.commands() {
             let most = self.config.limits.queue;
             if let Some((subject, dropped)) =
-                self.delivery.push(&notification.subject, command, most, now)
+                self.delivery.push(&notification.subject, command, most)
             {
                 let reason = DropReason::QueueFull;
                 let program = dropped.program;
@@ -278,8 +290,9 @@ impl Engine {
                 let run = Run {
                     outcome: Outcome::TimedOut,
                     took: Some(self.jobs.age(id, now).unwrap_or_default()),
-                    last_line: self.jobs.last_line(id),
+                    reason: String::new(),
                 };
+                self.scripts.output(serial, &run, self.jobs.last_line(id), &mut self.outbox);
                 self.scripts.result(serial, run, &self.trackers, &mut self.outbox);
             }
         }
@@ -289,7 +302,7 @@ impl Engine {
         }
         self.channels.pipes.handle_timeout(&mut self.jobs, &mut self.outbox, now);
         self.start_notifications(now);
-        let latest = self.latest_notification().filter(|_| !self.told_stop);
+        let latest = self.latest_notification().filter(|_| self.first_stop.is_none());
         self.trackers.script_runs(latest.map(|started| started + self.patience()));
         self.advance_stop(now);
     }
@@ -304,6 +317,12 @@ impl Engine {
         scripts.filter_map(|(id, _)| self.jobs.started(id)).max()
     }
 
+    /// Whether the scripts of STOP have ended. Those of earlier states may run on.
+    fn has_delivered_stop(&self) -> bool {
+        self.delivery.is_idle()
+            && self.first_stop.is_none_or(|at| self.latest_notification() < Some(at))
+    }
+
     /// How long a notification script may hold up others. At a stop there is little time for those that follow.
     fn patience(&self) -> Duration {
         let patience = self.config.limits.patience;
@@ -315,9 +334,8 @@ impl Engine {
         for (started, purpose) in self.jobs.starts() {
             if let Purpose::Notify { subject, awaited, .. } = purpose
                 && *awaited
-                && (self.delivery.patience_ends(subject, patience))
-                    .or(stops.then_some(started + patience))
-                    .is_some_and(|at| at <= now)
+                && (stops || self.delivery.has_waiting(subject))
+                && started + patience <= now
             {
                 *awaited = false;
                 self.delivery.finished(subject);
@@ -333,7 +351,9 @@ impl Engine {
 
     fn start_notification(&mut self, subject: Subject, command: ScriptCommand, now: Instant) {
         let program = command.program.clone();
-        let purpose = Purpose::Notify { subject: subject.clone(), program, awaited: true };
+        // As in Keepalived, no script of VRRP waits for another one: a takeover must not be delayed.
+        let awaited = !matches!(subject, Subject::Instance(_) | Subject::Group(_));
+        let purpose = Purpose::Notify { subject: subject.clone(), program, awaited };
         let terms = Limits {
             limit: None,
             kill_after: KILL_AFTER,
@@ -342,7 +362,12 @@ impl Engine {
             may_detach: false,
         };
         match self.jobs.start(&command, terms, purpose, now) {
-            Ok(_) => self.outbox.put(Report::ScriptDequeued(subject)),
+            Ok(_) => {
+                if !awaited {
+                    self.delivery.finished(&subject);
+                }
+                self.outbox.put(Report::ScriptDequeued(subject));
+            }
             Err(error) if error.obstacle == Obstacle::Shortage => {
                 log::error!("{}; it is tried again", error.reason);
                 self.delivery.put_back(&subject, command);
@@ -461,8 +486,8 @@ impl Engine {
         let patience = self.patience();
         self.jobs.purposes().filter_map(move |(id, purpose)| {
             let Purpose::Notify { subject, awaited: true, .. } = purpose else { return None };
-            let at_a_stop = self.stop.and(self.jobs.started(id)).map(|started| started + patience);
-            self.delivery.patience_ends(subject, patience).or(at_a_stop)
+            let holds_up = self.stop.is_some() || self.delivery.has_waiting(subject);
+            self.jobs.started(id).filter(|_| holds_up).map(|started| started + patience)
         })
     }
 
@@ -539,7 +564,8 @@ impl Engine {
                 self.outbox.put(Report::ScriptFinished { subject, program, outcome, took });
             }
             Purpose::Tracker(serial) => {
-                let run = Run { outcome, took: Some(took), last_line };
+                let run = Run { outcome, took: Some(took), reason: String::new() };
+                self.scripts.output(serial, &run, last_line, &mut self.outbox);
                 self.scripts.ended(serial, run, &self.trackers, &mut self.outbox, now);
             }
             Purpose::Reader(serial) => {

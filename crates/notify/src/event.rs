@@ -11,8 +11,8 @@ pub use vrrp::{NotifyKind, TrackKind, TrackerState};
 
 use crate::settings::ScriptCommand;
 
-/// The subject of a notification. Notifications of one subject are delivered in order, those of
-/// different subjects in parallel.
+/// The subject of a notification. Scripts of an instance or group start at once; those of a server run one after
+/// the other.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Subject {
     /// `vrrp_instance`, by its name in the configuration.
@@ -96,7 +96,7 @@ pub struct Notification {
     pub happening: StateChange,
     /// The effective priority; 0 for groups; meaningless for servers.
     pub priority: u8,
-    /// Scripts to run, one after the other.
+    /// Scripts to start, in this order.
     pub scripts: Vec<NotifyScript>,
     /// Write it to the [channels](crate::channels), such as FIFOs.
     pub fifo: bool,
@@ -172,8 +172,8 @@ pub struct Run {
     pub outcome: Outcome,
     /// Its duration; `None`: the answer was known without starting it.
     pub took: Option<Duration>,
-    /// The last line of its output or error output; empty if there was none.
-    pub last_line: String,
+    /// What Standfast itself knows about the cause; mostly empty. Never the script's output: this is logged.
+    pub reason: String,
 }
 
 /// Identifies a tracked object: each type has its own names.
@@ -207,6 +207,8 @@ pub struct TrackerReport {
 pub enum TrackerDetail {
     /// Down initially (`init_fail`); no run has ended yet.
     InitFail,
+    /// A script cannot be run, and so has no result: the reason and a hint.
+    Unrunnable(String),
     /// A script's last run.
     ScriptRun {
         /// That run.
@@ -298,18 +300,20 @@ impl fmt::Display for FileContent {
 pub enum Report {
     /// A tracked object's state.
     Tracker(TrackerReport),
-    /// A `vrrp_script` is gone or may not be executed, and so has no results; or that is over.
-    CheckUnrunnable {
+    /// The output of a `vrrp_script` that fails has changed. It may contain secrets: do not log or store it.
+    CheckOutput {
         /// The block's name.
         name: String,
-        /// The reason and a hint; `None`: it is over.
-        reason: Option<String>,
+        /// The last line; empty if there is none, or the script has succeeded.
+        line: String,
     },
     /// No check runs any more, after [`Worker::interrupt_checks`](crate::Worker::interrupt_checks).
     ChecksEnded,
     /// The oldest of this subject's scripts that waited does not wait any more: it was started, cannot
     /// be, or was dropped.
     ScriptDequeued(Subject),
+    /// The response to [`Worker::confirm_stop`](crate::Worker::confirm_stop).
+    StopDelivered,
     /// A notification script ended, could not be started, or was dropped.
     ScriptFinished {
         /// On whose behalf.

@@ -148,7 +148,7 @@ impl<P> Jobs<P> {
     /// The last line of a running job's output.
     pub(crate) fn last_line(&self, id: JobId) -> String {
         let output = self.jobs.get(&id).and_then(|job| job.output.as_ref());
-        output.map(shown).unwrap_or_default()
+        output.map(Output::last_line).unwrap_or_default()
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {
@@ -234,7 +234,7 @@ impl<P> Jobs<P> {
         let mut last_line = String::new();
         if let Some(mut output) = job.output.take() {
             output.read();
-            last_line = shown(&output);
+            last_line = output.last_line();
             match output.leave() {
                 Ok(reader) => self.left.extend(reader.map(|reader| (job.program, reader))),
                 Err(error) => {
@@ -311,11 +311,6 @@ impl<P> Job<P> {
         script::signal_group(&self.child, GroupSignal::Terminate);
         self.phase = Phase::Terminating { kill_at: now + self.kill_after, limit };
     }
-}
-
-/// The last line without passwords: `sh -x` and Python print the command that has failed.
-fn shown(output: &Output) -> String {
-    keepalived_conf::arguments::masked(&output.last_line())
 }
 
 #[cfg(test)]

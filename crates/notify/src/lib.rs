@@ -3,7 +3,7 @@
 //! ```text
 //!  role (failover: timing thread)                   worker (its own thread)
 //!  ────────────────────────                         ─────────────────────────────────────────
-//!   Worker::notify ─┐  queue + eventfd   ┌─► scripts    in order per instance, group, server
+//!   Worker::notify ─┐  queue + eventfd   ┌─► scripts    at once (VRRP), in order per server
 //!   Worker::reload ─┼──────────────────► │   fifo       lines that are never lost, readers
 //!   Worker::stop  ──┘                    └─► trackers   vrrp_script, track_file, track_process
 //!   Worker::try_report ◄── queue + wake ──── Report

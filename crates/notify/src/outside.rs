@@ -14,10 +14,10 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use keepalived_conf::arguments::{file_of_secret, masked, names_file};
 use keepalived_conf::model::checker::CheckerKind;
 use keepalived_conf::model::command::{Command, Fifo};
 use keepalived_conf::model::outside::{Absence, Kind, Metadata, UserEntry};
+use keepalived_conf::model::program_name;
 use keepalived_conf::model::vrrp::HmacKey;
 use keepalived_conf::model::{Model, Outside, Secret};
 use serde::{Deserialize, Serialize};
@@ -62,6 +62,8 @@ pub struct Unusable {
     pub why: String,
     /// Whether the configuration uses it. A script that nothing tracks may be missing.
     pub is_used: bool,
+    /// The script line, if it is a check.
+    line: Option<Line>,
 }
 
 /// The result of the queries.
@@ -75,8 +77,6 @@ pub struct QueryResults {
     pub unusable: Vec<Unusable>,
     /// What is missing or outdated: one sentence each.
     pub lacks: BTreeSet<String>,
-    /// Whether a script is refused for a lasting reason, such as script security.
-    pub refuses: bool,
 }
 
 impl QueryResults {
@@ -144,6 +144,12 @@ impl Queries {
         self.commands.is_empty() && self.owners.is_empty() && self.keys.is_empty()
     }
 
+    /// Whether this configuration has a check of the `next` one already, with the same user and policy.
+    pub fn has_check(&self, check: &Unusable, next: &Self) -> bool {
+        self.policy == next.policy
+            && check.line.as_ref().is_some_and(|line| self.commands.contains(line))
+    }
+
     /// Queries this machine, which may take long. `tell` gets the results so far before each script
     /// whose user must be looked up, and all results at the end.
     pub fn answers(&self, mut tell: impl FnMut(&Outside)) {
@@ -176,22 +182,22 @@ impl Queries {
     pub fn settle(&self, now: &Outside, before: &Outside) -> QueryResults {
         let lasting = WithEarlierResults::new(now, before);
         let recorder = Recorder::new(&lasting);
-        let (mut lacks, mut refuses, mut unusable) = (BTreeSet::new(), false, Vec::new());
+        let (mut lacks, mut unusable) = (BTreeSet::new(), Vec::new());
         for command in &self.commands {
             // Earlier results for files are used only if the program cannot be found now: it may
             // have moved to another directory of the search path.
             lasting.files.set(false);
             lasting.files.set(self.look(command, &lasting).command.is_none());
-            if let Some(finding) = self.look(command, &recorder).refusal() {
+            if let Some(finding) = self.look(command, &recorder).refusal().map(Finding::public) {
                 lacks.extend(finding.may_pass().then(|| finding.to_string()));
-                refuses |= !finding.may_pass();
                 if command.guards {
-                    let name = masked(command.words.first().map_or("", String::as_str));
+                    let name = program_name(command.words.first().map_or("", String::as_str));
                     let what = format!("the check {name} cannot be run");
                     unusable.push(Unusable {
                         what,
                         why: finding.to_string(),
                         is_used: command.is_used,
+                        line: Some(command.clone()),
                     });
                 }
             }
@@ -200,11 +206,11 @@ impl Queries {
         let mut outside = recorder.found.into_inner();
         let mut kept = lasting.kept.into_inner();
         for path in &self.keys {
-            let mut name = path.to_string_lossy();
-            // A reload knows by its name whether a key was unusable before: two that are not shown must differ.
-            if let Some(keyword) = self.keyword_of_token(path).filter(|_| !names_file(&name)) {
-                name = format!("{} of {keyword}", file_of_secret(path)).into();
-            }
+            // The token itself may have been written in the place of its file.
+            let name = match self.keyword_of_token(path) {
+                Some(keyword) => format!("of {keyword}").into(),
+                None => path.to_string_lossy(),
+            };
             let key = match (now.key(path), before.key(path)) {
                 (Err(reason), Ok(last)) => {
                     kept.push(format!("key {name}: {reason}; the last one stays"));
@@ -218,12 +224,13 @@ impl Queries {
                     what: format!("key {name}"),
                     why: reason.clone(),
                     is_used: true,
+                    line: None,
                 });
             }
             outside.keys.insert(path.clone(), key);
         }
         lacks.extend(kept.iter().cloned());
-        QueryResults { outside, kept, unusable, lacks, refuses }
+        QueryResults { outside, kept, unusable, lacks }
     }
 
     fn keyword_of_token(&self, path: &Path) -> Option<&str> {

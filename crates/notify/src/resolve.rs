@@ -1,6 +1,5 @@
 //! Resolves the scripts and FIFOs of a configuration under its policy, once per configuration.
 
-use keepalived_conf::arguments::masked;
 use keepalived_conf::model::command::Fifo;
 use keepalived_conf::model::{Command, Global, Model, ScriptUser};
 
@@ -29,17 +28,22 @@ impl<'a> Resolver<'a> {
     ) -> Option<ScriptCommand> {
         let user = command.user.as_ref().map(user_name);
         let resolved = security::resolve(&command.words, user.as_ref(), &self.policy, self.system);
-        for finding in &resolved.findings {
+        for finding in resolved.findings.iter().map(Finding::public) {
             // A notice is shown as a problem for as long as the daemon runs. These are advice, which `check` gives.
             if matches!(finding, Finding::RunsAsRoot | Finding::FoundInPath { .. }) {
                 continue;
             }
-            // It may name the first word, which may be `PGPASSWORD=…`.
-            let what = masked(what);
             let consequence = if finding.is_fatal() { "; it is not run" } else { "" };
             notices.push(format!("{what}: {finding}{consequence}. Remedy: {}", finding.remedy()));
         }
         resolved.command
+    }
+
+    /// Why a line cannot be run, if so.
+    pub fn refusal(&self, command: &Command) -> Option<&'static str> {
+        let user = command.user.as_ref().map(user_name);
+        let resolved = security::resolve(&command.words, user.as_ref(), &self.policy, self.system);
+        resolved.refusal().map(Finding::summary)
     }
 
     fn owner(

@@ -11,8 +11,8 @@ use std::fmt;
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
-use keepalived_conf::arguments::{masked, masked_words};
 pub use keepalived_conf::model::outside::{Kind, Listed, Metadata, UserEntry};
+use keepalived_conf::model::program_name;
 use serde::{Deserialize, Serialize};
 pub use sys::script::Weakness;
 
@@ -101,7 +101,7 @@ pub struct Resolved {
     pub findings: Vec<Finding>,
 }
 
-/// A finding about a script line. Its words are masked: a password may stand in the place of a program or a user.
+/// A finding about a script line. It quotes the line: logs get [`Finding::public`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Finding {
     /// The line is empty. Fatal.
@@ -187,6 +187,26 @@ pub enum Finding {
 }
 
 impl Finding {
+    /// The same without words that may be arguments. Where the quotes of a command are missing, its arguments are read
+    /// as user and group.
+    #[must_use]
+    pub fn public(&self) -> Self {
+        let cut = |path: &mut PathBuf| *path = program_name(&path.to_string_lossy()).into();
+        let mut public = self.clone();
+        match &mut public {
+            Self::UnknownUser(name) | Self::NoAnswer { name, .. } if name == DEFAULT_USER => {}
+            Self::UnknownUser(word)
+            | Self::UnknownGroup(word)
+            | Self::NoAnswer { name: word, .. }
+            | Self::ShellSyntax { word } => "…".clone_into(word),
+            Self::NotInPath { name, .. } => *name = program_name(name).to_owned(),
+            Self::Missing { program, at } => [program, at].into_iter().for_each(cut),
+            Self::Relative(program) => cut(program),
+            _ => {}
+        }
+        public
+    }
+
     /// Whether the script is not run because of this.
     pub fn is_fatal(&self) -> bool {
         match self {
@@ -199,10 +219,23 @@ impl Finding {
         }
     }
 
-    /// Whether this prevents a script from running but may be temporary: during a package upgrade,
-    /// or while a directory service does not respond.
+    /// Whether this prevents a script from running but may be temporary: during a package upgrade or a
+    /// deployment, or while a directory service does not respond.
     pub fn may_pass(&self) -> bool {
-        self.is_fatal() && !matches!(self, Self::Empty | Self::OtherUser(_) | Self::Unsafe { .. })
+        self.is_fatal() && !matches!(self, Self::Empty | Self::OtherUser(_))
+    }
+
+    /// The kind of a fatal finding, without any word of the configuration.
+    pub fn summary(&self) -> &'static str {
+        match self {
+            Self::UnknownUser(_) | Self::UnknownGroup(_) | Self::NoAnswer { .. } => {
+                "its user or group is unknown"
+            }
+            Self::OtherUser(_) => "the daemon may not become its user",
+            Self::NotExecutable { .. } | Self::NotAFile(_) => "its program is not executable",
+            Self::Unsafe { .. } => "its program is unsafe (enable_script_security)",
+            _ => "its program is not found",
+        }
     }
 
     /// The remedy, as a sentence or a command.
@@ -335,12 +368,8 @@ pub fn resolve(
         }
         [program, args @ ..] => {
             if !is_shell_line(program, args) {
-                findings.extend(
-                    args.iter()
-                        .zip(masked_words(words).into_iter().skip(1))
-                        .filter(|(word, _)| is_shell_syntax(word))
-                        .map(|(_, word)| Finding::ShellSyntax { word }),
-                );
+                let words = args.iter().filter(|word| is_shell_syntax(word)).cloned();
+                findings.extend(words.map(|word| Finding::ShellSyntax { word }));
             }
             locate(program, &runner, system, &mut findings)
         }
@@ -428,7 +457,7 @@ fn runner(
         }
         // With script security, root does not replace a missing user.
         Ok(None) => {
-            findings.push(Finding::UnknownUser(masked(name)));
+            findings.push(Finding::UnknownUser(name.to_owned()));
             None
         }
         Err(error) => {
@@ -446,7 +475,7 @@ fn runner(
     if let Some(name) = wanted.and_then(|wanted| wanted.group.as_deref()) {
         match system.group(name) {
             Ok(Some(id)) => gid = id,
-            Ok(None) => findings.push(Finding::UnknownGroup(masked(name))),
+            Ok(None) => findings.push(Finding::UnknownGroup(name.to_owned())),
             Err(error) => findings
                 .push(Finding::NoAnswer { name: name.to_owned(), reason: error.to_string() }),
         }
@@ -477,8 +506,8 @@ fn locate(
     if path.is_absolute() {
         return Some(path.to_owned());
     }
-    // `PGPASSWORD=a/b` is no path, and findings about a path would show it.
-    if program.contains('/') && masked(program) == program {
+    // `NAME=a/b` is no path.
+    if program_name(program).contains('/') {
         findings.push(Finding::Relative(path.to_owned()));
         return Some(system.current_dir().join(path));
     }
@@ -496,7 +525,7 @@ fn locate(
     }
     findings.push(match &found {
         Some(found) => Finding::FoundInPath { name: program.to_owned(), program: found.clone() },
-        None => Finding::NotInPath { name: masked(program), searched },
+        None => Finding::NotInPath { name: program.to_owned(), searched },
     });
     found
 }

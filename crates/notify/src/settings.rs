@@ -21,8 +21,6 @@ pub struct WorkerConfig {
     pub channels: ChannelConfig,
     /// `vrrp_script` blocks.
     pub scripts: Vec<ScriptTrackerConfig>,
-    /// At a reload: the scripts that count as succeeded, also those that have this from a former name.
-    pub succeeded: HashSet<String>,
     /// At a reload: the changed scripts that do not keep their state. Their first result counts.
     pub forgotten: HashSet<String>,
     /// `track_file` blocks, without weights.
@@ -76,10 +74,10 @@ impl WorkerConfig {
     }
 }
 
-/// Limits for notification scripts, so that a hanging one does not affect the others.
+/// Limits for the notification scripts of virtual and real servers, so that a hanging one does not affect the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ScriptLimits {
-    /// Maximum number of running notification scripts; default 32. Each subject (instance or group)
+    /// Maximum number of running notification scripts; default 32. Each subject
     /// has at most one, which preserves the order. Real servers have as many again, and scripts that
     /// run for more than 5 s do not count.
     pub parallel: usize,
@@ -87,8 +85,7 @@ pub struct ScriptLimits {
     /// Beyond it the oldest script of the longest queue is dropped and reported.
     pub queue: usize,
     /// A script that runs longer does not hold up the next one of its subject; default 5 s. It may be a
-    /// service in the foreground, which the next script is to end. One that has waited so long itself leaves
-    /// the one before it a tenth of this.
+    /// service in the foreground, which the next script is to end.
     pub patience: Duration,
 }
 

@@ -112,6 +112,12 @@ impl Worker {
         self.send(Command::HandedOver { in_vain });
     }
 
+    /// Asks for [`Report::StopDelivered`] once the STOP notifications that were sent are in the FIFOs, and their
+    /// scripts have ended.
+    pub fn confirm_stop(&self) {
+        self.send(Command::ConfirmStop);
+    }
+
     /// Ends the runs of checks with all their processes, because this process is about to be replaced. If it is
     /// not, they go on after a moment.
     pub fn interrupt_checks(&self) {

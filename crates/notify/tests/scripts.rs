@@ -19,6 +19,10 @@ fn with_limits(limits: ScriptLimits) -> Harness {
     Harness::start(WorkerConfig { limits, ..WorkerConfig::default() })
 }
 
+fn server(name: &str) -> Subject {
+    Subject::VirtualServer(name.to_owned())
+}
+
 #[test]
 fn the_arguments_are_keepaliveds() {
     let dir = tempfile::tempdir().unwrap();
@@ -40,19 +44,58 @@ fn the_arguments_are_keepaliveds() {
     a.subject = Subject::Group("A".to_owned());
     (a.happening, a.priority) = (StateChange::Vrrp(NotifyKind::Stop), 0);
     assert_eq!(a.line(), "GROUP \"A\" STOP 0\n");
-    // Another subject: it may run beside the first one's, so let those end before.
-    for _ in 0..3 {
-        harness.report();
-    }
     harness.worker.notify(a);
     assert_eq!(harness.stop(PATIENCE), CLEAN);
+    let written = read(&out);
+    let mut lines: Vec<_> = written.lines().collect();
+    lines.sort_unstable();
     assert_eq!(
-        read(&out),
-        "1:x\n5:y INSTANCE A MASTER 100\n5:y INSTANCE A BACKUP_PRIORITY 100\n5:y GROUP A STOP 0\n"
+        lines,
+        [
+            "1:x",
+            "5:y GROUP A STOP 0",
+            "5:y INSTANCE A BACKUP_PRIORITY 100",
+            "5:y INSTANCE A MASTER 100"
+        ]
     );
 }
 
-/// Ten instances, a hundred events each, scripts that take as long as they like.
+#[test]
+fn no_script_of_an_instance_or_group_waits_for_another() {
+    let limits = ScriptLimits { parallel: 1, patience: PATIENCE * 10, ..ScriptLimits::default() };
+    let harness = with_limits(limits);
+    let subjects = [instance("a"), Subject::Group("g".to_owned())];
+    for subject in &subjects {
+        let endless = script(shell("exec sleep 1000", [""]));
+        harness.worker.notify(entered(subject, NotifyKind::Backup, vec![endless.clone()]));
+        let scripts = vec![endless, script(shell("exit 7", [""]))];
+        harness.worker.notify(entered(subject, NotifyKind::Master, scripts));
+    }
+    for _ in &subjects {
+        let report = harness.report();
+        assert!(matches!(report, Report::ScriptFinished { outcome: Outcome::Exited(7), .. }));
+    }
+    assert_eq!(
+        harness.stop(Duration::ZERO),
+        Report::Stopped { unfinished_scripts: 4, unread_lines: 0 }
+    );
+}
+
+#[test]
+fn a_stop_is_confirmed_after_its_own_scripts() {
+    let (harness, a) = (with_limits(ScriptLimits::default()), instance("a"));
+    let scripts = ["exec sleep 1000", "true"].map(|text| script(shell(text, [""])));
+    harness.worker.notify(entered(&a, NotifyKind::Master, scripts.into()));
+    assert!(matches!(harness.report(), Report::ScriptFinished { .. }));
+    let last = script(shell("sleep 0.2; exit 7", [""]));
+    harness.worker.notify(entered(&a, NotifyKind::Stop, vec![last]));
+    harness.worker.confirm_stop();
+    assert!(matches!(harness.report(), Report::ScriptFinished { outcome: Outcome::Exited(7), .. }));
+    assert_eq!(harness.report(), Report::StopDelivered);
+    harness.stop(Duration::ZERO);
+}
+
+/// Ten servers, a hundred events each, scripts that take as long as they like.
 #[test]
 fn each_subject_sees_its_events_in_order_under_load() {
     const SUBJECTS: usize = 10;
@@ -67,7 +110,7 @@ fn each_subject_sees_its_events_in_order_under_load() {
                 r#"sleep $1; echo $2 >> "$3""#,
                 [&*pause, &event.to_string(), out.to_str().unwrap()],
             );
-            let subject = instance(&subject.to_string());
+            let subject = server(&subject.to_string());
             harness.worker.notify(entered(&subject, NotifyKind::Backup, vec![script(command)]));
         }
     }
@@ -87,7 +130,7 @@ fn different_subjects_run_side_by_side_up_to_the_bound() {
     for subject in 0..5 {
         let name = format!("s{subject}");
         let command = shell(script_text, [dir.path().to_str().unwrap(), &name]);
-        harness.worker.notify(entered(&instance(&name), NotifyKind::Master, vec![script(command)]));
+        harness.worker.notify(entered(&server(&name), NotifyKind::Master, vec![script(command)]));
     }
     let running = || std::fs::read_dir(dir.path()).unwrap().count();
     await_true("three run", || running() == 3);
@@ -97,7 +140,7 @@ fn different_subjects_run_side_by_side_up_to_the_bound() {
     assert_eq!(running(), 6);
 }
 
-/// `notify_master` may run a service in the foreground that `notify_backup` ends.
+/// `quorum_up` may run a service in the foreground that `quorum_down` ends.
 #[test]
 fn a_script_that_runs_on_holds_up_nobody_and_ends_with_us() {
     let dir = tempfile::tempdir().unwrap();
@@ -109,7 +152,7 @@ fn a_script_that_runs_on_holds_up_nobody_and_ends_with_us() {
         r#"trap '' TERM; sleep 1000 & echo $! >> "$1"; echo $$ >> "$1"; wait; sleep 1000"#,
         [out.to_str().unwrap()],
     );
-    let (a, b) = (instance("a"), instance("b"));
+    let (a, b) = (server("a"), server("b"));
     harness.worker.notify(entered(&a, NotifyKind::Master, vec![script(service)]));
     for (subject, status) in [(&a, 7), (&b, 8)] {
         let next = script(shell(&format!("exit {status}"), [""]));
@@ -206,6 +249,8 @@ fn root_follows_a_moved_link_only_to_what_is_its_own() {
         assert!(!runs(), "everybody may write {name}");
         set_mode(name, 0o755);
     }
+    // With the sticky bit, the owner of a link may replace it.
+    set_mode(".", 0o1777);
     for name in ["data", "2", "2/check"] {
         lchown(at(name), Some(1), None).unwrap();
         assert!(!runs(), "{name} is a user's");
@@ -247,7 +292,7 @@ fn scripts_run_as_their_user_with_their_groups_only() {
     for groups in [vec![], vec![65_532]] {
         let mut command = shell(r#"id -u >> "$1"; id -G >> "$1""#, [out.to_str().unwrap()]);
         command.run_as = Some(Credentials { uid: 65_534, gid: 65_533, groups });
-        harness.worker.notify(entered(&instance("a"), NotifyKind::Master, vec![script(command)]));
+        harness.worker.notify(entered(&server("a"), NotifyKind::Master, vec![script(command)]));
     }
     assert_eq!(harness.stop(PATIENCE), CLEAN);
     assert_eq!(read(&out), "65534\n65533\n65534\n65533 65532\n");
@@ -262,7 +307,7 @@ fn the_queue_is_bounded_and_what_it_drops_is_told() {
     // The first one runs (or waits to); the others queue up behind it.
     for _ in 0..20 {
         harness.worker.notify(entered(
-            &instance("a"),
+            &server("a"),
             NotifyKind::Master,
             vec![script(wait.clone())],
         ));
@@ -300,7 +345,7 @@ fn a_stop_waits_for_scripts_and_not_longer_than_its_deadline() {
     let dir = tempfile::tempdir().unwrap();
     let pid_file = dir.path().join("pid");
     let harness = with_limits(ScriptLimits::default());
-    let a = instance("a");
+    let a = server("a");
     let hung = shell(
         r#"trap '' TERM; echo $$ > "$1"; while :; do sleep 1; done"#,
         [pid_file.to_str().unwrap()],

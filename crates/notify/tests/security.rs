@@ -383,19 +383,22 @@ fn the_search_passes_over_what_cannot_be_executed() {
 }
 
 #[test]
-fn findings_quote_no_password() {
+fn public_findings_quote_no_argument() {
     let fake = Fake::new();
     for (line, user) in [
         ("/usr/bin/check --password=xyz`1", "root"),
         ("/usr/bin/check redis-cli -a xyz;", "root"),
         ("PGPASSWORD=xyz psql", "root"),
         ("PGPASSWORD=xyz/1 psql", "root"),
-        ("/usr/bin/check", "--password=xyz"),
+        ("/usr/bin/check=xyz", "root"),
+        ("/usr/bin/check", "xyz"),
     ] {
         let words: Vec<_> = line.split(' ').map(str::to_owned).collect();
         let user = UserName { user: Some(user.to_owned()), group: None };
-        let said = format!("{:?}", resolve(&words, Some(&user), &policy(), &fake).findings);
-        assert!(said.contains("***") && !said.contains("xyz"), "{said}");
+        let findings = resolve(&words, Some(&user), &policy(), &fake).findings;
+        let public: Vec<_> = findings.iter().map(Finding::public).collect();
+        assert!(format!("{findings:?}").contains("xyz"), "{findings:?}");
+        assert!(!format!("{public:?}").contains("xyz"), "{public:?}");
     }
 }
 

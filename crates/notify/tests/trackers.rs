@@ -133,8 +133,16 @@ fn a_script_that_fails_says_why() {
     let mut config = ScriptTrackerConfig::new("s", check);
     config.timeout = PATIENCE;
     let harness = Harness::start(with_scripts(vec![config]));
+    assert_eq!(next_output(&harness), "the reason");
     let TrackerDetail::ScriptRun { run, .. } = harness.tracker().detail else { panic!("no run") };
-    assert_eq!((run.outcome, run.last_line.as_str()), (Outcome::Exited(3), "the reason"));
+    assert_eq!((run.outcome, run.reason.as_str()), (Outcome::Exited(3), ""));
+}
+
+fn next_output(harness: &Harness) -> String {
+    harness.pick(|report| match report {
+        Report::CheckOutput { line, .. } => Some(line.clone()),
+        _ => None,
+    })
 }
 
 #[test]
@@ -149,9 +157,7 @@ fn what_a_script_leaves_behind_can_go_on_writing() {
         [out.to_str().unwrap()],
     );
     let harness = Harness::start(with_scripts(vec![ScriptTrackerConfig::new("s", check)]));
-    let report = harness.tracker();
-    let TrackerDetail::ScriptRun { run, .. } = report.detail else { panic!("no run") };
-    assert_eq!(run.last_line, "left one behind");
+    assert_eq!(next_output(&harness), "left one behind");
     fs::write(dir.path().join("out.heard"), "").unwrap();
     await_true("it is neither ended nor stopped", || read(&out) == "written\n");
 }
@@ -233,16 +239,13 @@ fn init_fail_is_down_before_the_first_result() {
 }
 
 #[test]
-fn a_script_that_cannot_be_started_is_down() {
+fn a_script_that_cannot_be_started_has_no_result() {
     let mut config = exists("s", Path::new("/"));
     config.command.program = "/nonexistent/check".into();
     let harness = Harness::start(with_scripts(vec![config]));
     let report = harness.tracker();
-    assert_eq!(report.state, TrackerState::Down);
-    assert!(matches!(
-        report.detail,
-        TrackerDetail::ScriptRun { run, .. } if matches!(run.outcome, Outcome::NotStarted(_))
-    ));
+    assert_eq!(report.state, TrackerState::Absent);
+    assert!(matches!(report.detail, TrackerDetail::Unrunnable(why) if why.contains("not exist")));
 }
 
 #[test]

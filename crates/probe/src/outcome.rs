@@ -183,10 +183,18 @@ impl Cause {
         matches!(self, Self::Socket { .. } | Self::Ours { .. })
     }
 
-    /// Whether a local problem lasts until somebody fixes the configuration or restores a file. If
-    /// it continued to count as "no result", a server that was down would stay out forever.
+    /// Whether a local problem lasts until somebody fixes the configuration or restores a file, unlike a shortage
+    /// of descriptors, ports or memory.
     pub fn is_lasting(&self) -> bool {
-        matches!(self, Self::Ours { lasting: true, .. })
+        use nix::libc::{EADDRINUSE, EMFILE, ENFILE, ENOBUFS, ENOMEM};
+        match self {
+            Self::Socket { step, error: Errno(error) } => {
+                *step != Socket::Connect
+                    && ![EMFILE, ENFILE, ENOMEM, ENOBUFS, EADDRINUSE].contains(error)
+            }
+            Self::Ours { lasting, .. } => *lasting,
+            _ => false,
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-pub use reply::{Malformed, Reply, ReplyReader};
+pub use reply::{Malformed, ReplyReader};
 
 use crate::connect::connect_tcp;
 use crate::deadline::{self, Deadline};
@@ -31,8 +31,8 @@ pub enum SmtpFailure {
     /// Another reply code.
     #[error("SMTP {came} {to}, wanted {wanted}")]
     Said {
-        /// What it says.
-        came: Reply,
+        /// The code.
+        came: u16,
         /// To what.
         to: Step,
         /// The expected code.
@@ -112,7 +112,7 @@ pub async fn run(check: &Smtp) -> Result<Success, Failure> {
     Ok(Success::new(format!("SMTP {helo}"), began.elapsed()))
 }
 
-async fn greet(stream: TcpStream, target: &Target, helo: &str) -> Result<Reply, Cause> {
+async fn greet(stream: TcpStream, target: &Target, helo: &str) -> Result<u16, Cause> {
     let mut session = Session { stream, target, reader: ReplyReader::new() };
     session.expect(Step::Greeting).await?;
     session.say(&format!("HELO {helo}\r\n")).await?;
@@ -142,22 +142,18 @@ impl Session<'_> {
         }
     }
 
-    async fn expect(&mut self, to: Step) -> Result<Reply, Cause> {
+    async fn expect(&mut self, to: Step) -> Result<u16, Cause> {
         let wanted = to.wanted();
         let came = match self.reply().await? {
             None => return Err(SmtpFailure::Closed { to, wanted }.into()),
             Some(Err(came)) => return Err(SmtpFailure::Malformed { came, to, wanted }.into()),
             Some(Ok(came)) => came,
         };
-        if came.code == wanted {
-            Ok(came)
-        } else {
-            Err(SmtpFailure::Said { came, to, wanted }.into())
-        }
+        if came == wanted { Ok(came) } else { Err(SmtpFailure::Said { came, to, wanted }.into()) }
     }
 
     /// Reads a whole reply within the timeout; `None` if the connection is closed first.
-    async fn reply(&mut self) -> Result<Option<Result<Reply, Malformed>>, Cause> {
+    async fn reply(&mut self) -> Result<Option<Result<u16, Malformed>>, Cause> {
         let within = self.target.timeout;
         let mut deadline = Deadline::new(within);
         let mut buffer = [0; 512];

@@ -130,7 +130,7 @@ fn mail_servers() {
         let check = Smtp { helo: "check.example".to_owned(), targets: vec![target] };
         look(keeper, answer, server, smtp::run(&check))
     }
-    both(meeting, "SMTP 250 \"ok\"");
+    both(meeting, "SMTP 250");
 }
 
 /// A question, as an answer without an error.

@@ -10,7 +10,6 @@
 //! | `acme` | certificates that authorities make |
 //! | `show`, `process`, `sni` | what they only look at |
 //! | `order` | what operators may do to a server, here and on the statistics page |
-//! | `origin` | who has given the orders that are in force |
 //! | `handover` | listening sockets for the process that comes after us (`haproxy -x`) |
 
 mod acme;
@@ -23,7 +22,6 @@ mod handover;
 mod limit;
 pub(crate) mod ocsp;
 pub(crate) mod order;
-pub(crate) mod origin;
 mod pattern;
 mod peers;
 pub(crate) mod pem_files;
@@ -66,10 +64,6 @@ pub type Token = mpsc::Sender<()>;
 pub trait Running: Send + Sync + 'static {
     /// Its present configuration and state.
     fn world(&self) -> Arc<World>;
-    /// The same, when a change that is under way is over. Not for scripts: a reload may be waiting for them.
-    fn settled(&self) -> Arc<World> {
-        self.world()
-    }
     /// Everything that it listens on.
     fn listeners(&self) -> Listeners;
     /// Goes over to a configuration with other servers or other settings of them, if the one with this
@@ -91,7 +85,7 @@ pub trait Running: Send + Sync + 'static {
 pub fn say(words: &[String], payload: Option<&str>, loaded: u64, proxy: &dyn Running) -> String {
     let mut session =
         talk::Session::new(haproxy_cfg::model::bind::Level::Admin, std::time::Duration::ZERO);
-    session.origin = origin::Origin::Script(loaded);
+    session.script = Some(loaded);
     command::run(words, payload, &mut session, proxy)
 }
 

@@ -144,7 +144,7 @@ impl Session {
         let mut attempts = self.attempts(back);
         let (mut link, mut slot) = self.reach(back, &mut attempts, rest.body).await?;
         // Not only at the rules for the answer, when the server has carried the request out.
-        self.unless_module_missed()?;
+        self.unless_rule_failed()?;
         let answers = retry.empty || retry.junk || retry.timeout || !retry.statuses.is_empty();
         // `disable-l7-retry` and `retry-on none` tell that it is not, whatever its method.
         let idempotent = matches!(self.txn.request.method(), b"GET" | b"HEAD" | b"OPTIONS")

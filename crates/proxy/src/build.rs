@@ -1,4 +1,5 @@
-//! A [`World`] from a configuration: what did not change is shared with the one before.
+//! A [`World`] from a configuration: after a command it shares all state with the one before, after a reload what
+//! [`crate::reload`] keeps.
 
 mod server;
 
@@ -11,21 +12,21 @@ use balance::select::{self, Member, Pool};
 use balance::stick::{Data, Store, Table};
 use haproxy_cfg::States;
 use haproxy_cfg::model::bind::{Bind, Endpoint, ServerTls};
-use haproxy_cfg::model::proxy::{BackendChoice, ServerState as StateFile};
+use haproxy_cfg::model::proxy::BackendChoice;
 use haproxy_cfg::model::server::Server;
 use haproxy_cfg::model::stick::StickTable;
 use haproxy_cfg::model::{Config, Global, Proxy};
 
-use server::{dealt_names, is_elsewhere, member, server_state};
-pub(crate) use server::{first_address, first_port, goes_on, is_service};
+use server::{continued, member};
+pub(crate) use server::{first_address, first_port, is_service, new_server};
 
-use crate::afresh::{self, demoted, pools};
 use crate::cache::Cache;
 use crate::edit::Edit;
+use crate::reload::{self, Reload, keeps_table};
 use crate::spoe::EngineState;
 use crate::state::{
-    Access, Counters, Entrances, Label, Listening, Process, ProxyState, ServerState, Servers,
-    Waiters, World, limit_for, lock,
+    Access, Counters, Entrances, Label, Listening, Process, ProxyState, ServerState, World,
+    limit_for, lock,
 };
 use crate::transaction::time;
 
@@ -41,8 +42,7 @@ pub enum Cause {
 }
 
 impl World {
-    /// Builds the state of a configuration, and shares with `before` what it had: counters, tables,
-    /// and servers with their health and slots. Binds nothing.
+    /// Builds the state of a configuration. With `before` all state is kept by name, as after a command. Binds nothing.
     pub fn new(
         config: Arc<Config>,
         process: Arc<Process>,
@@ -52,8 +52,7 @@ impl World {
         Self::build(config, process, before, generation, false, None)
     }
 
-    /// The next state. `maxconn`: that of the process from then on, if it changes. After a reload, new servers in
-    /// pools that go on serve nobody until [`pools::admit_new`].
+    /// The next generation. `maxconn`: that of the process from then on, if it changes.
     pub(crate) fn next(&self, config: Config, cause: Cause, maxconn: Option<u32>) -> Self {
         let is_reload = cause == Cause::Reload;
         let (config, process) = (Arc::new(config), Arc::clone(&self.process));
@@ -64,7 +63,7 @@ impl World {
             return next;
         }
         let (replaced, variables) = (Arc::clone(&self.replaced), Arc::clone(&self.variables));
-        Self { loaded: self.loaded, replaced, variables, ..next }
+        Self { loaded: self.loaded, files: Arc::clone(&self.files), replaced, variables, ..next }
     }
 
     fn build(
@@ -75,40 +74,31 @@ impl World {
         is_reload: bool,
         maxconn: Option<u32>,
     ) -> Self {
-        let has_other_limit = maxconn.is_some();
         let maxconn = maxconn.unwrap_or_else(|| process.hard_maxconn.load(Ordering::Relaxed));
         let fullconns = fullconns(&config, maxconn);
         let stuck_to = stuck_to(&config);
-        let states = is_reload.then(|| States::of(&config));
-        let reloaded = before.filter(|_| is_reload);
-        let demoted = reloaded.map(|before| demoted::find(before, &config)).unwrap_or_default();
-        let ended = reloaded.map(|before| afresh::EndedRules::between(&before.config, &config));
-        let entrances = reloaded.map(Entrances::of);
-        let forgotten = |name: &str, table: &StickTable| Forgotten {
-            demoted: demoted.get(name),
-            counts: ended.as_ref().is_some_and(|rules| rules.wrote_to(name, &table.settings)),
+        let reload = before.filter(|_| is_reload).map(|before| Reload {
+            generation,
+            states: States::of(&config),
+            entrances: Entrances::of(before),
+        });
+        let table = |name: &str, table: &StickTable| {
+            let is_kept = |before: &&Self| {
+                !is_reload || keeps_table(&config, name) && keeps_table(&before.config, name)
+            };
+            let old = before.filter(is_kept).and_then(|before| before.tables.get(name));
+            stick_table(settings_of(&stuck_to, name, table), old)
         };
-        let resolvers = before.iter().flat_map(|before| &before.config.resolvers);
-        let resolvers: Vec<_> =
-            resolvers.filter(|it| config.resolvers.contains(it)).map(|it| &it.name).collect();
-        let proxies: Vec<_> = config
-            .proxies
-            .iter()
-            .zip(fullconns)
+        let proxies: Vec<_> = (config.proxies.iter().zip(fullconns))
             .map(|(proxy, fullconn)| {
-                let mut heritage = Heritage {
-                    resolvers: &resolvers,
-                    entrances: entrances.as_ref(),
-                    has_other_limit,
-                    ..Heritage::of(proxy, before)
-                };
-                if let Some(table) = &proxy.stick_table
-                    && !afresh::shares_table(&config, proxy)
-                {
-                    heritage.forgotten = forgotten(&proxy.name, table);
+                let old = Namesakes::of(proxy, before);
+                // A command changes one proxy: the others are as they were.
+                if let Some(same) = old.unchanged(proxy).filter(|_| !is_reload) {
+                    return Arc::clone(same);
                 }
+                let table = proxy.stick_table.as_ref().map(|it| table(&proxy.name, it));
                 let settings = pool_settings(&config.global, proxy, fullconn);
-                state(&stuck_to, settings, proxy, &heritage, states.as_ref())
+                Arc::new(state(proxy, settings, table, &old, reload.as_ref()))
             })
             .collect();
         // Each tunnel may keep another state alive, and each `add server` makes one.
@@ -125,13 +115,9 @@ impl World {
             }
         }
         for peers in &config.peers {
-            for (name, table) in &peers.tables {
-                let name: Arc<str> = format!("{}/{name}", peers.name).into();
-                let old = before.and_then(|before| before.tables.get(&name));
-                let settings = settings_of(&stuck_to, &name, table);
-                let lost =
-                    if peers.is_active() { Forgotten::default() } else { forgotten(&name, table) };
-                tables.insert(name, keep_table(&settings, old, lost));
+            for (name, settings) in &peers.tables {
+                let name = format!("{}/{name}", peers.name);
+                tables.insert(name.as_str().into(), table(&name, settings));
             }
         }
         let caches = config.caches.iter().map(|settings| {
@@ -141,9 +127,10 @@ impl World {
             let cache = same.unwrap_or_else(|| Arc::new(Cache::new(Arc::clone(settings))));
             (Arc::clone(&settings.name), cache)
         });
-        Self {
+        let world = Self {
             generation,
             loaded: generation,
+            files: Arc::clone(&config),
             tunnel_ends: OnceLock::new(),
             replaced: Arc::default(),
             variables: Arc::default(),
@@ -154,8 +141,12 @@ impl World {
             proxies,
             tables,
             process,
-            config,
+            config: Arc::clone(&config),
+        };
+        if is_reload {
+            reload::align_followers(&world);
         }
+        world
     }
 }
 
@@ -175,31 +166,19 @@ fn followers(proxies: &[Arc<ProxyState>], before: Option<&World>) -> Vec<(usize,
     all
 }
 
-/// What a proxy goes on with after a reload. A frontend and a backend may have the same name: each has a state of its
-/// own. When a `listen` section becomes the two of them, or the other way round, each side goes on with its part.
-#[derive(Default)]
-struct Heritage<'a> {
+/// The proxies that had this one's name. A frontend and a backend may have the same name: each has a state of its own.
+/// When a `listen` section becomes the two of them, or the other way round, each side keeps its part.
+struct Namesakes<'a> {
     front: Option<&'a Arc<ProxyState>>,
     back: Option<&'a Arc<ProxyState>>,
-    table: Option<&'a Arc<Table>>,
-    forgotten: Forgotten<'a>,
-    /// The `resolvers` sections that are as they were.
-    resolvers: &'a [&'a String],
-    /// Those of the old file, at a reload.
-    entrances: Option<&'a Entrances>,
-    /// The process has another `maxconn`, which is also that of frontends without their own.
-    has_other_limit: bool,
 }
 
-impl<'a> Heritage<'a> {
+impl<'a> Namesakes<'a> {
     fn of(proxy: &Proxy, before: Option<&'a World>) -> Self {
-        let Some(before) = before else { return Self::default() };
-        let old = |places: &HashMap<Arc<str>, usize>| before.proxies.get(*places.get(&proxy.name)?);
+        let front = |world: &'a World| world.proxies.get(*world.frontends.get(&proxy.name)?);
         Self {
-            front: proxy.kind.is_frontend().then(|| old(&before.frontends)).flatten(),
-            back: proxy.kind.is_backend().then(|| old(&before.backends)).flatten(),
-            table: before.tables.get(&proxy.name),
-            ..Self::default()
+            front: before.filter(|_| proxy.kind.is_frontend()).and_then(front),
+            back: before.filter(|_| proxy.kind.is_backend()).and_then(|it| it.backend(&proxy.name)),
         }
     }
 
@@ -209,92 +188,67 @@ impl<'a> Heritage<'a> {
     }
 }
 
-/// What a table does not go on with.
-#[derive(Clone, Copy, Default)]
-struct Forgotten<'a> {
-    /// The entries of these servers.
-    demoted: Option<&'a HashSet<Arc<str>>>,
-    /// All but the servers of its clients.
-    counts: bool,
-}
-
-/// One that forgets something is another table: requests that go by the old file would enter it again.
-fn keep_table(
-    settings: &balance::stick::Settings,
-    old: Option<&Arc<Table>>,
-    Forgotten { demoted, counts }: Forgotten<'_>,
-) -> Arc<Table> {
-    match old {
-        Some(old) if old.settings() == settings && demoted.is_none() && !counts => Arc::clone(old),
-        _ => {
-            let table = Table::new(settings.clone());
-            // That a key has an entry can be a ban by itself (`in_table`).
-            let has_servers = settings.store.iter().any(|store| store.data.is_server());
-            if let Some(old) = old.filter(|_| has_servers || !counts) {
-                table.inherit(
-                    old,
-                    |server| demoted.is_none_or(|all| !all.contains(server)),
-                    time(),
-                );
-            }
-            if counts {
-                table.forget_counts();
-            }
-            Arc::new(table)
-        }
-    }
-}
-
-/// `reload`: what the state files say, if this is one.
-fn state(
-    stuck_to: &HashSet<&str>,
-    settings: select::Settings,
-    proxy: &Arc<Proxy>,
-    heritage: &Heritage<'_>,
-    reload: Option<&States<'_>>,
-) -> Arc<ProxyState> {
-    let is_reload = reload.is_some();
-    // Orders of the runtime API change one proxy: the others are as they were.
-    if let Some(same) = heritage.unchanged(proxy) {
+/// A table with the entries of the `old` one.
+fn stick_table(settings: balance::stick::Settings, old: Option<&Arc<Table>>) -> Arc<Table> {
+    if let Some(same) = old.filter(|old| *old.settings() == settings) {
         return Arc::clone(same);
     }
-    let Heritage { front, back: old, table, forgotten, resolvers, has_other_limit, .. } = *heritage;
-    // Copying a large one takes seconds: checks and scripts must not wait for that.
-    let table = proxy.stick_table.as_ref().map(|settings| {
-        keep_table(&settings_of(stuck_to, &proxy.name, settings), table, forgotten)
-    });
-    let latest = old.map_or_else(Arc::default, |old| Arc::clone(&old.latest));
-    // From before any server is copied: see `ProxyState::successor`.
-    let mut building = lock(&latest);
-    // Who has a state file wants states to last, whatever a line says. A file that nobody writes is none.
-    let lasts = |server: &Server| match reload {
-        Some(states) => states.line(&proxy.name, &server.name).is_some(),
-        None => !matches!(proxy.server_state, StateFile::None),
-    };
-    let before = old.map_or(&[][..], |old| &old.servers);
-    let known: Vec<_> = (proxy.servers.iter().zip(namesakes(before, &proxy.servers)))
-        .map(|(server, place)| {
-            place.map(|place| (place, &before[place])).filter(|(_, old)| {
-                lasts(server) && !has_unsaved_orders(reload, heritage.back, old)
-                    || goes_on(old, server) && !(is_reload && is_elsewhere(old, server))
-            })
-        })
-        .collect();
-    let dealt = dealt_names(before);
-    let servers: Vec<_> = (proxy.servers.iter().zip(&known))
-        .map(|(it, known)| {
-            let old = known.map(|(_, old)| old);
-            server_state(it, old, lasts(it), is_reload, &dealt, resolvers, heritage.entrances)
-        })
-        .collect();
-    crate::restore::restore_new_health(&proxy.name, &servers, before, reload);
-    for server in &servers {
-        lock(&server.health).set_static(settings.is_static());
+    let table = Table::new(settings);
+    if let Some(old) = old {
+        table.inherit(old, time());
     }
-    let (pool, waiters) = pool_of(settings, proxy, old, &servers, &known, is_reload);
+    Arc::new(table)
+}
+
+fn state(
+    proxy: &Arc<Proxy>,
+    settings: select::Settings,
+    table: Option<Arc<Table>>,
+    &Namesakes { front, back: old }: &Namesakes<'_>,
+    reload: Option<&Reload<'_>>,
+) -> ProxyState {
+    let before = old.map_or(&[][..], |old| &old.servers);
+    let places = namesakes(before, &proxy.servers);
+    let (mut servers, mut weights) = (Vec::new(), Vec::new());
+    for (line, place) in proxy.servers.iter().zip(&places) {
+        let namesake = place.map(|place| &before[place]);
+        let (server, weight) = match (reload, namesake) {
+            (Some(reload), _) => {
+                let old = old.zip(namesake).map(|(proxy, server)| (&**proxy, &**server));
+                let (server, weight) = reload::server(proxy, line, old, reload);
+                (Arc::new(server), weight)
+            }
+            (None, Some(old)) => (continued(line, old), line.weight),
+            (None, None) => (Arc::new(new_server(line, None)), line.weight),
+        };
+        servers.push(server);
+        weights.push(weight);
+    }
+    // Rules may lead to a backend that is `disabled`: there is no server to choose then.
+    let offered = servers.iter().filter(|_| !proxy.disabled);
+    // A reload leaves slots and queues with the old generation.
+    let (pool, waiters) = if let Some(old) = old.filter(|_| reload.is_none()) {
+        let mut pool = lock(&old.pool);
+        let members = offered.zip(places).map(|(server, place)| {
+            let place = place.and_then(|place| pool.find(place, |it| it.is(server)));
+            let known = place.and_then(|place| pool.member(place)).copied();
+            (known.unwrap_or_else(|| member(server)), Arc::clone(server), place)
+        });
+        let members: Vec<_> = members.collect();
+        pool.renew(settings, members);
+        drop(pool);
+        old.serve_queue();
+        (Arc::clone(&old.pool), Arc::clone(&old.waiters))
+    } else {
+        let members = offered.zip(weights).map(|(server, weight)| {
+            let takes = settings.takes_weight(weight, server.config.weight);
+            let weight = if takes { weight.min(256) } else { server.config.weight };
+            (Member { weight, ..member(server) }, Arc::clone(server))
+        });
+        (Arc::new(Mutex::new(Pool::of(settings, members))), Arc::default())
+    };
     let counters = front.map_or_else(new_counters, |old| Arc::clone(&old.front));
-    let built = Arc::new(ProxyState {
-        latest: Arc::clone(&latest),
+    ProxyState {
         front: Arc::clone(&counters),
         label: Arc::new(Label {
             name: Arc::clone(&proxy.name),
@@ -307,19 +261,18 @@ fn state(
         back: old.map_or_else(new_counters, |old| Arc::clone(&old.back)),
         listening: listening(proxy, front),
         demands: front
-            .filter(|old| judges_as(&old.config, proxy, is_reload))
+            .filter(|old| judges_as(&old.config, proxy, reload.is_some()))
             .map_or_else(Arc::default, |old| Arc::clone(&old.demands)),
-        // What an operator set counts until the file says something else.
-        maxconn: match front.filter(|old| old.config.maxconn == proxy.maxconn) {
-            Some(old) if proxy.maxconn.is_some() || !has_other_limit => Arc::clone(&old.maxconn),
-            _ => Arc::new(AtomicU32::new(limit_for(proxy.maxconn))),
+        maxconn: match front.filter(|_| reload.is_none()) {
+            Some(old) => Arc::clone(&old.maxconn),
+            None => Arc::new(AtomicU32::new(limit_for(proxy.maxconn))),
         },
         arriving: Arc::default(),
-        // One that is shut down or `disabled` leaves its former self paused, and listens when a reload brings it back.
+        // It is the state of the sockets, which generations share: `reload::finish` resumes them. One that is shut down
+        // or `disabled` leaves its former self paused, and listens when a reload brings it back.
         paused: front
             .filter(|_| !proxy.is_shut_down && !proxy.disabled)
             .map_or_else(Arc::default, |old| Arc::clone(&old.paused)),
-        origins: front.map_or_else(Arc::default, |old| Arc::clone(&old.origins)),
         waiters,
         pool,
         engines: proxy
@@ -330,80 +283,8 @@ fn state(
         table,
         servers,
         names: OnceLock::new(),
-        active_numbers: demoted::active_numbers(old.map(Arc::as_ref), proxy),
-        may_be_repaired: (!proxy.stick_rules.is_empty()).into(),
         config: Arc::clone(proxy),
-    });
-    *building = Arc::downgrade(&built);
-    built
-}
-
-/// The slots and queues of a backend: those that it had, where they still fit.
-/// `known`: for each line, the server that it goes on with, and its former place.
-fn pool_of(
-    settings: select::Settings,
-    proxy: &Proxy,
-    old: Option<&Arc<ProxyState>>,
-    servers: &[Arc<ServerState>],
-    known: &[Option<(usize, &Arc<ServerState>)>],
-    is_reload: bool,
-) -> (Arc<Mutex<Servers>>, Arc<Mutex<Waiters>>) {
-    // Rules may lead to a backend that is `disabled`: there is no server to choose then.
-    let offered = if proxy.disabled { &[][..] } else { servers };
-    let Some(old) = old else {
-        return own_pool(settings, offered.iter().map(|it| (member(it, None), Arc::clone(it))));
-    };
-    let is_another = is_reload && pools::is_another_application(proxy, known);
-    let mut pool = lock(&old.pool);
-    let turns_static = settings.is_static() && !pool.is_static();
-    let members: Vec<_> = offered
-        .iter()
-        .zip(known)
-        .map(|(server, known)| {
-            let place = known.and_then(|(place, old)| {
-                pool.find(place, |it| it.is(old)).map(|place| (place, old))
-            });
-            let now = place.and_then(|(place, old)| Some((old, *pool.member(place)?)));
-            let place = place.filter(|(_, old)| server.is(old));
-            let mut member = member(server, now);
-            // Else it would deal clients otherwise than a node that starts with this file.
-            if turns_static && member.weight > 0 {
-                member.weight = server.config.weight;
-            }
-            (member, Arc::clone(server), place.map(|(place, _)| place))
-        })
-        .collect();
-    // The old rules may still send requests here, as when their bodies have come.
-    let is_awaited = is_reload || pool.queued_anywhere() > 0;
-    let strands = is_awaited && pool.would_strand(members.iter().map(|it| &it.0));
-    let kept = members.iter().filter_map(|it| it.2);
-    let is_unfit = is_reload
-        && (pools::would_mislead(old, &pool, kept)
-            || pools::may_be_clogged(&old.config, &pool, proxy, known));
-    if is_another || strands || is_unfit {
-        // Those who wait keep the old pool, and its servers answer them.
-        own_pool(settings, members.into_iter().map(|(member, server, _)| (member, server)))
-    } else {
-        pool.renew(settings, members);
-        if is_reload {
-            pools::hold_new(old, &mut pool, servers);
-        }
-        pools::follow_slow_starts(&mut pool);
-        drop(pool);
-        old.serve_queue();
-        (Arc::clone(&old.pool), Arc::clone(&old.waiters))
     }
-}
-
-/// Whether its line in a state file is from before its orders: it does not ask for these to last.
-fn has_unsaved_orders(
-    states: Option<&States<'_>>,
-    proxy: Option<&Arc<ProxyState>>,
-    old: &ServerState,
-) -> bool {
-    let Some((states, proxy)) = states.zip(proxy) else { return false };
-    let line = states.line(&proxy.config.name, &old.config.name);
-    line.is_some_and(|line| crate::restore::predates_orders(line, proxy, old))
 }
 
 /// For each line, the place of the server that had its name.
@@ -423,16 +304,6 @@ fn judges_as(one: &Proxy, other: &Proxy, is_reload: bool) -> bool {
         all.map(|(certificates, rest)| (certificates, is_reload.then_some(rest)))
     });
     std::ptr::eq(one, other) || own.eq(others)
-}
-
-/// A pool in which nobody is served or waits yet.
-fn own_pool(
-    settings: select::Settings,
-    members: impl Iterator<Item = (Member, Arc<ServerState>)>,
-) -> (Arc<Mutex<Servers>>, Arc<Mutex<Waiters>>) {
-    let mut pool = Pool::of(settings, members);
-    pools::follow_slow_starts(&mut pool);
-    (Arc::new(Mutex::new(pool)), Arc::default())
 }
 
 /// The addresses of its `bind` lines, each with its line.

@@ -14,7 +14,6 @@ use http::h1::Framing;
 use sample::Found;
 use sample::inputs::Connection;
 
-use crate::afresh::demoted;
 use crate::answer;
 use crate::clock::{self, Millis};
 use crate::connect_spec::{ConnectSpec, Protocol};
@@ -187,7 +186,7 @@ impl Session {
         }
         let config = &back.config;
         let mut wish = self.wish(back, &mut attempts.keys);
-        self.unless_module_missed()?;
+        self.unless_rule_failed()?;
         if wish.server.is_none() && wish.hash.is_none() {
             wish.server = self.last_server(back);
         }
@@ -213,7 +212,7 @@ impl Session {
                         wish = Wish { avoid, ..nobody };
                         failed = Some(server);
                     }
-                    // The pool's place is that of a newer file, if there was a reload meanwhile.
+                    // The pool's place is another one if a server was deleted meanwhile.
                     Some(((_, server), false)) => {
                         wish.server = back.servers.iter().position(|it| it.is(&server));
                     }
@@ -484,8 +483,6 @@ pub(crate) struct Affinity {
     pub rule: Option<PersistRule>,
     /// The server and why, until another one is asked.
     pub server: Option<(usize, AffinityReason)>,
-    /// The server that it gets is not to be remembered: see [`demoted::awaits_repair`].
-    pub is_provisional: bool,
 }
 
 impl Affinity {
@@ -512,7 +509,6 @@ impl Affinity {
 
     /// What cookies of remote desktops and stick tables say, if nobody else knows.
     fn complete(&mut self, txn: &Transaction, back: &ProxyState, keys: &mut Vec<StickKey>) {
-        self.is_provisional = demoted::awaits_repair(&txn.world, back);
         let stuck = self.stuck(txn, back, keys);
         if self.server.is_none() {
             let desktop = desktop_server(txn, back).filter(|&place| self.can_be(back, place));
@@ -554,12 +550,7 @@ impl Affinity {
                 false => back.server_named(name),
             });
             // Backends and nodes that share a table may have other names and ports for the same machines.
-            let numbered = |server: &Arc<ServerState>| {
-                // But a backup may have got the number of a server that a reload has removed.
-                let is_heir = || server.config.backup && back.active_numbers.contains(&id);
-                server.config.id == id && (name.is_none() || !is_heir())
-            };
-            let place = named.or_else(|| servers.position(numbered));
+            let place = named.or_else(|| servers.position(|it| it.config.id == id));
             place.filter(|&place| self.can_be(back, place))
         });
         places.reduce(|first, _| first)

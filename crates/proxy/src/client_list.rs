@@ -161,13 +161,13 @@ impl ClientList {
 
     /// Ends all that a server serves now; `cause`: the log's letter.
     pub fn cut_with(&self, server: &ServerState, cause: u8) {
-        self.cut_since(server, cause, None);
+        self.cut_since(server, cause, 0);
     }
 
     /// Likewise, but not those of configurations before the `first` one.
-    pub(crate) fn cut_since(&self, server: &ServerState, cause: u8, first: Option<u64>) {
+    pub(crate) fn cut_since(&self, server: &ServerState, cause: u8, first: u64) {
         let at = server.identity();
-        let is_meant = |it: &Served| it.at() == at && first.is_none_or(|first| !it.is_older(first));
+        let is_meant = |it: &Served| it.at() == at && (first == 0 || !it.is_older(first));
         // All are found before one ends: who gets its slot then is not among them.
         self.those(is_meant).iter().for_each(|served| served.cut_with_server(cause));
     }

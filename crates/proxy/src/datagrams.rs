@@ -19,8 +19,6 @@ use nix::sys::socket::{
     ControlMessage, ControlMessageOwned, MsgFlags, SockaddrStorage, recvmsg, sendmsg, setsockopt,
     sockopt,
 };
-use nix::sys::stat::fstat;
-use nix::unistd::geteuid;
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use tokio::io::{Interest, ReadBuf};
 use tokio::sync::mpsc;
@@ -30,7 +28,7 @@ use crate::choose::Affinity;
 use crate::clock::{self, Millis, NEVER};
 use crate::connect_spec::{ConnectSpec, To};
 use crate::link;
-use crate::listen::persist;
+use crate::listen::{dedicated, persist};
 use crate::rules::would_ban;
 use crate::state::ProxyState;
 use crate::transaction::Transaction;
@@ -418,43 +416,15 @@ impl Talks {
 }
 
 /// Who listens no more lets sessions go on, as those of streams do: each gets a socket of its own, which the system
-/// prefers for what that client sends, whoever else listens on the address. If the process has changed its user
-/// since it began to listen, they end: the next process could not share the address with them.
+/// prefers for what that client sends, even if other sockets listen on the address.
 impl Drop for Talks {
     fn drop(&mut self) {
         let open = self.all.iter().filter(|(_, talk)| !talk.sender.is_closed());
-        if !may_part(&self.socket) {
-            return;
-        }
         for ((client, asked), talk) in open {
-            let part = || part(&self.socket, *client, *asked);
-            match sys::netns::within(self.namespace.as_deref(), part) {
+            match dedicated::open(&self.socket, self.namespace.as_deref(), *client, *asked) {
                 Ok(own) => drop(talk.sender.send(Message::Parted(own))),
                 Err(error) => log::debug!("the session of {client} ends: {error}"),
             }
         }
     }
-}
-
-/// Another socket may have the same address: the process has not changed its user since it began to listen.
-pub(crate) fn may_part(all: &UdpSocket) -> bool {
-    fstat(all).map(|it| it.st_uid) == Ok(geteuid().as_raw())
-}
-
-/// A socket with the same address, for one client.
-pub(crate) fn part(
-    all: &UdpSocket,
-    client: SocketAddr,
-    asked: Option<IpAddr>,
-) -> io::Result<UdpSocket> {
-    let mut local = all.local_addr()?;
-    if let Some(asked) = asked {
-        local.set_ip(asked);
-    }
-    let own = Socket::new(Domain::for_address(local), Type::DGRAM, Some(Protocol::UDP))?;
-    own.set_reuse_port(true)?;
-    own.set_nonblocking(true)?;
-    own.bind(&local.into())?;
-    own.connect(&client.into())?;
-    Ok(own.into())
 }

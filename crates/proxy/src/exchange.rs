@@ -263,6 +263,12 @@ impl Session {
         {
             self.client.stream.cork();
         }
+        // Only the way in which the connection ends tells the client whether such a body is complete. The reset is set up
+        // now, so that it also follows if this task or the process is killed.
+        let ends_with_close = (framing == Framing::UntilClose || unchunks) && !(upgraded || mute);
+        if ends_with_close {
+            self.client.stream.reset_on_drop();
+        }
         let mut exchange =
             Exchange { client: &mut self.client, server: &mut link.side, up: &mut up, limits };
         let mut ended = exchange.finish(&mut down, &mut self.timer).await;
@@ -271,10 +277,6 @@ impl Session {
             let (taken, is_all) = Remainder::take(&mut down, &mut link.side);
             (remainder, is_clean) = (Some(taken), is_all);
         }
-        // A stream tells whether its body is whole. A client of HTTP/1.0 gets no chunks that would pass this on.
-        let hides_cut = framing == Framing::UntilClose
-            && !(upgraded || mute || is_http2)
-            && matches!(link.side.stream, Stream::Http2(_));
         link.has_uploaded = ended.is_ok() && up.is_whole() && up.data > 0;
         // Streams are for one request; where they share a connection, it waits by itself.
         let single = match &mut link.side.stream {
@@ -301,6 +303,13 @@ impl Session {
             ended =
                 Box::pin(remainder.deliver(&mut self.client, flows, limits, &mut self.timer)).await;
         }
+        let is_cut = ends_with_close && !down.is_done();
+        if ends_with_close
+            && !is_cut
+            && let Some(socket) = self.client.stream.options()
+        {
+            sys::closing::in_order(&*socket);
+        }
         // Also without a cork: the end must leave before a reset for bytes that the client sends just now.
         if is_last && ended.is_ok() {
             self.client.stream.uncork();
@@ -308,15 +317,10 @@ impl Session {
         if let Err(halt) = ended {
             self.halted(halt, b'D');
             rest.keep_alive = false;
-            // Only its server can end an answer without a length. An order to stop shows as a time-out.
-            let is_by_server =
-                matches!(halt, Halt::Server | Halt::ServerTimeout) && self.timer.cut().is_none();
-            let is_part = framing == Framing::UntilClose
-                && !(upgraded || mute || is_by_server || down.is_done());
             // Clients of gRPC take the usual CANCEL for their own wish, and do not call again.
             // One that seems to have left may still listen, and must not take a part for the whole.
             if let Stream::Http2(stream) = &self.client.stream
-                && (is_grpc(&self.txn.response) || is_part || is_open_ended && halt == Halt::Client)
+                && (is_grpc(&self.txn.response) || is_cut || is_open_ended && halt == Halt::Client)
             {
                 stream.fail();
             }
@@ -339,8 +343,10 @@ impl Session {
         let is_dropped = ended == Err(Halt::ClientTimeout)
             && !is_http2
             && self.txn.front.config.options.no_linger;
-        // After an orderly end a client would take the part for the whole.
-        if is_dropped || (hides_cut || unchunks) && !down.is_done() {
+        if is_dropped || is_cut && !is_http2 {
+            if matches!(ended, Err(Halt::Server | Halt::ServerTimeout | Halt::BadServer)) {
+                Box::pin(self.drain_to_client()).await;
+            }
             self.client.stream.reset_on_drop();
             self.client.stream = Stream::nowhere();
             rest.unread = false;
@@ -365,7 +371,6 @@ impl Session {
     pub(crate) fn put_back(&mut self, mut link: Held, slot: Option<&Slot>, back: &ProxyState) {
         link.uses += 1;
         match slot {
-            _ if link.is_former(&self.txn.world.process) => drop(link),
             Some(slot) if !link.private && back.config.reuse != Reuse::Never => {
                 link::keep(link, slot.server());
             }
@@ -373,7 +378,10 @@ impl Session {
             Some(slot) if !link.private && slot.server().config.strict_maxconn => drop(link),
             // An application has few processes: one that waits for this client would serve nobody else.
             _ if matches!(link.spec.protocol, Protocol::FastCgi(_)) => drop(link),
-            _ => self.own.keep(link, self.txn.front.config.own_connections),
+            _ => {
+                link.pool = slot.map(|slot| std::sync::Arc::downgrade(&slot.server().idle));
+                self.own.keep(link, self.txn.front.config.own_connections);
+            }
         }
     }
 }

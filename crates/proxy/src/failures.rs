@@ -9,6 +9,7 @@ use sample::record::Record;
 use status::proxy::{self, Nature};
 
 use crate::clock::{self, Millis};
+use crate::outage::Outage;
 use crate::state::{Counters, World, lock};
 
 /// After this pause earlier failures are forgotten.
@@ -27,6 +28,7 @@ pub(crate) struct Failures(Mutex<Known>);
 #[derive(Debug, Default)]
 struct Known {
     kinds: Vec<Kind>,
+    outage: Outage,
     /// At the start of the period before, and of the present one.
     marks: [Totals; 2],
     /// Why the last connection to the server was not made.
@@ -101,6 +103,16 @@ impl Failures {
         if matches!(letters[0], b'S' | b's' | b'R' | b'I') || matches!(&letters, b"PC" | b"PH") {
             self.note(letters, String::new(), nature);
         }
+    }
+
+    /// Counts a request for which [`crate::outage::has_failed`] holds.
+    pub(crate) fn request_failed(&self, record: &Record, totals: Totals) {
+        lock(&self.0).outage.count(record, totals.requests, clock::now());
+    }
+
+    /// Whether most requests fail now.
+    pub(crate) fn outage(&self, totals: Totals) -> Option<proxy::Outage> {
+        lock(&self.0).outage.current(totals.requests, clock::now())
     }
 
     /// A client's handshake failed. One that has just left is none: health checks of TCP do so all day.

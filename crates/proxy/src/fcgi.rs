@@ -1,8 +1,10 @@
 //! Servers that are applications of FastCGI: what they are told of a request (`fcgi-app`), and what their
 //! scripts write for the log. Everything else goes the way of HTTP/2, see [`crate::h2`].
 
+use std::cell::Cell;
 use std::fmt;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
@@ -81,9 +83,8 @@ pub(crate) fn limits(tune: &Tune) -> Limits {
     Limits { head: tune.buffer.saturating_sub(tune.rewrite), fields: tune.header_fields }
 }
 
-/// Finds the script in a path, as `path-info` says.
-fn split(application: &Application, path: &[u8]) -> Option<Script> {
-    let groups = application.path_info.as_ref()?.groups(path)?;
+/// Finds the script in a path, by the groups of `path-info`.
+fn split(groups: &[Option<Range<usize>>]) -> Option<Script> {
     let name = groups.get(1)?.clone()?;
     let rest = groups.get(2).cloned().flatten().filter(|rest| !rest.is_empty());
     Some(Script { name, rest })
@@ -149,7 +150,12 @@ fn write(told: &Told<'_>, application: &Application, request: &Head) -> Result<V
     if strange {
         return Err(Refused::Path);
     }
-    told.write(request, |path| split(application, path))
+    let gave_up = Cell::new(false);
+    let written = told.write(request, |path| {
+        let groups = application.path_info.as_ref()?.groups(path);
+        split(&groups.inspect_err(|_| gave_up.set(true)).ok()??)
+    });
+    if gave_up.get() { Err(Refused::Path) } else { written }
 }
 
 /// The parameters of a health check, which no rule sees.
@@ -204,7 +210,9 @@ impl Session {
             self.letters(b"PH");
             return Err(self.error(400));
         };
-        parameters(&self.txn, application, length).map_err(|_| {
+        let parameters = parameters(&self.txn, application, length);
+        self.unless_rule_failed()?;
+        parameters.map_err(|_| {
             self.letters(b"IH");
             self.error(500)
         })

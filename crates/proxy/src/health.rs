@@ -46,11 +46,9 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use duty::Duties;
-pub(crate) use duty::follow_tracked;
+pub(crate) use duty::{follow_tracked, tracked_view};
 use effect::{Check, Why, happen};
-pub(crate) use effect::{
-    align_backend, doubt_sessions, observed_try, order_by_reload, with_tracked,
-};
+pub(crate) use effect::{align_backend, align_pool, doubt_sessions, observed_try, with_tracked};
 pub use effect::{observed, observed_answer, tell};
 use external::ChildReaper;
 use subject::Subject;
@@ -80,15 +78,13 @@ impl Checks {
                 while let Ok(later) = received.try_recv() {
                     world = later;
                 }
-                // An order may have overtaken a reload that tells of its configuration once more.
                 duties.arrange(&world.process.newer(&world).unwrap_or(world));
             }
         };
         Background::start("health", work).map(Self)
     }
 
-    /// From now on the servers of this configuration are checked. Who was checked before, and is the
-    /// same, is checked when it would have been.
+    /// From now on the servers of this configuration are checked: after a reload at once, else when it is due.
     pub fn follow(&self, world: Arc<World>) {
         self.0.tell(world);
     }
@@ -166,10 +162,6 @@ fn checked(subject: &Subject, verdict: Verdict) {
     if outcome == Outcome::Failed && lock(&server.health).check().is_up() {
         server.checks.failures.fetch_add(1, Ordering::Relaxed);
     }
-    if outcome != Outcome::Failed {
-        let tried = |untried| (untried <= subject.world.generation).then_some(0);
-        let _ = server.checks.untried.fetch_update(Ordering::Relaxed, Ordering::Relaxed, tried);
-    }
     let before = lock(&server.checks.check).replace(verdict.clone());
     report(subject, "Health", &verdict, before, Event::Check(outcome));
 }
@@ -179,27 +171,14 @@ async fn follow_agent(mut subject: Subject, agent: Agent) {
     while subject.renew() {
         let checks = Arc::clone(&subject.server.checks);
         if lock(&subject.server.health).is_asked() {
-            checks.questions.fetch_add(1, Ordering::Relaxed);
             let asked = Box::pin(agent::ask(&subject, &agent));
             let (verdict, said) = during(&checks.asking, asked).await;
-            let outlasts = checks.question_outlasts_reloads();
-            let goes_on = if outlasts { subject.keep_agent() } else { subject.renew() };
-            if !goes_on {
+            if !subject.renew() {
                 return;
             }
-            checks.questions.store(0, Ordering::Relaxed);
             let before = lock(&checks.agent).replace(verdict.clone());
             if let Some((said, _link)) = said {
                 report(&subject, "Agent", &verdict, before, Event::Agent(said));
-            } else if verdict.is_refused() {
-                let Subject { world, proxy, server, .. } = &subject;
-                let reason = "its agent refuses connections after a reload";
-                tell(world, proxy, server, Event::AgentStopped, Some(reason));
-            } else {
-                let mut health = lock(&subject.server.health);
-                if !checks.is_outdated(subject.world.generation) {
-                    health.miss_agent();
-                }
             }
         }
         let next = Instant::now() + agent.interval;
@@ -220,10 +199,7 @@ fn report(
     let news = news && verdict.status.outcome().is_some();
     let reason = verdict.to_string();
     let check = Some(Check { kind, verdict, news });
-    // The check may be wrong, and the server well.
-    let untried = subject.server.checks.untried.load(Ordering::Relaxed);
-    let spares = (matches!(event, Event::Check(_)) && untried > 0).then_some(untried);
-    let why = Why { reason: Some(&reason), check, spares, ..Why::default() };
+    let why = Why { reason: Some(&reason), check, ..Why::default() };
     happen(&subject.world, &subject.proxy, &subject.server, event, &why);
 }
 

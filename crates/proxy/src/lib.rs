@@ -3,6 +3,7 @@
 //! | part | files |
 //! |---|---|
 //! | what threads share | `state`, made by `build`, seen by expressions through `view` |
+//! | what a reload keeps | `reload`, `restore`, `retired`, `former` |
 //! | threads and listeners | `run`, `worker`, `accept`, `listen`, `guarded`, `background` |
 //! | a client's connection | `session`, then `tcp` or `request`: read these first; `phase` leads from one to the next, `waiting` is between requests, `streams` for HTTP/2 |
 //! | what helps them | `rules`, `transaction`, `answer`, `headers`, `cookie`, `service`, `pages` |
@@ -23,7 +24,6 @@ extern crate self as proxy;
 mod accept;
 pub mod acme;
 mod activity;
-mod afresh;
 mod answer;
 pub mod api;
 mod ask;
@@ -64,6 +64,7 @@ pub mod log;
 mod malformed;
 mod meter;
 pub mod netscaler;
+mod outage;
 mod outbox;
 mod own;
 mod pages;
@@ -74,6 +75,7 @@ mod profile;
 pub mod proxy_protocol;
 #[cfg(feature = "http3")]
 mod quic;
+pub mod reload;
 mod remember;
 mod request;
 mod request_body;
@@ -101,7 +103,6 @@ pub mod tls;
 mod trace;
 pub mod transaction;
 pub mod trial;
-pub mod unheeded;
 mod view;
 mod waiting;
 mod watchers;

@@ -16,9 +16,9 @@ use haproxy_cfg::model::proxy::{Mode, Reuse};
 use haproxy_cfg::model::server::Source;
 use nix::sys::socket::{setsockopt, sockopt::IpBindAddressNoPort};
 use sample::inputs::{Connection, Tls};
-use socket2::SockRef;
+use socket2::{Domain, SockRef, Type};
 use sys::accept::Choice;
-use tokio::net::{TcpSocket, UnixStream};
+use tokio::net::UnixStream;
 use tokio::sync::Semaphore;
 
 pub(crate) use together::connect_or_join;
@@ -32,11 +32,12 @@ use crate::flow::Side;
 use crate::h2::upstream::{self, Ending, Visitor, Waits};
 use crate::h2::{Codec, Greeting};
 use crate::log::level;
+use crate::outbox::Tcp;
 use crate::own;
 use crate::slot::Slot;
 use crate::socks;
 use crate::spoe::frame::Agreed;
-use crate::state::{Process, ProxyState, ServerState, World, count};
+use crate::state::{ProxyState, ServerState, World, count};
 use crate::stream::{self, Socket, Stream};
 use crate::timer::Timer;
 use crate::tls;
@@ -76,6 +77,8 @@ pub(crate) struct Link {
     pub patience: Option<Millis>,
     /// Its last exchange has carried data to the server, and ended well. The server may still be reading them.
     pub has_uploaded: bool,
+    /// While it waits for one client only: the pool of its server, with which it is closed.
+    pub pool: Option<std::sync::Weak<crate::idle::Idle>>,
 }
 
 /// Why there is no connection.
@@ -227,6 +230,7 @@ impl Link {
             agreed: Agreed::default(),
             patience: None,
             has_uploaded: false,
+            pool: None,
         }
     }
 
@@ -235,12 +239,6 @@ impl Link {
         let mut link = Self::new(side, Arc::default(), ConnectSpec::default());
         link.private = true;
         Box::new(link)
-    }
-
-    /// Whether it is from before a reload, and has had its time. A reload is the usual way to get new connections, as when
-    /// an address leads to another machine by now. Logins stay.
-    pub(crate) fn is_former(&self, process: &Process) -> bool {
-        !self.private && self.spec.generation < process.former.before.load(Ordering::Relaxed)
     }
 
     /// It carries this request: expressions and logs see it.
@@ -554,7 +552,7 @@ async fn open(
     let next = spec.via.unwrap_or(to);
     let mut tries = PortTries::new(spec.from, spec.last_port);
     let stream = loop {
-        match tcp_socket(spec, world, back, server, to)?.connect(next).await {
+        match Tcp::connect(tcp_socket(spec, world, back, server, to)?, next).await {
             // Servers share a range, so that only this tells that a port leads to this one already.
             Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable && tries.again() => {}
             Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {
@@ -568,7 +566,7 @@ async fn open(
             made => break made?,
         }
     };
-    let local = stream.local_addr().ok();
+    let local = stream.socket().local_addr().ok().and_then(|it| it.as_socket());
     let mut stream = Socket::from(stream);
     if next != to {
         socks::ask(&mut stream, to).await?;
@@ -583,19 +581,19 @@ fn tcp_socket(
     back: &ProxyState,
     server: Option<&ServerState>,
     to: SocketAddr,
-) -> io::Result<TcpSocket> {
+) -> io::Result<socket2::Socket> {
     let next = spec.via.unwrap_or(to);
-    let new = || if next.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
+    let new = || socket2::Socket::new(Domain::for_address(next), Type::STREAM.nonblocking(), None);
     let socket = sys::netns::within(spec.namespace.as_deref(), new)?;
     world.process.reserve.taken(socket.as_raw_fd(), world);
-    socket.set_nodelay(true)?;
+    socket.set_tcp_nodelay(true)?;
     let raw = SockRef::from(&socket);
     prepare(&raw, spec, to)?;
     if let Some(from) = spec.from {
-        socket.set_reuseaddr(true)?;
+        socket.set_reuse_address(true)?;
         // A port that is chosen only when the server is known can lead to each server once.
         let _ = setsockopt(&socket, IpBindAddressNoPort, &true);
-        bind(|from| socket.bind(from), from, spec.last_port).inspect_err(|error| {
+        bind(|from| socket.bind(&from.into()), from, spec.last_port).inspect_err(|error| {
             if back.back.failures.may_complain() {
                 let name = &back.config.name;
                 let text =
@@ -671,8 +669,9 @@ mod tests {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let ours = sys::blocking::connect([listener.local_addr().unwrap()]).await.unwrap();
         drop(listener.accept().unwrap());
-        ours.readable().await.unwrap();
-        let mut link = Link::inside(Side::new(Stream::Plain(ours.into())));
+        let mut side = Side::new(Stream::Plain(ours.into()));
+        assert_eq!(side.input.fill(&mut side.stream).await.unwrap(), 0);
+        let mut link = Link::inside(side);
         assert_eq!((0..1000).position(|_| link.is_alive()), None);
     }
 

@@ -1,5 +1,6 @@
 //! Listening sockets: bound before privileges go, by the addresses of `bind` and `stats socket` lines.
 
+pub mod dedicated;
 mod unix;
 
 use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
@@ -66,7 +67,7 @@ impl Listener {
             return Ok((tokio::net::UnixStream::from_std(socket.into())?.into(), None));
         };
         let _ = socket.set_tcp_nodelay(true);
-        Ok((tokio::net::TcpStream::from_std(socket.into())?.into(), Some(from)))
+        Ok((crate::outbox::Tcp::new(socket.into())?.into(), Some(from)))
     }
 
     /// Its line has other `mode`, `user` or `group` now. If the last line is not known, the file stays as it is.

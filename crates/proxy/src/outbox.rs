@@ -10,17 +10,18 @@
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
-use std::io::{self, ErrorKind, IoSlice, Read as _};
-use std::net::Shutdown;
+use std::io::{self, ErrorKind, IoSlice, Read as _, Write as _};
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::{Duration, Instant};
 
+use nix::libc::EINPROGRESS;
 use nix::sys::socket::MsgFlags;
 use socket2::SockRef;
+use sys::readiness::Connection;
 use tokio::io::{Interest, ReadBuf};
-use tokio::net::TcpStream;
 
 use crate::buffer::Text;
 use crate::state::lock;
@@ -94,7 +95,7 @@ pub(crate) struct Tcp {
 /// What owner and outbox have in common. The socket is open as long as either needs it.
 #[derive(Debug)]
 struct Shared {
-    stream: TcpStream,
+    stream: Connection,
     unsent: Mutex<Unsent>,
 }
 
@@ -107,24 +108,35 @@ struct Unsent {
     is_blocked: bool,
 }
 
-impl From<TcpStream> for Tcp {
-    fn from(stream: TcpStream) -> Self {
-        Self { shared: Arc::new(Shared { stream, unsent: Mutex::default() }), is_asked: false }
-    }
-}
-
 impl Tcp {
+    /// Takes a socket that does not block into the event loop, which also reports urgent data: see [`transfer`].
+    pub(crate) fn new(stream: TcpStream) -> io::Result<Self> {
+        let stream = Connection::new(stream)?;
+        Ok(Self { shared: Arc::new(Shared { stream, unsent: Mutex::default() }), is_asked: false })
+    }
+
+    /// Connects a socket that does not block.
+    pub(crate) async fn connect(socket: socket2::Socket, to: SocketAddr) -> io::Result<Self> {
+        match socket.connect(&to.into()) {
+            Err(error) if error.raw_os_error() != Some(EINPROGRESS) => return Err(error),
+            _ => {}
+        }
+        let tcp = Self::new(socket.into())?;
+        tcp.shared.stream.writable().await?.retain_ready();
+        tcp.shared.stream.get_ref().take_error()?.map_or(Ok(tcp), Err)
+    }
+
     /// The socket itself. What was written has left before, if it can.
     pub(crate) fn socket(&self) -> SockRef<'_> {
         self.shared.send_or_wait();
-        (&self.shared.stream).into()
+        self.shared.stream.get_ref().into()
     }
 
     /// Takes it over from the event loop of another thread.
     pub(crate) fn come_here(&mut self) -> io::Result<()> {
         self.shared.send(&mut lock(&self.shared.unsent))?;
-        let own = SockRef::from(&self.shared.stream).try_clone()?;
-        *self = Self::from(TcpStream::from_std(own.into())?);
+        let own = SockRef::from(self.shared.stream.get_ref()).try_clone()?;
+        *self = Self::new(own.into())?;
         Ok(())
     }
 
@@ -136,7 +148,7 @@ impl Tcp {
         let Shared { stream, unsent } = &*self.shared;
         let room = buffer.initialize_unfilled();
         let length = loop {
-            ready!(stream.poll_read_ready(context))?;
+            ready!(stream.poll_read_ready(context))?.retain_ready();
             let read = transfer(stream, Interest::READABLE, room.len(), |mut it| it.read(room));
             if let Some(length) = unless_blocked(read)? {
                 break length;
@@ -182,7 +194,7 @@ impl Tcp {
 
     pub(crate) fn poll_shutdown(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_sent(context))?;
-        Poll::Ready(match SockRef::from(&self.shared.stream).shutdown(Shutdown::Write) {
+        Poll::Ready(match SockRef::from(self.shared.stream.get_ref()).shutdown(Shutdown::Write) {
             // As tokio has it: the peer was first.
             Err(error) if error.kind() == ErrorKind::NotConnected => Ok(()),
             done => done,
@@ -193,14 +205,17 @@ impl Tcp {
     fn poll_in_order<T>(
         &self,
         context: &mut Context<'_>,
-        what: impl Fn(&TcpStream, &mut Unsent) -> io::Result<T>,
+        what: impl Fn(&Connection, &mut Unsent) -> io::Result<T>,
     ) -> Poll<io::Result<T>> {
         let shared = &self.shared;
         loop {
-            ready!(shared.stream.poll_write_ready(context))?;
+            ready!(shared.stream.poll_write_ready(context))?.retain_ready();
             let unsent = &mut lock(&shared.unsent);
             let done = shared.send(unsent).and_then(|()| what(&shared.stream, unsent));
-            if let Some(done) = unless_blocked(done)? {
+            // The system reports a reset only once: the next read must not take it for the proper end.
+            let done =
+                unless_blocked(done).inspect_err(|error| unsent.failure = Some(error.kind()));
+            if let Some(done) = done? {
                 return Poll::Ready(Ok(done));
             }
         }
@@ -212,7 +227,7 @@ impl Tcp {
             return false;
         }
         // Who writes to a peer that is known to be gone must hear of it.
-        if self.shared.stream.try_io(Interest::ERROR, || Ok(())).is_ok() {
+        if self.shared.stream.try_io(Interest::ERROR, |_| Ok(())).is_ok() {
             return false;
         }
         if SINCE.get().is_none() {
@@ -242,7 +257,7 @@ impl Shared {
     /// `WouldBlock`: some of it is left. Otherwise it is lost, now or earlier.
     fn send(&self, unsent: &mut Unsent) -> io::Result<()> {
         while let Some(bytes) = &mut unsent.bytes {
-            match unless_blocked(self.stream.try_write(bytes)) {
+            match unless_blocked(self.stream.try_io(Interest::WRITABLE, |mut it| it.write(bytes))) {
                 Ok(None) => return Err(ErrorKind::WouldBlock.into()),
                 Ok(Some(sent)) if sent < bytes.len() => drop(bytes.drain(..sent)),
                 done => {
@@ -270,7 +285,7 @@ impl Shared {
     async fn send_later(self: Arc<Self>, _counted: Blocked) {
         let mut patience = PATIENCE;
         while patience > 0 {
-            let _ = tokio::time::timeout(Duration::from_secs(1), self.stream.writable()).await;
+            drop(tokio::time::timeout(Duration::from_secs(1), self.stream.writable()).await);
             let unsent = &mut lock(&self.unsent);
             let _ = self.send(unsent);
             if unsent.bytes.is_none() {
@@ -279,7 +294,8 @@ impl Shared {
             }
             if Arc::strong_count(&self) == 1 {
                 // A connection that is to be reset waits for nobody.
-                let resets = SockRef::from(&self.stream).linger().is_ok_and(|it| it.is_some());
+                let resets =
+                    SockRef::from(self.stream.get_ref()).linger().is_ok_and(|it| it.is_some());
                 patience = if resets { 0 } else { patience - 1 };
             }
         }
@@ -305,19 +321,33 @@ impl Drop for Blocked {
 }
 
 /// Reads or writes once. After fewer bytes than `wanted` the event loop says when there are more: another call would
-/// only fail.
+/// only fail. The exception is a read that has stopped at an urgent byte.
 fn transfer(
-    stream: &TcpStream,
+    stream: &Connection,
     interest: Interest,
     wanted: usize,
     call: impl FnOnce(&socket2::Socket) -> io::Result<usize>,
 ) -> io::Result<usize> {
     let mut length = None;
-    let result = stream.try_io(interest, || match *length.insert(call(&SockRef::from(stream))?) {
-        short if (1..wanted).contains(&short) => Err(ErrorKind::WouldBlock.into()),
+    let result = stream.try_io(interest, |it| match *length.insert(call(&SockRef::from(it))?) {
+        short
+            if (1..wanted).contains(&short) && !(interest.is_readable() && take_urgent(stream)) =>
+        {
+            Err(ErrorKind::WouldBlock.into())
+        }
         all => Ok(all),
     });
     length.map_or(result, Ok)
+}
+
+/// Whether the event loop has reported urgent data since the last call.
+fn take_urgent(stream: &Connection) -> bool {
+    let mut is_urgent = false;
+    let _ = stream.try_io(Interest::PRIORITY, |_| {
+        is_urgent = true;
+        Err::<(), _>(ErrorKind::WouldBlock.into())
+    });
+    is_urgent
 }
 
 /// `None`: the socket is not ready.

@@ -8,7 +8,6 @@ use http::Head;
 
 use crate::connect_spec::ConnectSpec;
 use crate::link::{Held, Link};
-use crate::state::Process;
 use crate::stream::Stream;
 
 thread_local! {
@@ -16,8 +15,8 @@ thread_local! {
     static OCCUPIED: RefCell<Vec<Weak<RefCell<Kept>>>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Closes this thread's connections that their servers closed: a client may stay for hours, and never ask for them
-/// again. To be called once a second.
+/// Closes this thread's connections that their servers closed, or that a reload has not kept: a client may stay for hours,
+/// and never ask for them again. To be called once a second.
 pub(crate) fn purge() {
     OCCUPIED.with_borrow_mut(|clients| {
         clients.retain(|kept| kept.upgrade().is_some_and(|kept| kept.borrow_mut().purge()));
@@ -40,7 +39,10 @@ struct Kept {
 impl Kept {
     /// [`purge`] for this client. `true`: some still wait.
     fn purge(&mut self) -> bool {
-        self.links.retain_mut(|link| link.is_alive());
+        let is_closed = |link: &Held| {
+            link.pool.as_ref().is_some_and(|pool| pool.upgrade().is_none_or(|it| it.is_closed()))
+        };
+        self.links.retain_mut(|link| link.is_alive() && (link.private || !is_closed(link)));
         self.is_listed = !self.links.is_empty();
         self.is_listed
     }
@@ -67,12 +69,6 @@ impl OwnLinks {
         let mut kept = self.0.as_ref()?.borrow_mut();
         let at = kept.links.iter().rposition(|link| link.spec == *spec)?;
         Some(kept.links.remove(at))
-    }
-
-    /// Closes those from before a reload, which may be made to free the workers of a server. Logins stay.
-    pub(crate) fn close_former(&self, process: &Process) {
-        let Some(kept) = &self.0 else { return };
-        kept.borrow_mut().links.retain(|link| !link.is_former(process));
     }
 
     /// Keeps one, and no more than `most` in all.

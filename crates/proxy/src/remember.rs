@@ -33,9 +33,6 @@ impl Session {
         else {
             return;
         };
-        if self.affinity.is_some_and(|it| it.is_provisional) {
-            return;
-        }
         for (table, key) in keys {
             let address = address_in(&table, server);
             let name = address.as_ref().unwrap_or(&server.config.name);

@@ -437,7 +437,7 @@ impl Session {
         let failed =
             fails.iter().any(|fail| rules::holds(Some(fail), &self.txn, Received::default()));
         self.txn.overrides.log_level = Some(None);
-        self.unless_module_missed()?;
+        self.unless_rule_failed()?;
         self.answer_here();
         Err(self.error(if failed { 503 } else { 200 }))
     }
@@ -491,11 +491,16 @@ impl Session {
             if rules::applies(when, &self.txn, Received::default())
                 && let Some(body) = answer::redirect(&mut self.txn, redirect, Received::default())
             {
+                // The head of the redirect is not that of a server's response.
+                if self.txn.record.rule_error.get().is_some() {
+                    self.txn.response.clear();
+                    break;
+                }
                 self.answer_here();
                 return Err(End::Answer(Some(body)));
             }
         }
-        Ok(())
+        self.unless_rule_failed()
     }
 
     /// Runs a list of this proxy's rules on the request. `true`: a service answers it.

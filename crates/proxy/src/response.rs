@@ -482,6 +482,18 @@ impl Session {
         }
     }
 
+    /// Waits until the client has received what was written, which a reset would discard, or stops taking it.
+    pub(crate) async fn drain_to_client(&mut self) {
+        self.flush_client().await;
+        let longest = self.txn.client_timeout().min(LAST_PAUSE);
+        let Self { client, timer, .. } = self;
+        let mut pause = 1;
+        while timer.cut().is_none() && client.backlog().is_some_and(|it| it.pause < longest) {
+            timer.until(clock::now() + pause).await;
+            pause = (2 * pause).min(LINGER / 4);
+        }
+    }
+
     /// Ends the connection after its last request.
     pub(crate) async fn after_last(&mut self, rest: &Rest, was_served: bool) {
         self.flush_client().await;

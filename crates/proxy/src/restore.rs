@@ -7,12 +7,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
-use balance::health::{Event, Order};
+use balance::health::Event;
 use haproxy_cfg::States;
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::server::{Host, Port, Server};
 
-use crate::state::{ProxyState, ServerState, World, lock};
+use crate::state::{ServerState, World, lock};
 use crate::transaction::time;
 
 // The columns of `show servers state`.
@@ -21,6 +21,7 @@ const STATE: usize = 5;
 const ADMIN: usize = 6;
 const WEIGHT: usize = 7;
 const CONFIGURED_WEIGHT: usize = 8;
+const CHECK_RESULT: usize = 11;
 const CHECK_HEALTH: usize = 12;
 const CHECK_STATE: usize = 13;
 const AGENT_STATE: usize = 14;
@@ -42,19 +43,13 @@ const ORDERED_TLS: usize = 28;
 const CHECKS: usize = 30;
 /// The host in the file, or a dash where no order has given another name.
 const HOST: usize = 31;
-/// `Origins::bits`
-const SCRIPTED: usize = 32;
 
-// Bits of `ADMIN`: `state maint`, `disabled` in the file, `state drain`.
-const MAINTAINED: u32 = 1;
-const DISABLED: u32 = 4;
-const DRAINED: u32 = 8;
-// Bits of `CHECK_STATE` and `AGENT_STATE`.
+/// The bit of `AGENT_STATE` for a configured agent.
 const EXISTS: u32 = 2;
-const ENABLED: u32 = 4;
-// Values of `STATE`.
-const STARTING: u32 = 1;
-const RUNNING: u32 = 2;
+/// `STATE` of a server that is down.
+const STOPPED: u32 = 0;
+/// `CHECK_RESULT` of a check that has passed.
+const PASSED: u32 = 3;
 
 /// The address in the file.
 pub(crate) fn configured(server: &Server) -> String {
@@ -126,17 +121,27 @@ fn ordered_clear_text(server: &Server, line: &[&str]) -> Option<()> {
 /// Lines that do not fit are passed over.
 pub fn restore(world: &World, states: Option<&str>) {
     let (told, files) = (States::parse(states.unwrap_or_default()), States::of(&world.config));
+    // Servers of `add server` are lost, and may have replaced those of the file: such a backend starts as the file says.
+    let is_lost = |[backend, name]: &[&str; 2]| {
+        world.backend(backend).is_some_and(|it| it.server(name).is_none())
+    };
+    let incomplete: HashSet<&str> = told.servers().filter(is_lost).map(|[it, _]| it).collect();
     for proxy in &world.proxies {
         for it in &proxy.servers {
             let (backend, name) = (&*proxy.config.name, &*it.config.name);
-            // Who has a state file wants states to last, whatever a line says.
-            let lasts = files.line(backend, name).is_some();
-            let told =
-                told.line(backend, name).filter(|line| lasts || !is_of_another(&it.config, line));
+            let applies =
+                |line: &&[&str]| !incomplete.contains(backend) && !is_of_another(&it.config, line);
+            let told = told.line(backend, name).filter(applies);
             if let Some(line) = told.or_else(|| files.line(backend, name)) {
-                let _ = server(proxy, it, line);
+                let weight = apply(it, line);
+                proxy.follow_address(it);
+                let mut pool = lock(&proxy.pool);
+                if let Some((place, weight)) = proxy.place(&pool, it).zip(weight) {
+                    pool.set_weight(place, weight);
+                }
             }
         }
+        crate::health::align_pool(proxy);
     }
 }
 
@@ -164,181 +169,24 @@ fn has_other_port(server: &Server, fields: &[&str]) -> bool {
         .is_some_and(|port| port != u32::from(crate::build::first_port(server)))
 }
 
-/// The same at a reload, for servers that were not there `before`.
-pub(crate) fn restore_new_servers(world: &World, before: &World) {
-    let states = States::of(&world.config);
-    for proxy in &world.proxies {
-        let old = before.backend(&proxy.config.name);
-        for it in &proxy.servers {
-            let Some(line) = states.line(&proxy.config.name, &it.config.name) else { continue };
-            if old.is_none_or(|old| old.server(&it.config.name).is_none()) {
-                let _ = server(proxy, it, line);
-            } else if old.is_some_and(|old| old.config.disabled) {
-                // Pools have the weights, and that of such a backend was empty.
-                let _ = set_weight(proxy, it, line);
-            }
-        }
-    }
-}
-
-/// Of servers that were `running` ([`crate::api::states`] before the reload)
-/// we know health and port better than any file. It can bring orders for them, which another node or a tool has written:
-/// those that it did not have at the last load.
-pub(crate) fn restore_news(world: &World, before: &World, running: &str) {
-    let (states, last) = (States::of(&world.config), States::of(&before.config));
-    let running = States::parse(running);
-    for proxy in &world.proxies {
-        let mut news = Vec::new();
-        for it in &proxy.servers {
-            let (backend, name) = (&*proxy.config.name, &*it.config.name);
-            let Some(line) = states.line(backend, name) else { continue };
-            let Some(running) = running.line(backend, name) else { continue };
-            let (said, known) = (Orders::of(line), Orders::of(running));
-            let last = last.line(backend, name).map(Orders::of).unwrap_or_default();
-            if said.state != known.state && said.state != last.state {
-                news.push((&**it, News::State(line)));
-            }
-            if said.weight != known.weight && said.weight != last.weight {
-                news.push((&**it, News::Weight(line)));
-            }
-        }
-        crate::afresh::make_up_for(
-            world,
-            &states,
-            proxy,
-            &news,
-            |it, what| what.takes_out(&it.config),
-            |it, what| what.apply(proxy, it),
-        );
-        proxy.serve_queue();
-    }
-}
-
-/// What is new in a line.
-enum News<'a> {
-    State(&'a [&'a str]),
-    Weight(&'a [&'a str]),
-}
-
-impl News<'_> {
-    fn takes_out(&self, server: &Server) -> bool {
-        match *self {
-            Self::State(line) => saved_state(server, line).is_some_and(|it| it != Order::Ready),
-            Self::Weight(line) => saved_weight(server, line) == Some(0),
-        }
-    }
-
-    fn apply(&self, proxy: &ProxyState, server: &ServerState) {
-        let _ = match *self {
-            Self::State(line) => {
-                set_state(server, line).and_then(|()| follow_health(proxy, server))
-            }
-            Self::Weight(line) => set_weight(proxy, server, line),
-        };
-    }
-}
-
-/// The part of [`restore_new_servers`] that cannot wait: whether a backend keeps its pool depends on who can serve.
-pub(crate) fn restore_new_health(
-    backend: &str,
-    servers: &[Arc<ServerState>],
-    before: &[Arc<ServerState>],
-    states: Option<&States<'_>>,
-) {
-    let Some(states) = states.filter(|it| !it.is_empty()) else { return };
-    let known: HashSet<&str> = before.iter().map(|it| &*it.config.name).collect();
-    for it in servers.iter().filter(|it| !known.contains(&*it.config.name)) {
-        if let Some(line) = states.line(backend, &it.config.name) {
-            put_back(it, line);
-            let _ = set_state(it, line);
-        }
-    }
-}
-
-/// What operators have set, by a line.
-#[derive(Default)]
-struct Orders {
-    /// The bits of `state maint` and `state drain`.
-    state: u32,
-    /// If it is not that of the configuration.
-    weight: Option<u32>,
-}
-
-impl Orders {
-    fn of(fields: &[&str]) -> Self {
-        Self {
-            state: number(fields, ADMIN).unwrap_or(0) & (MAINTAINED | DRAINED),
-            weight: number(fields, WEIGHT)
-                .filter(|weight| Some(*weight) != number(fields, CONFIGURED_WEIGHT)),
-        }
-    }
-}
-
-/// Whether a line keeps its server out of service, or unchecked, until somebody says otherwise.
-pub(crate) fn sets_aside(fields: &[&str]) -> bool {
-    let is_stranded = switches(fields, CHECK_STATE) == 0 && !is_up(fields);
-    Orders::of(fields).state != 0
-        || number(fields, WEIGHT) == Some(0)
-        || has_checks_off(fields)
-        || is_stranded
-}
-
-/// Whether a line has no order of its own, and is from before one that has set the server aside or given it another port.
-pub(crate) fn predates_orders(fields: &[&str], proxy: &ProxyState, server: &ServerState) -> bool {
-    let config = &server.config;
-    let has_port_other_than = |port: u16| {
-        matches!(config.address.port, Port::Fixed(_))
-            && number(fields, PORT).is_some_and(|saved| saved != u32::from(port))
-    };
-    let has_order = match number(fields, ADMIN) {
-        // In maintenance by `disabled`.
-        Some(admin) if config.disabled && admin == DISABLED | MAINTAINED => false,
-        // Enabled in spite of that word.
-        Some(DISABLED) if config.disabled => true,
-        _ => sets_aside(fields) || has_port_other_than(crate::build::first_port(config)),
-    };
-    let is_plain = !has_order && Orders::of(fields).weight.is_none();
-    let is_set_aside = lock(&server.health).is_set_aside();
-    is_plain
-        && (is_set_aside
-            || has_port_other_than(server.port())
-            || crate::afresh::is_emptied(proxy, server))
-}
-
-/// Whether a line tells of `disable health`.
-pub(crate) fn has_checks_off(fields: &[&str]) -> bool {
-    switches(fields, CHECK_STATE) == EXISTS
-}
-
-/// Whether it tells of `disable agent`.
-pub(crate) fn has_agent_off(fields: &[&str]) -> bool {
-    switches(fields, AGENT_STATE) == EXISTS
-}
-
-/// Whether its server worked.
-pub(crate) fn is_up(fields: &[&str]) -> bool {
-    matches!(number(fields, STATE), Some(STARTING | RUNNING))
-}
-
-/// Whether there are checks, or an agent, and whether they are on.
-fn switches(fields: &[&str], place: usize) -> u32 {
-    number(fields, place).unwrap_or(0) & (EXISTS | ENABLED)
+/// Whether a line has its server down although its last check passed: a command or its agent has done that.
+pub(crate) fn is_forced_down(fields: &[&str]) -> bool {
+    number(fields, STATE) == Some(STOPPED)
+        && number(fields, ADMIN) == Some(0)
+        && number(fields, CHECK_RESULT) == Some(PASSED)
 }
 
 fn number(fields: &[&str], place: usize) -> Option<u32> {
     fields.get(place)?.parse().ok()
 }
 
-/// One line. `None`: not all of it counts.
-fn server(proxy: &ProxyState, server: &ServerState, fields: &[&str]) -> Option<()> {
+/// Gives a server the address and health of one line. Returns the weight for its pool, if the line has one that applies.
+pub(crate) fn apply(server: &ServerState, fields: &[&str]) -> Option<u32> {
     // The address first: a server that has none is in maintenance, and would begin anew when that ends.
     put_back(server, fields);
     set_state(server, fields)?;
-    server.checks.origins.restore(number(fields, SCRIPTED).unwrap_or(0));
     set_target(server, fields);
-    proxy.follow_address(server);
-    follow_health(proxy, server)?;
-    set_weight(proxy, server, fields)
+    saved_weight(&server.config, fields)
 }
 
 fn set_state(server: &ServerState, fields: &[&str]) -> Option<()> {
@@ -366,45 +214,12 @@ fn set_target(server: &ServerState, fields: &[&str]) {
     }
 }
 
-/// Tells the pool what a server can be used for.
-fn follow_health(proxy: &ProxyState, server: &ServerState) -> Option<()> {
-    let mut pool = lock(&proxy.pool);
-    let place = proxy.place(&pool, server)?;
-    let usable = lock(&server.health).usable();
-    proxy.refuse(&pool.set_usable(place, usable));
-    pool.set_throttle(place, lock(&server.health).throttle(time()));
-    Some(())
-}
-
-fn set_weight(proxy: &ProxyState, server: &ServerState, fields: &[&str]) -> Option<()> {
-    let weight = saved_weight(&server.config, fields)?;
-    let mut pool = lock(&proxy.pool);
-    let place = proxy.place(&pool, server)?;
-    pool.set_weight(place, weight);
-    Some(())
-}
-
 /// A weight that an operator had set counts until the file has another. What an agent set goes with it.
-pub(crate) fn saved_weight(server: &Server, fields: &[&str]) -> Option<u32> {
-    let had_agent = switches(fields, AGENT_STATE) & EXISTS != 0;
+fn saved_weight(server: &Server, fields: &[&str]) -> Option<u32> {
+    let had_agent = number(fields, AGENT_STATE).unwrap_or(0) & EXISTS != 0;
     let is_unasked = had_agent && server.check.agent.is_none();
     let counts = number(fields, CONFIGURED_WEIGHT)? == server.weight && !is_unasked;
     number(fields, WEIGHT).filter(|_| counts)
-}
-
-/// Maintenance, drain or neither. `None`: the file has got `disabled` since, which goes first.
-pub(crate) fn saved_state(server: &Server, fields: &[&str]) -> Option<Order> {
-    let admin = number(fields, ADMIN)?;
-    let was_disabled = admin & DISABLED != 0;
-    if server.disabled && !was_disabled {
-        None
-    } else if admin & MAINTAINED != 0 && was_disabled == server.disabled {
-        Some(Order::Maintain)
-    } else if admin & DRAINED != 0 {
-        Some(Order::Drain)
-    } else {
-        Some(Order::Ready)
-    }
 }
 
 /// Whether the saved port is one for clear text, while the server's line has one for TLS. No state file switches that off.

@@ -3,13 +3,16 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use balance::stick::{Data, Table};
+use balance::stick::Data;
+use findings::source::Span;
 use haproxy_cfg::model::Proxy;
 use haproxy_cfg::model::When;
 use haproxy_cfg::model::action::{Action, AuthRequest, Message, Refused, Reply, Rule, Set};
 use http::Head;
-use sample::inputs::{Bytes, Inputs, Overrides, Tracked};
+use sample::inputs::{Bytes, Inputs, Overrides, Tracked, World as _};
+use sample::record::RuleError;
 use sample::variables::Conditions;
 use sample::{Condition, Expression, Format, Found, Holds, Needs, Series, Value};
 
@@ -17,11 +20,15 @@ use crate::answer::{self, Body};
 use crate::brake::Brake;
 use crate::cache;
 use crate::clock::{self, Millis};
+use crate::log::level;
 use crate::script;
 use crate::session::ClientProtocol;
 use crate::state::{ProxyState, World, count};
 use crate::stream::Disconnect;
 use crate::transaction::{Opening, Rewriting, Stage, Transaction, size, time};
+
+/// The least time between two warnings about errors in rules: any client can cause them.
+const WARNING_PAUSE: Millis = 60_000;
 
 /// What came of a list.
 #[derive(Debug)]
@@ -158,6 +165,7 @@ pub fn run<'a>(
     }
     // What a rule answers takes the place of the response.
     let of_response = txn.response.status() != 0;
+    let mut normal_forms = None;
     while let Some(rule) = rules.get(*at) {
         let is_awaited = match txn.opening {
             Opening::Unread => rule.needs.intersects(Needs::HEAD),
@@ -167,8 +175,11 @@ pub fn run<'a>(
         if is_awaited {
             return Verdict::Wait;
         }
-        let condition = rule.condition.as_ref();
-        let mut holds = condition.map_or(Holds::Yes, |it| it.holds(&received.inputs(txn)));
+        let mut holds = judge(rule, txn, received, &mut normal_forms);
+        if holds == Holds::Yes || rule.needs.contains(Needs::SCRIPT) {
+            // The action, or a Lua fetch, may change the path.
+            normal_forms = None;
+        }
         let later = &rules[*at + 1..];
         let action_waits = holds == Holds::Yes && is_early(rule, later, txn, received);
         if action_waits {
@@ -177,7 +188,8 @@ pub fn run<'a>(
         if let Some(trace) = &txn.trace {
             trace.judged(rule.place, holds);
         }
-        if let Some(verdict) = after_fetches(txn, of_response) {
+        if let Some(verdict) = refusal(txn, of_response, Some(rule)) {
+            txn.trace.iter().for_each(|trace| trace.acted(txn, true));
             return verdict;
         }
         match holds {
@@ -187,7 +199,7 @@ pub fn run<'a>(
             Holds::Yes => {
                 *at += 1;
                 let done = act(&rule.action, txn, received);
-                let done = after_fetches(txn, of_response).or(done);
+                let done = refusal(txn, of_response, Some(rule)).or(done);
                 if let Some(trace) = &txn.trace {
                     let decides = |it: &Verdict<'_>| it.is_final() && !matches!(it, Verdict::Pass);
                     trace.acted(txn, done.as_ref().is_some_and(decides));
@@ -214,14 +226,76 @@ pub fn run<'a>(
     Verdict::Pass
 }
 
-/// Does what fetches and converters of scripts have left to do. The verdict is that of `act.ERROR`.
+/// Whether a rule applies. If the path is not in normal form, a rule that refuses applies if it matches any form, and a rule
+/// that allows only if it matches all. `forms` keeps the normal forms for the next rule.
+fn judge(
+    rule: &Rule,
+    txn: &Transaction,
+    received: Received<'_>,
+    forms: &mut Option<Vec<Vec<u8>>>,
+) -> Holds {
+    let Some(condition) = &rule.condition else { return Holds::Yes };
+    let inputs = received.inputs(txn);
+    if !(controls_access(rule) && rule.needs.contains(Needs::PATH)) {
+        return condition.holds(&inputs);
+    }
+    match &forms.get_or_insert_with(|| http::url::normal_forms(txn.request.target()))[..] {
+        [] => condition.holds(&inputs),
+        forms if matches!(rule.action, Action::Allow) => condition.holds_for_all(&inputs, forms),
+        forms => condition.holds_for_any(&inputs, forms),
+    }
+}
+
+fn controls_access(rule: &Rule) -> bool {
+    use Action::{Allow, AskService, Authenticate, Deny, Reject, SilentDrop, Tarpit};
+    matches!(
+        rule.action,
+        Allow | Deny(_) | Authenticate(_) | AskService(_) | Reject | SilentDrop { .. } | Tarpit(_)
+    )
+}
+
+/// Makes the changes that Lua fetches have left to do, and refuses the message if an error has occurred, such as in `rule`.
 #[inline]
-fn after_fetches(txn: &mut Transaction, of_response: bool) -> Option<Verdict<'static>> {
+pub(crate) fn refusal(
+    txn: &mut Transaction,
+    of_response: bool,
+    rule: Option<&Rule>,
+) -> Option<Verdict<'static>> {
     script::catch_up(txn);
-    script::take_missed_module(txn).then(|| {
-        let body = answer::error(txn, if of_response { 502 } else { 500 });
-        Verdict::Answer { body, denied: false }
-    })
+    let error = txn.record.rule_error.take()?;
+    // The server has carried the request out: a script that only edits the response must not withhold it.
+    if of_response && matches!(error, RuleError::Script) && !rule.is_some_and(controls_access) {
+        return None;
+    }
+    warn_of_error(txn, error, rule.map(|it| it.place));
+    let body = answer::error(txn, if of_response { 502 } else { 500 });
+    // An error in the format of that page changes nothing.
+    txn.record.rule_error.set(None);
+    Some(Verdict::Answer { body, denied: true })
+}
+
+/// Logs why traffic is refused.
+#[cold]
+fn warn_of_error(txn: &Transaction, error: RuleError, place: Option<Span>) {
+    static DUE: AtomicU64 = AtomicU64::new(0);
+    let cause = match error {
+        RuleError::Regex => "a regular expression took too many steps",
+        RuleError::FrameSize => {
+            "an SPOE message does not fit into a frame, and its agent has no 'option set-on-error'"
+        }
+        // The failure has a log line of its own.
+        RuleError::Script => return,
+    };
+    let now = clock::now();
+    let next = |due| (now >= due).then_some(now + WARNING_PAUSE);
+    if DUE.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_err() {
+        return;
+    }
+    let line = place.and_then(|place| txn.world.line(place));
+    let line = line.map(|(file, line)| format!(" at {file}:{line}")).unwrap_or_default();
+    let text = format!("Proxy {} refused a request{line}: {cause}.", txn.front.config.name);
+    log::warn!("{text}");
+    txn.world.logger().process_event(&txn.world.config.global, level::WARNING, &text);
 }
 
 /// Whether a list that begins to wait now starts over afterwards: with more bytes, at their end, or at the `deadline` of
@@ -292,12 +366,12 @@ pub(crate) fn would_expect(rules: &[Rule], txn: &Transaction) -> bool {
 pub(crate) fn counted_in<'a>(
     front: &'a ProxyState,
     world: &'a World,
-) -> impl Iterator<Item = (usize, *const Table)> + 'a {
+) -> impl Iterator<Item = (usize, &'a str, balance::stick::KeyType)> + 'a {
     let rules = front.config.connection_rules.iter().chain(&front.config.session_rules);
     rules.filter_map(|rule| {
         let Action::Track { counter, table, .. } = &rule.action else { return None };
-        let table = table.as_deref().map_or(front.table.as_ref(), |name| world.tables.get(name))?;
-        Some((*counter, Arc::as_ptr(table)))
+        let name = table.as_deref().unwrap_or(&front.config.name);
+        Some((*counter, name, world.tables.get(name)?.settings().kind))
     })
 }
 

@@ -10,7 +10,6 @@ use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
-use haproxy_cfg::States;
 use haproxy_cfg::model::Config;
 
 use crate::accept::SocketCounters;
@@ -23,9 +22,7 @@ use crate::retired::{self, Retired};
 use crate::session::BindState;
 use crate::state::{Process, World, lock};
 use crate::worker::{self, BoundSocket, Order, Worker, runtime};
-use crate::{
-    accept, afresh, api, clock, guarded, health, peers, restore, script, tls, unheeded, watchers,
-};
+use crate::{accept, api, clock, guarded, health, peers, reload, restore, script, tls, watchers};
 
 /// What the command line and the system say.
 #[derive(Clone, Debug, Default)]
@@ -122,12 +119,8 @@ impl Proxy {
         process.logger.configure(&config);
         world.configure_process();
         process.logger.use_backends(&world);
-        afresh::replace_lost(&world, options.states.as_deref());
         // Clients may be waiting already, and be served before checks begin.
-        health::follow_tracked(&world, |_| true);
-        if !options.quiet {
-            unheeded::warn(&config);
-        }
+        health::follow_tracked(&world);
         let workers: io::Result<Vec<_>> =
             (0..process.threads).map(|number| worker::start(number, &config)).collect();
         let workers =
@@ -172,8 +165,6 @@ impl Proxy {
         cause: Cause,
     ) -> Result<(), String> {
         let before = self.world();
-        unheeded::warn_anew(&before.config, &config);
-        let running = (!States::of(&config).is_empty()).then(|| api::states(&before));
         let alone = lock(&self.0.changing);
         if cause == Cause::Renewal {
             restore::restore_settings(&mut config, Some(&api::states(&self.world())));
@@ -183,19 +174,10 @@ impl Proxy {
         drop(alone);
         // Not before: orders hold the shelves while they wait for their turn to change something.
         *lock(&self.0.process.pem_files) = api::pem_files::Shelves::default();
-        if let Some(running) = running {
-            let world = self.world();
-            restore::restore_news(&world, &before, &running);
-            // Servers that track others follow.
-            self.0.check(&world);
-        }
         lock(&self.0.retired).add(before, &self.world(), cause);
         if let Some(maxconn) = maxconn {
             self.0.process.allow(maxconn.max(1));
             self.0.process.room.notify_waiters();
-        }
-        if cause == Cause::Reload {
-            afresh::warn_of_orders(&self.world());
         }
         Ok(())
     }
@@ -410,35 +392,25 @@ impl Shared {
         // Everything that can be refused comes before the first change.
         let openings = openings(&config, &listeners, &self.process.sockets)?;
         let before = self.world();
-        let reloaded = (cause == Cause::Reload).then(|| afresh::Before::of(&before));
         let world = Arc::new(before.next(config, cause, maxconn));
         let other = |scripts: &Arc<lua::Scripts>| {
             before.config.global.scripts.as_ref().is_none_or(|old| !Arc::ptr_eq(old, scripts))
         };
         let has_scripts = world.config.global.scripts.as_ref().is_some_and(other);
-        if let Some(reloaded) = reloaded {
-            reloaded.give_way_to(&world);
-        }
         let bound_sockets = openings.into_iter().filter_map(|it| it.belongs_to(&world)).collect();
         // An order does not undo others.
         if cause != Cause::Order {
-            afresh::pools::prepare_new(&world, &before);
             world.configure_process();
         }
         self.process.logger.configure(&world.config);
         *self.world.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&world);
         self.process.activity.go_over(&before, &world);
+        if cause == Cause::Reload {
+            reload::finish(&world, &before, &listeners);
+        }
         *lock(&self.listeners) = listeners;
-        let ends_orders = cause == Cause::Reload && afresh::scripted::dismiss(&world, &before);
         // Orders go by the new configuration already, requests do not yet.
         let hold = has_scripts.then(|| script::task::begin(&world));
-        if ends_orders {
-            let listeners = lock(&self.listeners).clone();
-            afresh::scripted::end_orders(&world, &listeners);
-        }
-        if cause == Cause::Reload {
-            afresh::pools::admit_new(&world);
-        }
         self.process.put_in_force(&world);
         before.close_what_is_not_in(&world);
         tls::forget_unused();
@@ -544,11 +516,6 @@ struct Handle(Arc<Shared>);
 
 impl api::Running for Handle {
     fn world(&self) -> Arc<World> {
-        self.0.world()
-    }
-
-    fn settled(&self) -> Arc<World> {
-        let _alone = lock(&self.0.changing);
         self.0.world()
     }
 

@@ -31,6 +31,7 @@ use std::sync::{Arc, OnceLock};
 
 use lua::{Datum, Kept, Kind, Step};
 use sample::inputs::{Call, Inputs};
+use sample::record::RuleError;
 use sample::{Type, Value};
 
 use crate::api::Running;
@@ -58,7 +59,10 @@ pub(crate) fn look(world: &World, call: Call<'_>, inputs: &Inputs<'_>) -> Option
         Some(_) => (Kind::Converter, "converter", "Lua converter"),
         None => (Kind::Fetch, "fetch", "Lua sample-fetch"),
     };
-    let mut run = scripts.begin(kind, call.name, here())?;
+    let Some(mut run) = scripts.begin(kind, call.name, here()) else {
+        inputs.record.rule_error.set(Some(RuleError::Script));
+        return None;
+    };
     let first = match call.input {
         Some(value) => Datum::from(&*value.into_bytes()),
         None => Datum::Bool(inputs.record.http),
@@ -83,9 +87,7 @@ pub(crate) fn look(world: &World, call: Call<'_>, inputs: &Inputs<'_>) -> Option
         Step::Failed(why) => why,
     };
     complain(world, &format!("{what} '{}': {why}.", call.name));
-    if why.contains(lua::ONLY_IN_C) {
-        Private::edit(inputs, |private| private.has_missed_module = true);
-    }
+    inputs.record.rule_error.set(Some(RuleError::Script));
     None
 }
 
@@ -96,8 +98,6 @@ struct Private {
     kept: Rc<Cell<Option<Kept>>>,
     /// Calls of fetches that change the request or the response: expressions cannot, so they wait for [`catch_up`].
     changes: Vec<(String, Vec<Datum>)>,
-    /// For [`take_missed_module`].
-    has_missed_module: bool,
 }
 
 impl Private {
@@ -130,16 +130,9 @@ pub(crate) fn catch_up(txn: &mut Transaction) {
     for (name, args) in std::mem::take(changes) {
         if let Err(why) = host::change(txn, &name, &host::Args(args)) {
             complain(&txn.world, &format!("Lua sample-fetch: {why}."));
+            txn.record.rule_error.set(Some(RuleError::Script));
         }
     }
-}
-
-/// Whether a fetch or a converter has failed for a module in C; the mark is taken away. In HAProxy it would have had
-/// a value, and a guard may rest on that: the request must end.
-#[inline]
-pub(crate) fn take_missed_module(txn: &mut Transaction) -> bool {
-    let private = txn.private.get_mut().as_mut().and_then(|it| it.downcast_mut::<Private>());
-    private.is_some_and(|it| std::mem::take(&mut it.has_missed_module))
 }
 
 /// Whether no reload lies between two configurations, but only orders of the runtime API.

@@ -91,9 +91,8 @@ impl Session {
         }
         let admin =
             settings.admin.iter().any(|when| rules::holds(when.as_ref(), txn, Received::default()));
-        if crate::script::take_missed_module(txn) {
-            return Err(End::Answer(answer::error(txn, 500)));
-        }
+        self.unless_rule_failed()?;
+        let txn = &self.txn;
         // An order is carried out at once, as it came. Filters see other requests on the way to their report.
         let is_shown = txn.filters.is_some() && txn.request.method() == b"POST";
         let order = is_shown.then(|| txn.request.clone());

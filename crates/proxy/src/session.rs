@@ -489,8 +489,7 @@ impl Session {
         let chosen = rules::first_applying(lines, |it| &it.when, txn, received, take);
         let usual = || front.config.default_backend.filter(|place| is_open(*place));
         let place = chosen.flatten().or_else(usual);
-        crate::script::catch_up(&mut self.txn);
-        self.unless_module_missed()?;
+        self.unless_rule_failed()?;
         let txn = &self.txn;
         // A service of the frontend answers in its place.
         let place = place.filter(|_| self.txn.service.is_none());
@@ -527,16 +526,22 @@ impl Session {
         Ok(back)
     }
 
-    /// Something was decided outside the lists of rules, and scripts may have had a say.
+    /// To be called after a decision outside the lists of rules.
     ///
     /// # Errors
-    /// One of them [has missed a module](crate::script::take_missed_module).
-    pub(crate) fn unless_module_missed(&mut self) -> Result<(), End> {
-        if !crate::script::take_missed_module(&mut self.txn) {
+    /// It ran into an error: see [`rules::refusal`].
+    pub(crate) fn unless_rule_failed(&mut self) -> Result<(), End> {
+        let of_response = self.txn.response.status() != 0;
+        let Some(Verdict::Answer { body, .. }) = rules::refusal(&mut self.txn, of_response, None)
+        else {
             return Ok(());
-        }
-        self.letters(b"PR");
-        Err(self.error(500))
+        };
+        self.letters(if of_response { b"PH" } else { b"PR" });
+        Err(if self.txn.record.http && !self.is_given_up() {
+            End::Answer(body)
+        } else {
+            End::Close
+        })
     }
 
     /// Ends the request with the page of a status.
@@ -579,6 +584,12 @@ impl Session {
         let [cause, phase, ..] = record.termination;
         let failures = &server.or(back).unwrap_or(&txn.front.front).failures;
         failures.ended([cause, phase], crate::failures::nature(record, back.is_some()));
+        if crate::outage::has_failed(record) {
+            // A backend without servers, such as one for unknown hosts, may exist in order to refuse.
+            let with_servers = txn.back.as_ref().filter(|back| !back.servers.is_empty());
+            let counters = with_servers.map_or(&txn.front.front, |back| &back.back);
+            counters.failures.request_failed(record, crate::failures::Totals::of(counters, false));
+        }
         let spent = spent(record);
         if let Some(back) = back.filter(|_| record.http) {
             back.latency.count(spent.queue + spent.connect + spent.server);
@@ -610,7 +621,7 @@ impl Session {
         self.txn.see_connections();
         self.log();
         // Nothing rests on a log line: the rules that follow must not hear of it.
-        crate::script::take_missed_module(&mut self.txn);
+        self.txn.record.rule_error.set(None);
         self.txn.overrides.log_level = Some(None);
     }
 

@@ -3,7 +3,6 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::pin::Pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -11,18 +10,15 @@ use std::time::Duration;
 use balance::select::{Algorithm, Answer, Ticket, Why, Wish};
 use tokio::sync::oneshot;
 
-use crate::afresh::pools::follow_slow_starts;
 use crate::client_list::Served;
-use crate::clock::{self, Millis};
+use crate::clock::Millis;
 use crate::connect_spec::ConnectSpec;
 use crate::state::{Counted, ProxyState, Seat, ServerState, Servers, lock};
-use crate::timer::{Elapsed, Timer};
+use crate::timer::Timer;
 use crate::transaction::time;
 
 /// The deadline of who does not wait for a slot at all.
 pub(crate) const AT_ONCE: Millis = 0;
-/// A deadline moves by so much at a time while a reload holds the server.
-const RESPITE: Millis = 100;
 
 thread_local! {
     /// Backends where requests of this thread may be waiting, by their addresses.
@@ -36,8 +32,6 @@ pub(crate) struct Slot {
     seat: Seat,
     /// Counts as a session of the server.
     session: Option<Counted>,
-    /// How often the server had left an address when it began.
-    moves: u32,
 }
 
 /// Why there is no slot.
@@ -106,8 +100,7 @@ impl Slot {
     fn new(back: &Arc<ProxyState>, seat: Seat) -> Self {
         let session = Counted::begin(&seat.1.counters);
         seat.1.idle.needed(seat.1.counters.sessions.load(Ordering::Relaxed));
-        let moves = seat.1.checks.moves.load(Ordering::Relaxed);
-        Self { back: Arc::clone(back), seat, session: Some(session), moves }
+        Self { back: Arc::clone(back), seat, session: Some(session) }
     }
 
     /// Gets a slot of a server: at once, or when it is this request's turn. From that moment `served` ends with
@@ -125,7 +118,7 @@ impl Slot {
     ) -> Result<Self, NoSlot> {
         let (mut waiting, server) = {
             let mut pool = lock(&back.pool);
-            // A reload may have moved the servers.
+            // `del server` may have moved the servers.
             let server = wish.server.and_then(|place| {
                 let wanted = back.servers.get(place)?;
                 pool.find(place, |it| it.is(wanted))
@@ -160,18 +153,9 @@ impl Slot {
         AWAITED.with_borrow_mut(|all| {
             all.entry(Arc::as_ptr(back).addr()).or_insert_with(|| Arc::downgrade(back));
         });
-        let got = loop {
-            // `timeout queue` is for servers that are full, and may be shorter than a reload.
-            let is_held_up = deadline != AT_ONCE && lock(&back.pool).is_held_up(waiting.ticket);
-            // With `minconn` there are more slots now that one more asks.
-            back.serve_queue();
-            let until = if is_held_up { deadline.max(clock::now() + RESPITE) } else { deadline };
-            let got = timer.within(until, &mut waiting.turn).await;
-            if got.is_ok() || !is_held_up || timer.cut().is_some() {
-                break got;
-            }
-        };
-        match got {
+        // With `minconn` there are more slots now that one more asks.
+        back.serve_queue();
+        match timer.within(deadline, &mut waiting.turn).await {
             Ok(Ok(seat)) => Ok(Self::new(back, seat)),
             Ok(Err(_)) => Err(NoSlot::Nobody),
             // It may have come in the last moment.
@@ -247,28 +231,17 @@ impl Drop for Slot {
     fn drop(&mut self) {
         // Before the next one begins on another thread, or `smax` would be above `maxconn`.
         self.session = None;
-        crate::afresh::note_end(&self.seat.1, self.moves);
         self.back.hand_over(self.back.release(&self.seat));
     }
 }
 
-/// Gives so much `span` to something that needs a server of `back`. It begins when no reload holds one any more.
-///
-/// # Errors
-/// It did not happen in time.
-pub(crate) async fn within_after_hold<T>(
-    back: Option<&ProxyState>,
-    timer: &mut Timer,
-    span: Millis,
-    mut what: Pin<&mut impl Future<Output = T>>,
-) -> Result<T, Elapsed> {
-    loop {
-        let was_held = back.is_some_and(|back| lock(&back.pool).holds_any());
-        let until = clock::now().saturating_add(if was_held { RESPITE } else { span });
-        let got = timer.within(until, what.as_mut()).await;
-        if got.is_ok() || timer.cut().is_some() || !was_held {
-            return got;
-        }
+/// Gives a pool the progress of its servers' slow starts.
+pub(crate) fn follow_slow_starts(pool: &mut Servers) {
+    let mut place = 0;
+    while let Some(server) = pool.who(place) {
+        let throttle = lock(&server.health).throttle(time());
+        pool.set_throttle(place, throttle);
+        place += 1;
     }
 }
 

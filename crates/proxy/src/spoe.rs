@@ -18,6 +18,7 @@ use haproxy_cfg::model::proxy::Kind;
 use haproxy_cfg::model::spoe::{Engine, Event, Message};
 use http::h1::Framing;
 use sample::inputs::Bytes;
+use sample::record::RuleError;
 use sample::variables::{Name, Scope};
 use sample::{Found, Needs, Value};
 use tokio::sync::{Notify, Semaphore};
@@ -29,7 +30,7 @@ use crate::link::{self, Held};
 use crate::log::level;
 use crate::rules::{self, Received, set_variable};
 use crate::session::{End, Session};
-use crate::slot::{Slot, within_after_hold};
+use crate::slot::Slot;
 use crate::state::{Counted, ProxyState, Rate, ServerState, World, count, lock};
 use crate::timer::Timer;
 use crate::transaction::Transaction;
@@ -44,8 +45,6 @@ use way::{SPARES, Search, Way};
 const LEAST_RESERVE: usize = 1024;
 /// Bytes of HAProxy's buffer that describe a message, and each of its fields. They too are left to other arguments.
 const OVERHEAD: (usize, usize) = (72, 8);
-/// Between two warnings of messages that are too large: any client can cause them.
-const WARNING_PAUSE: Millis = 60_000;
 /// An answer whose client has given its stream up is awaited no longer than this.
 const LONGEST_IN_VAIN: Millis = 5000;
 
@@ -65,8 +64,6 @@ pub struct EngineState {
     spares: Semaphore,
     /// Until then questions that could reach no agent do not try again: another one has just tried in vain.
     next_try: AtomicU64,
-    /// See [`WARNING_PAUSE`].
-    next_warning: AtomicU64,
     /// Questions that have a connection for themselves now.
     alone: AtomicU32,
     /// Errors in the last second.
@@ -90,7 +87,6 @@ impl EngineState {
             freed: Notify::new(),
             spares: Semaphore::new(SPARES),
             next_try: AtomicU64::default(),
-            next_warning: AtomicU64::default(),
             alone: AtomicU32::default(),
             errors: Rate::default(),
             answers: Rate::default(),
@@ -138,24 +134,6 @@ impl EngineState {
         self.is_retired.store(true, Ordering::Relaxed);
         let servers = world.backend(&self.config.backend).into_iter().flat_map(|it| &it.servers);
         servers.for_each(|server| server.idle.empty());
-    }
-
-    /// Tells of messages that the agent does not take. Most engines have no log of their own.
-    fn warn_of_size(&self, world: &World, size: usize) {
-        let (now, due) = (clock::now(), &self.next_warning);
-        // Of several threads only one finds the old time.
-        if now < due.load(Ordering::Relaxed)
-            || now < due.swap(now + WARNING_PAUSE, Ordering::Relaxed)
-        {
-            return;
-        }
-        let text = format!(
-            "SPOE: [{}] was not asked: {size} bytes do not fit into a frame. Such traffic goes on unjudged, \
-             unless a rule denies it by the variable of 'option set-on-error'.",
-            self.config.agent
-        );
-        log::warn!("{text}");
-        world.logger().process_event(&world.config.global, level::WARNING, &text);
     }
 
     /// Questions of the last second went wrong, and none was answered.
@@ -246,8 +224,7 @@ struct Times {
 }
 
 impl Session {
-    /// Where there are agents, a head may take no more than in HAProxy's buffer. A larger one may not fit into a frame,
-    /// and would go on unjudged.
+    /// Where there are agents, a head may take no more than in HAProxy's buffer. A larger one may not fit into a frame.
     ///
     /// # Errors
     /// It takes more.
@@ -325,7 +302,8 @@ impl Session {
     ///
     /// # Errors
     /// The session was cut, or its stream given up, before the agent had answered. No later rule is run: it would take
-    /// the message for a harmless one, and may put it into a cache.
+    /// the message for a harmless one, and may put it into a cache. Or the message was too large, and the agent's
+    /// section does not handle errors.
     async fn consult(
         &mut self,
         engine: &Arc<EngineState>,
@@ -342,7 +320,9 @@ impl Session {
             return Ok(());
         }
         let began = clock::now();
-        let Some(payload) = self.payload(config, news, body) else { return Ok(()) };
+        let Some(payload) = self.payload(config, news, body) else {
+            return self.unless_rule_failed();
+        };
         count(&engine.asked);
         let busy = Busy::begin(&engine.busy);
         let back = self.txn.world.backend(&config.backend).map(Arc::as_ref);
@@ -350,7 +330,7 @@ impl Session {
         let times = Times::default();
         let answer = {
             let mut asking = pin!(ask(&self.txn, engine, &payload, &times));
-            let mut heard = within_after_hold(back, &mut self.timer, limit, asking.as_mut()).await;
+            let mut heard = self.timer.within(began.saturating_add(limit), asking.as_mut()).await;
             // A question that is dropped costs its connection. A client could use up `maxconnrate` so, and pass unjudged.
             if heard.is_err() && self.is_given_up() && times.sent.get().is_some() {
                 let deadline = began.saturating_add(limit).min(clock::now() + LONGEST_IN_VAIN);
@@ -376,10 +356,10 @@ impl Session {
             Err(code) => {
                 count(&engine.failed);
                 // That is the client's doing, who must not switch the agent off by `maxerrrate`.
-                if code == Code::TOO_BIG {
-                    engine.warn_of_size(&self.txn.world, payload.len());
-                } else {
+                if code != Code::TOO_BIG && code != Status::TOO_BIG.into() {
                     engine.errors.count();
+                } else if config.error.is_none() && !config.goes_on {
+                    self.txn.record.rule_error.set(Some(RuleError::FrameSize));
                 }
                 run.failed = true;
                 code
@@ -399,7 +379,7 @@ impl Session {
         self.txn.engine_runs.retain(|run| run.engine != place);
         self.txn.engine_runs.push(run);
         self.log_news(engine, news, status, began, &times);
-        Ok(())
+        self.unless_rule_failed()
     }
 
     /// The messages that are to be sent now. `None`: there are none.

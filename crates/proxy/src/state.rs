@@ -1,7 +1,4 @@
 //! What all threads of the proxy share: proxies, servers, what is counted, and the choice of servers.
-//!
-//! A server is its backend, its name and the address of its line: a reload gives it other settings, never other
-//! counters, health or slots.
 
 mod counters;
 mod listening;
@@ -35,7 +32,7 @@ use crate::slot::Waiter;
 use crate::spoe::EngineState;
 
 /// One configuration and everything that is known of its proxies. A reload makes another one, which
-/// shares what did not change.
+/// shares what [`crate::reload`] keeps.
 #[derive(Clone, Debug)]
 pub struct World {
     /// Number of the configuration, from 1.
@@ -44,6 +41,8 @@ pub struct World {
     pub(crate) loaded: u64,
     /// The configuration.
     pub config: Arc<Config>,
+    /// The same as it was loaded, before commands changed it.
+    pub(crate) files: Arc<Config>,
     /// In the order of [`Config::proxies`].
     pub proxies: Vec<Arc<ProxyState>>,
     /// Places in `proxies` by name.
@@ -308,7 +307,7 @@ impl Process {
 
 /// The servers of a backend, as the choice among them sees them.
 pub type Servers = Pool<Arc<ServerState>>;
-/// A server, and where it stands in [`Servers`] unless a reload moves it.
+/// A server, and where it stands in [`Servers`] unless `del server` moves it.
 pub type Seat = (usize, Arc<ServerState>);
 /// Those who wait for a server, and are told which it is.
 pub type Waiters = HashMap<Ticket, Waiter>;
@@ -352,8 +351,6 @@ pub struct ProxyState {
     pub maxconn: Arc<AtomicU32>,
     /// It takes no new connections (`disable frontend`, `shutdown frontend`).
     pub paused: Arc<AtomicBool>,
-    /// Who has paused it.
-    pub(crate) origins: Arc<crate::api::origin::Origins>,
     /// With `rate-limit sessions`, each client has a share of it from `accept` until its thread looks at it.
     pub(crate) arriving: Arc<()>,
     /// Which server: weights, slots and queue. Held for the moment of a decision only.
@@ -364,25 +361,19 @@ pub struct ProxyState {
     pub servers: Vec<Arc<ServerState>>,
     /// Their places by name, made when somebody asks first.
     pub(crate) names: OnceLock<HashMap<Arc<str>, usize>>,
-    /// With `stick` rules: the numbers that servers other than backups have had, also before reloads.
-    pub(crate) active_numbers: HashSet<u32>,
-    /// With `stick` rules: it is not known yet whether the last reload has ended an outage.
-    pub(crate) may_be_repaired: AtomicBool,
     /// `filter spoe`, in their order.
     pub engines: Vec<Arc<EngineState>>,
-    /// The state of this backend that was built last, in force or not. Locked while the next one is built.
-    pub(crate) latest: Arc<Mutex<Weak<Self>>>,
     /// Its own stick table.
     pub table: Option<Arc<Table>>,
 }
 
-/// Why the address that name servers gave to a server may be the wrong one. The stronger reason comes last.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Doubt {
-    /// Its checks fail there. That ends when they pass.
-    Fails,
-    /// Its line prefers others now.
-    PrefersOthers,
+/// What name servers have last answered for a server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Resolution {
+    /// This address. Port and weight are those of an SRV record, if there is a weight.
+    At(SocketAddr, Option<u32>),
+    /// The name does not exist, or other servers have all its addresses.
+    Nowhere,
 }
 
 /// A server as it runs.
@@ -390,19 +381,23 @@ pub(crate) enum Doubt {
 pub struct ServerState {
     /// What the file says.
     pub config: Arc<Server>,
-    /// What its checks and its agent said last. A reload keeps it.
+    /// What its checks and its agent said last. A reload keeps it if address and check are unchanged.
     pub checks: Arc<crate::health::record::Record>,
     /// Where it is now: names are followed, and the API may move it. `None`: not known yet, or no
     /// network address (see `config.address`).
-    pub address: RwLock<Option<SocketAddr>>,
+    pub address: Arc<RwLock<Option<SocketAddr>>>,
+    /// Device and inode of its unix socket when the files were loaded: a link may lead to another one at the next reload.
+    pub(crate) socket_file: Option<(u64, u64)>,
     /// Its port while it has no address: see [`Self::port`].
     pub(crate) last_port: AtomicU16,
     /// Where a state file has it, unless `init-addr` sends it elsewhere: of the answers for its name it takes this one.
     pub(crate) former: OnceLock<SocketAddr>,
     /// The address that it had before `set server … addr`: as long as its name leads there, the order stands.
     pub(crate) overruled: Mutex<Option<IpAddr>>,
-    /// A reload has left it an address that may be the wrong one: it chooses among the next answers anew.
-    pub(crate) chooses_anew: Mutex<Option<Doubt>>,
+    /// `None`: its name is not followed, or has no answer.
+    pub(crate) resolution: Mutex<Option<Resolution>>,
+    /// A reload has kept it down, and no name server has answered since.
+    pub(crate) awaits_name: AtomicBool,
     /// The host of the SRV record that it has its address from, or had its last one from.
     pub(crate) target: Mutex<Option<Arc<str>>>,
     /// Its health, as checks, agents, traffic and operators say. Locked after the pool, never before.
@@ -438,16 +433,6 @@ impl ProxyState {
         pool.find(self.server_named(&server.config.name).unwrap_or(0), |it| it.is(server))
     }
 
-    /// A later state of this backend in which a server goes on, and its place there. That has copies of its weight,
-    /// `maxconn` and address. Change these here first, then ask, and repeat the change there: no reload can lose it then.
-    pub(crate) fn successor(&self, server: &ServerState) -> Option<(Arc<Self>, usize)> {
-        let next =
-            lock(&self.latest).upgrade().filter(|it| !std::ptr::eq(Arc::as_ptr(it), self))?;
-        let place = next.server_named(&server.config.name)?;
-        let goes_on = Arc::ptr_eq(&next.servers[place].health, &server.health);
-        goes_on.then_some((next, place))
-    }
-
     /// A server has another address: with `hash-key` that is another place on the ring.
     pub(crate) fn follow_address(&self, server: &ServerState) {
         let Some(key) = server.ring_key() else { return };
@@ -474,7 +459,7 @@ impl ServerState {
         })
     }
 
-    /// The same server, perhaps with other settings: it is what it counts.
+    /// The server of the same backend and name, perhaps in another generation.
     pub fn is(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.counters, &other.counters)
     }

@@ -30,7 +30,6 @@ use http::Head;
 use sample::base64;
 
 use crate::api::order::{self, Order};
-use crate::api::origin::Origin;
 use crate::state::World;
 use object::Selection;
 use output::Form;
@@ -262,7 +261,7 @@ fn orders(world: &World, settings: &Stats, proxy: &Proxy, body: &[u8]) -> &'stat
         match server {
             Some(server) if !action.concerns(server) => {}
             Some(server) => {
-                order::carry_out(world, state, server, action, Origin::Operator);
+                order::carry_out(world, state, server, action);
                 done += 1;
             }
             None => failed += 1,

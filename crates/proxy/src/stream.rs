@@ -159,7 +159,13 @@ impl From<std::net::TcpStream> for Socket {
 
 impl From<TcpStream> for Socket {
     fn from(stream: TcpStream) -> Self {
-        Kind::Tcp(stream.into()).into()
+        stream.into_std().and_then(Tcp::new).map_or(Kind::Lost, Kind::Tcp).into()
+    }
+}
+
+impl From<Tcp> for Socket {
+    fn from(stream: Tcp) -> Self {
+        Kind::Tcp(stream).into()
     }
 }
 
@@ -225,8 +231,8 @@ impl Socket {
             return Some(done);
         }
         if let Kind::Fresh(Fresh { stream, .. }) = std::mem::replace(&mut self.kind, Kind::Lost) {
-            match TcpStream::from_std(stream) {
-                Ok(stream) => self.kind = Kind::Tcp(stream.into()),
+            match Tcp::new(stream) {
+                Ok(stream) => self.kind = Kind::Tcp(stream),
                 Err(error) => return Some(Err(error)),
             }
         }

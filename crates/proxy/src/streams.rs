@@ -55,7 +55,6 @@ impl Session {
                 } else if let Some(served) = &self.txn.served {
                     served.stay_with_streams(|| streams.has_older(self.txn.world.generation));
                 }
-                self.own.close_former(&self.txn.world.process);
                 let news = carrier.poll(context);
                 let malformed = carrier.take_malformed();
                 (0..malformed.requests).for_each(|_| self.tell_malformed(true));

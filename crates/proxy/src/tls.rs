@@ -4,7 +4,7 @@
 //! configuration warns of.
 
 mod choice;
-pub(crate) mod cipher;
+mod cipher;
 mod clients;
 mod early;
 mod issue;
@@ -14,7 +14,7 @@ pub(crate) mod quic;
 mod quirks;
 pub(crate) mod read;
 pub(crate) mod sessions;
-pub(crate) mod signature;
+mod signature;
 mod turn;
 mod unfinished;
 mod watch;

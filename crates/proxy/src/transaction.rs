@@ -202,6 +202,23 @@ impl TrackedEntries {
         Self { all: self.all.clone(), of_session: u128::MAX, shares: true }
     }
 
+    /// Follows the same keys in the tables that have replaced these, as a new connection would.
+    fn move_to(&mut self, before: &World, world: &World) {
+        for slot in &mut self.all {
+            let Some(Tracked { table, key }) = slot else { continue };
+            let name = before.tables.iter().find(|(_, it)| Arc::ptr_eq(it, table));
+            let next = name.and_then(|(name, _)| world.tables.get(name));
+            let Some(next) = next.filter(|next| !Arc::ptr_eq(next, table)) else { continue };
+            let old = std::mem::replace(table, Arc::clone(next));
+            if !self.shares {
+                old.untrack(key, time());
+                if next.settings().kind != old.settings().kind || !next.track(key, time()) {
+                    *slot = None;
+                }
+            }
+        }
+    }
+
     /// Ends what belongs to the request.
     fn end_request(&mut self) {
         self.end(!self.of_session);
@@ -429,6 +446,7 @@ impl Transaction {
         if world.loaded != self.world.loaded {
             // What streams under way set by the old rules is not for the new ones.
             self.variables.replace_with(|it| it.detached());
+            self.tracked.move_to(&self.world, &world);
         }
         self.front = front;
         self.world = world;
@@ -514,6 +532,7 @@ impl Transaction {
             backend: self.back.as_ref().map(|back| &*back.config.name),
             server_name: self.server.as_ref().map(|server| &*server.config.name),
             request: Some(&self.request).filter(|request| !request.method().is_empty()),
+            target: None,
             request_follows: self.opening == Opening::Partial,
             body_follows: matches!(
                 self.opening,

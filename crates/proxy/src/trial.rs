@@ -274,6 +274,7 @@ fn choose(session: &mut Session, back: &Arc<ProxyState>) -> Result<Ending, End> 
         return Ok(Ending::Service(Arc::clone(service.name())));
     }
     let wish = session.wish(back, &mut Vec::new());
+    session.unless_rule_failed()?;
     if back.config.dispatch.is_some() && wish.server.is_none() {
         return Ok(Ending::Direct);
     }

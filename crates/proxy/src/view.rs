@@ -59,6 +59,7 @@ impl World {
             backend: None,
             server_name: None,
             request: None,
+            target: None,
             request_follows: false,
             body_follows: false,
             response: None,
@@ -115,14 +116,20 @@ impl World {
         age >= window || fastrand::u64(0..window) < age
     }
 
-    /// What `global` says of the process counts from now on.
-    pub(crate) fn configure_process(&self) {
+    /// Sets the rate limits of `global`.
+    pub(crate) fn set_limits(&self) {
         let global = &self.config.global;
         let rates = [global.max_connection_rate, global.max_session_rate, global.max_tls_rate];
         for (limit, most) in self.process.rate_limits.iter().zip(rates) {
             limit.store(most.unwrap_or(0), Relaxed);
         }
         self.process.compression.most.store(global.max_compression.unwrap_or(0), Relaxed);
+    }
+
+    /// What `global` says of the process counts from now on.
+    pub(crate) fn configure_process(&self) {
+        let global = &self.config.global;
+        self.set_limits();
         crate::tls::sessions::configure(global);
         crate::script::configure(&self.config);
         crate::profile::measure(global.profile_tasks);
@@ -194,7 +201,7 @@ impl inputs::World for World {
         let place = proxy.server_named(server)?;
         let state = &proxy.servers[place];
         let pool = lock(&proxy.pool);
-        // A request that outlasts a reload or `del server` shares the pool, in which servers have moved.
+        // A request that outlasts `del server` shares the pool, in which servers have moved.
         let place = pool.find(place, |it| it.is(state)).unwrap_or(usize::MAX);
         Some(ServerStatus {
             id: state.config.id,

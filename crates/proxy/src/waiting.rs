@@ -105,9 +105,6 @@ impl Waiting {
     pub(crate) fn catch_up(self) -> Self {
         let mut txn = self.state.next(true, self.ready);
         let is_in_force = txn.renew();
-        if let Some(more) = &self.more {
-            more.own.close_former(&txn.world.process);
-        }
         let state = txn.rest();
         if let Some(served) = state.served().filter(|_| !is_in_force) {
             served.part();

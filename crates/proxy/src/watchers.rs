@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use balance::select::Usable;
-use findings::render::{shown, whole};
+use findings::render::whole;
 use findings::source::SourceFile;
 use haproxy_cfg::diagnostics::HaProxy;
 use haproxy_cfg::model::bind::Endpoint;
@@ -262,6 +262,10 @@ async fn talk(client: &mut UnixStream, proxy: &dyn Running) -> io::Result<()> {
                     Ok(ProxyRequest::Revocations) => {
                         Some(ProxyReply::Revocations(revocation_lists(&proxy.world().config)))
                     }
+                    Ok(ProxyRequest::RuntimeChanges) => {
+                        let changes = crate::reload::changes::since_load(&proxy.world());
+                        Some(ProxyReply::RuntimeChanges { pid: std::process::id(), changes })
+                    }
                     Ok(ProxyRequest::Watch { parts }) => {
                         let stalled = match &watching {
                             // A reload asks at any time: no second has passed.
@@ -384,9 +388,13 @@ fn status(world: &World) -> ProxyStatus {
             errors += counters.response_errors.load(Relaxed);
         }
         let (name, state) = (object.proxy.config.name.to_string(), object.status().to_owned());
-        let failures = counters.failures.now(Totals::of(counters, object.kind == Kind::Server));
+        let totals = Totals::of(counters, object.kind == Kind::Server);
+        let (failures, outage) = (counters.failures.now(totals), counters.failures.outage(totals));
+        let (check, output) = object.health().and_then(last_check).unwrap_or_default();
         match object.kind {
-            Kind::Frontend => status.frontends.push(Frontend { name, state, sessions, failures }),
+            Kind::Frontend => {
+                status.frontends.push(Frontend { name, state, sessions, failures, outage });
+            }
             // It comes behind its servers.
             Kind::Backend => {
                 let servers = std::mem::take(&mut servers);
@@ -400,6 +408,7 @@ fn status(world: &World) -> ProxyStatus {
                     latency,
                     servers,
                     failures,
+                    outage,
                 });
             }
             Kind::Server => servers.push(Server {
@@ -411,7 +420,8 @@ fn status(world: &World) -> ProxyStatus {
                 requests,
                 errors,
                 changed: object.changed(),
-                check: object.health().and_then(last_check).unwrap_or_default(),
+                check,
+                output,
                 by_hand: by_hand(&object).unwrap_or_default(),
                 failures,
             }),
@@ -425,27 +435,28 @@ fn status(world: &World) -> ProxyStatus {
 fn configuration(world: &World) -> ProxyConfiguration {
     let file = |file: &SourceFile| ConfigurationFile {
         path: file.path().display().to_string(),
-        text: whole::<HaProxy>(file.text(), &[]),
+        text: whole::<HaProxy>(file.text()),
     };
     let files = world.config.sources.files().map(|(_, it)| file(it)).collect();
     ProxyConfiguration { pid: std::process::id(), files }
 }
 
-/// What the last check of a server said, or its agent if that has taken it out.
-fn last_check(health: &HealthView) -> Option<String> {
-    if let Some(agent) = health.agent.as_ref().filter(|_| health.status == "DOWN (agent)") {
-        // A later answer, or none, leaves the server down and has no reason.
-        let said = agent.text.strip_prefix("via agent : ").unwrap_or("down");
-        return Some(format!("Agent said: {}", sys::terminal::one_line(said)));
+/// What the last check of a server said, or its agent if that has taken it out: the public part, and the free text.
+fn last_check(health: &HealthView) -> Option<(String, String)> {
+    let agent = health.agent.as_ref().filter(|_| health.status == "DOWN (agent)");
+    let check = agent.or(health.check.as_ref())?;
+    let (text, output) = check.text.split_at(check.public);
+    let output = sys::terminal::one_line(output.trim());
+    if agent.is_some() {
+        // A later response, or none, leaves the server down and has no reason.
+        let said = text.strip_prefix("via agent : ").unwrap_or("down");
+        return Some((format!("Agent said: {said}"), output));
     }
-    let check = health.check.as_ref()?;
     let about = if check.description.is_empty() { &check.status } else { check.description };
-    // The reason phrase alone misleads: `OK` where another status is expected.
     let code = check.code.filter(|code| *code != 0 && check.status.ends_with("L7STS"));
     let about = code.map_or_else(|| about.to_owned(), |code| format!("{about}, code {code}"));
-    // The server has chosen this text, and other clients of the API than ours show it too.
-    let text = sys::terminal::one_line(&check.text);
-    Some(if text.is_empty() { about } else { format!("{about}: {text}") })
+    let text = sys::terminal::one_line(text.trim());
+    Some((if text.is_empty() { about } else { format!("{about}: {text}") }, output))
 }
 
 /// A command that asks a server that is down what its HTTP check asks.
@@ -478,8 +489,7 @@ fn curl(request: &HttpRequest, server: &str) -> String {
     if let Some((_, host)) = host {
         command += &format!(" -H {}", argument(&format!("host: {}", host.text())));
     }
-    // Whoever may read the state sees this.
-    let target = shown::<HaProxy>(request.uri.text(), &[]);
+    let target = request.uri.text();
     format!("{command} {}", argument(&format!("{server}{target}")))
 }
 
@@ -554,7 +564,10 @@ mod tests {
         *lock(&server.checks.check) = Some(Verdict::new(Status::L4Ok));
         let mut health = HealthView::of(server, crate::transaction::time());
         health.check.as_mut().unwrap().text = "a\x1b[2J\x07b\u{9b}c\nä".to_owned();
-        assert_eq!(last_check(&health).unwrap(), "Layer4 check passed: a [2J b c ä");
+        assert_eq!(
+            last_check(&health).unwrap(),
+            ("Layer4 check passed".into(), "a [2J b c ä".into())
+        );
     }
 
     #[test]
@@ -562,9 +575,11 @@ mod tests {
         let world = world("listen web\n bind :80\n server a 127.0.0.1:9 check\n");
         let mut health = HealthView::of(&world.proxies[0].servers[0], crate::transaction::time());
         health.agent.clone_from(&health.check);
-        health.agent.as_mut().unwrap().text = "via agent : down (disk full)".to_owned();
+        let agent = health.agent.as_mut().unwrap();
+        agent.text = "via agent : down (disk full)".to_owned();
+        agent.public = "via agent : down".len();
         health.status = "DOWN (agent)".to_owned();
-        assert_eq!(last_check(&health).unwrap(), "Agent said: down (disk full)");
+        assert_eq!(last_check(&health).unwrap(), ("Agent said: down".into(), "(disk full)".into()));
     }
 
     #[test]
@@ -579,7 +594,6 @@ mod tests {
             curl(&request, "http://192.0.2.7:80")
         };
         assert_eq!(asked("GET", "/admin", vec![]), "curl -i http://192.0.2.7:80/admin");
-        assert_eq!(asked("GET", "/?token=xyz", vec![]), "curl -i 'http://192.0.2.7:80/?token=***'");
         let host = vec![("Host".to_owned(), Format::literal("www.example.com"))];
         assert_eq!(
             asked("OPTIONS", "/a?b=c&d", host),

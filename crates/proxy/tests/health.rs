@@ -83,7 +83,7 @@ impl Stage {
         log.set_read_timeout(Some(Duration::from_millis(100))).expect("a time-out");
         let port = log.local_addr().expect("an address").port();
         let text = format!(
-            "global\n log 127.0.0.1:{port} local2\n external-check\ndefaults\n log global\n mode http\n \
+            "global\n log 127.0.0.1:{port} local2\n external-check\n insecure-fork-wanted\ndefaults\n log global\n mode http\n \
              timeout connect 1s\n timeout server 1s\n timeout client 1s\n option log-health-checks\n{text}"
         );
         let file = PathBuf::from("/haproxy.cfg");

@@ -6,7 +6,7 @@
 //! An [`Expression`] is compiled once and searches without a thread, a lock or memory of its own.
 //! Patterns without look-around and back references, which are nearly all, take linear time: the
 //! `regex` crate's engine is below. The others backtrack. Where that takes many steps, `scan` finds the
-//! match in linear time; with back references or atomic groups the search gives up.
+//! match in linear time; with back references or atomic groups it finds candidates, and the search may give up.
 //!
 //! The answer of a web server is searched as a whole when it is complete. Keepalived searches it as it
 //! comes in, portion by portion, headers included if they come together with the beginning of the body;
@@ -23,7 +23,7 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::OnceLock;
 
-use fancy_regex::{BytesMode, Expr, RegexBuilder};
+use fancy_regex::{BytesMode, Expr, RegexBuilder, RegexInput};
 use serde::{Deserialize, Serialize};
 
 use run::Run;
@@ -52,6 +52,8 @@ const STEPS: [usize; 2] = [100_000, 10_000_000];
 /// Steps back in a text of a request, while others wait: before the [`Fallback`] is asked, and in that
 /// (some hundredths of a second).
 const STEPS_IN_REQUESTS: [usize; 2] = [2_000, 1_000_000];
+/// So many candidates of the [`Scanner`] are tried one by one.
+const CANDIDATES: usize = STEPS_IN_REQUESTS[1] / STEPS_IN_REQUESTS[0];
 /// Steps of the [`Scanner`], which are several times cheaper.
 const SCANNER_STEPS: usize = 20_000_000;
 /// The greatest text, in bytes, that an expression which may take long is tried on without a thread
@@ -129,7 +131,8 @@ impl fmt::Debug for Expression {
 pub type Groups = Vec<Option<Range<usize>>>;
 
 /// A search took too many steps.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("a regular expression took too many steps")]
 pub struct TooManySteps;
 
 impl Expression {
@@ -226,9 +229,23 @@ impl Expression {
     /// Where the first match at or after `from` begins, in a text for which the engine has given up.
     #[cold]
     fn find_again(&self, text: &[u8], from: usize) -> Result<Option<usize>, TooManySteps> {
-        self.scan(text).map(|starts| starts.first(from)).or_else(|_| {
-            let found = self.patient()?.find_from_pos(text, from).map_err(|_| TooManySteps)?;
-            Ok(found.map(|found| found.start()))
+        let from = match self.scan(text) {
+            Ok(starts) => match self.candidate(text, &starts, from) {
+                Some(at) if !starts.is_exact => at,
+                found => return Ok(found),
+            },
+            Err(TooManySteps) => from,
+        };
+        let found = self.patient()?.find_from_pos(text, from).map_err(|_| TooManySteps)?;
+        Ok(found.map(|found| found.start()))
+    }
+
+    /// The first of `starts` at or after `from` that a short search does not rule out.
+    fn candidate(&self, text: &[u8], starts: &Starts, from: usize) -> Option<usize> {
+        let mut tries = if starts.is_exact { 0..0 } else { 0..CANDIDATES };
+        starts.after(from).find(|at| {
+            let input = RegexInput::new(text).from_pos(*at).anchored(true);
+            tries.next().is_none() || self.regex.is_match_input(input).unwrap_or(true)
         })
     }
 
@@ -244,7 +261,8 @@ impl Expression {
         self.fallback.get_or_init(|| {
             let patient = || compile(&self.pattern, self.options, STEPS_IN_REQUESTS[1]).ok();
             Box::new(Fallback {
-                scanner: Scanner::new(&self.pattern, self.options),
+                scanner: Scanner::new(&self.pattern, self.options)
+                    .filter(|it| it.is_exact() || self.prompt),
                 patient: self.prompt.then(patient).flatten(),
             })
         })
@@ -354,7 +372,8 @@ impl Search<'_> {
         let (expression, text) = (self.expression, &*self.text);
         let found = expression.engine(text).captures_from_pos(text, from).or_else(|_| {
             let starts = self.starts.get_or_insert_with(|| expression.scan(text)).as_ref();
-            let Some(from) = starts.map_or(Some(from), |it| it.first(from)) else {
+            let Some(from) = starts.map_or(Some(from), |it| expression.candidate(text, it, from))
+            else {
                 return Ok(None);
             };
             expression.patient()?.captures_from_pos(text, from).map_err(|_| TooManySteps)

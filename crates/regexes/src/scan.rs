@@ -2,7 +2,8 @@
 //!
 //! fancy-regex backtracks for those, and for `$` before a line end: a few kilobytes of padding make it give up. Here
 //! an automaton (Thompson's NFA) passes over the text once for each look-around and notes where that holds, and then
-//! once for the whole pattern. It knows no groups, back references, atomic groups or UTF-8.
+//! once for the whole pattern. It knows no groups or UTF-8. It takes a back reference for any text and an atomic group
+//! for a plain one, so with those it finds only the candidates for a match.
 
 use std::collections::HashMap;
 
@@ -21,6 +22,8 @@ pub(super) struct Scanner {
     states: Vec<State>,
     /// Each needs the results of earlier ones only. The last is that of the whole pattern.
     passes: Vec<Pass>,
+    /// How many parts match more here than in the pattern.
+    widened: usize,
 }
 
 /// One pass over the text.
@@ -63,10 +66,15 @@ impl Scanner {
         let flags: String = flags.iter().filter_map(|&(on, flag)| on.then_some(flag)).collect();
         // `parse_tree` would read `\xE9` as a character, not as a byte.
         let tree = Expr::parse_tree_with_flags(&(flags + pattern), 0).ok()?;
-        let scanner = Self { states: vec![State::Matched], passes: Vec::new() };
+        let scanner = Self { states: vec![State::Matched], passes: Vec::new(), widened: 0 };
         let mut builder = Builder { scanner, classes: HashMap::new(), parts_left: MOST_PARTS };
         builder.pass(&tree.expr, Direction::Backward)?;
         Some(builder.scanner)
+    }
+
+    /// Whether every position that it finds is the start of a match.
+    pub(super) fn is_exact(&self) -> bool {
+        self.widened == 0
     }
 
     /// Where matches begin. It enters at most `steps` states.
@@ -75,7 +83,7 @@ impl Scanner {
         for pass in &self.passes {
             results.push(self.run(pass, text, &results, &mut steps)?);
         }
-        Ok(Starts(results.pop().unwrap_or_default()))
+        Ok(Starts { at: results.pop().unwrap_or_default(), is_exact: self.is_exact() })
     }
 
     /// For each position: whether the automaton, started at any other, has matched when it comes there.
@@ -119,14 +127,18 @@ impl Scanner {
     }
 }
 
-/// For each position of a text: whether a match begins there.
+/// The positions of a text at which a match may begin.
 #[derive(Debug)]
-pub(super) struct Starts(Vec<bool>);
+pub(super) struct Starts {
+    at: Vec<bool>,
+    /// A match begins at each of them.
+    pub(super) is_exact: bool,
+}
 
 impl Starts {
-    /// The first at or after `from`.
-    pub(super) fn first(&self, from: usize) -> Option<usize> {
-        (from..self.0.len()).find(|at| self.0[*at])
+    /// Those at or after `from`.
+    pub(super) fn after(&self, from: usize) -> impl Iterator<Item = usize> {
+        (from..self.at.len()).filter(|at| self.at[*at])
     }
 }
 
@@ -151,6 +163,15 @@ impl Builder {
         let state = match part {
             Expr::Empty => return Some(next),
             Expr::Group(inner) => return self.part(inner, direction, next),
+            Expr::AtomicGroup(inner) => {
+                self.scanner.widened += 1;
+                return self.part(inner, direction, next);
+            }
+            Expr::Backref { .. } => {
+                self.scanner.widened += 1;
+                let any = Expr::Any { newline: true, crlf: false };
+                return self.at_most(None, &any, direction, next);
+            }
             Expr::Concat(parts) => {
                 let add = |next, part| self.part(part, direction, next);
                 return match direction {
@@ -175,7 +196,13 @@ impl Builder {
                     LookAround::LookBehind => (Direction::Forward, true),
                     LookAround::LookBehindNeg => (Direction::Forward, false),
                 };
-                State::Around { pass: self.pass(inner, direction)?, wanted, next }
+                let widened = self.scanner.widened;
+                let pass = self.pass(inner, direction)?;
+                // Under a negation a wider part would hide matches.
+                if !wanted && self.scanner.widened > widened {
+                    return None;
+                }
+                State::Around { pass, wanted, next }
             }
             _ => State::Byte { among: self.class(part)?, next },
         };

@@ -17,7 +17,7 @@ fn find(pattern: &str, options: &str, text: &[u8]) -> Option<usize> {
     let expression = expression.unwrap_or_else(|error| panic!("{pattern}: {error}"));
     let found = expression.find(text).unwrap_or_else(|_| panic!("{pattern}: too many steps"));
     assert_eq!(expression.matches(text), Ok(found.is_some()), "{pattern}");
-    if let Ok(scanned) = expression.scan(text).map(|it| it.first(0)) {
+    if let Ok(scanned) = expression.scan(text).map(|it| it.after(0).next()) {
         assert!(scanned == found || expression.options.firstline, "{pattern}: {scanned:?}");
     }
     found
@@ -245,7 +245,7 @@ fn steps_are_limited() {
 fn a_long_text_of_a_request_is_searched_as_a_short_one() {
     let expression = Expression::for_requests(&regex(r"(?=a)(a|b|ab)*\1c", ""));
     let expression = expression.expect("an expression");
-    let long = b"ab".repeat(8000);
+    let long = [b"ab".repeat(8000), b"xc".to_vec()].concat();
     assert!(matches!(expression.engine(&long), Cow::Borrowed(_)));
     assert_eq!(expression.find(&long), Err(TooManySteps));
     let ordinary = Expression::for_requests(&regex("b(?=a)", "")).expect("an expression");
@@ -319,6 +319,25 @@ fn a_back_reference_is_found_in_a_long_request() {
     assert!(matches!(expression.groups(&text, 0), Ok(Some(_))));
 }
 
+#[test]
+fn padding_does_not_exhaust_back_references_and_atomic_groups() {
+    let padding = "a".repeat(7000);
+    for (pattern, hit, miss) in [
+        (r"(?<w>\w+)\s+or\s+\k<w>\b", "7 or 7", "7 or 8"),
+        (r"(?>\w+)=forbidden", "x=forbidden", "x=allowed"),
+        (r"\w++\.bak", "site.bak", "site.html"),
+    ] {
+        let expression = Expression::for_requests(&regex(pattern, "")).expect("an expression");
+        for (text, wanted) in [(hit, true), (miss, false)] {
+            let text = format!("{padding} ; {miss} ; {padding} ; {text} ; {padding}").into_bytes();
+            assert_eq!(expression.matches(&text), Ok(wanted), "{pattern}");
+            assert_eq!(expression.groups(&text, 0).map(|it| it.is_some()), Ok(wanted), "{pattern}");
+        }
+    }
+    let negated = Expression::for_requests(&regex("(?!(?>b+)b)bb", "")).expect("an expression");
+    assert_eq!(negated.find_again(b"abb", 0), Ok(Some(1)), "a negated part is not widened");
+}
+
 /// Patterns that the scanner takes.
 fn regular() -> impl Strategy<Value = String> {
     let atom = r"[abB.^$]|\\[bBwWnZ]|\\xE9|\[\^?a\\xE9?\]|\(\?<[=!]a?[b.]\)";
@@ -346,7 +365,7 @@ proptest::proptest! {
     ) {
         let expression = Expression::new(&regex(&pattern, &option)).expect("an expression");
         if let Ok(found) = expression.engine(&text).find_from_pos(&text[..], from) {
-            assert_eq!(expression.scan(&text).map(|it| it.first(from)), Ok(found.map(|it| it.start())));
+            assert_eq!(expression.scan(&text).map(|it| it.after(from).next()), Ok(found.map(|it| it.start())));
         }
     }
 

@@ -86,11 +86,6 @@ impl Backlog {
         }
     }
 
-    /// Whether a script of this subject waits.
-    pub(crate) fn has(&self, subject: &Subject) -> bool {
-        self.waiting.contains_key(subject)
-    }
-
     /// The oldest script of this subject does not wait any more.
     pub(crate) fn pop(&mut self, subject: &Subject) {
         let Some(places) = self.waiting.get_mut(subject) else { return };

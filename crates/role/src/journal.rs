@@ -573,6 +573,7 @@ impl Writer {
             address: of.own,
             peer: of.peer,
             repeated,
+            public: true,
             what,
         }
     }

@@ -39,12 +39,11 @@ pub use store::Store;
 use std::collections::VecDeque;
 use std::io;
 use std::os::fd::OwnedFd;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use notify::Worker;
-use notify::event::{Notification, Report, Subject};
+use notify::event::{Notification, Report};
 use notify::mail::{MailConfig, Mailer};
 use status::control::{Address, FromRole, Launch, Reason};
 use status::{Record, Records, Timestamp};
@@ -69,8 +68,8 @@ pub struct Frame {
     pub backlog: Backlog,
     /// See [`Self::defer`].
     deferred: Vec<Notification>,
-    /// Scripts whose end the role waits for.
-    awaited: Vec<(Subject, PathBuf)>,
+    /// The role waits for the scripts of STOP.
+    awaits_stop: bool,
     /// Why the last reload was refused, if it was.
     pub reload_refused: Option<String>,
     /// FIFOs that this process or an earlier one created: the next process must know that they are
@@ -124,7 +123,7 @@ impl Frame {
             unsaved_records: None,
             backlog: Backlog::default(),
             deferred: Vec::new(),
-            awaited: Vec::new(),
+            awaits_stop: false,
             reload_refused: None,
             created_fifos: Vec::new(),
             sockets: Vec::new(),

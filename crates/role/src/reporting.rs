@@ -37,7 +37,9 @@ impl Frame {
 
     /// Restores the records of earlier processes and appends those since the start. From now on
     /// [`Frame::unsaved_records`] collects the records to be saved.
-    pub fn resume_records(&mut self, earlier: Vec<Record>) {
+    pub fn resume_records(&mut self, mut earlier: Vec<Record>) {
+        // An earlier version may have stored them.
+        earlier.iter_mut().for_each(Record::withhold);
         let noted = std::mem::take(&mut self.records).all();
         self.records = Records::starting(self.started_at);
         self.records.resume(earlier);

@@ -67,15 +67,18 @@ impl Frame {
         }
     }
 
-    /// Has [`Self::has_run_awaited`] wait for the scripts of a notification.
-    pub fn await_scripts(&mut self, notification: &Notification) {
-        let programs = notification.scripts.iter().map(|it| it.command.program.clone());
-        self.awaited.extend(programs.map(|program| (notification.subject.clone(), program)));
+    /// Sends all deferred notifications, of which STOP are the last; see [`Self::has_delivered_stop`].
+    pub fn deliver_stop(&mut self) {
+        self.send_deferred(|_| true);
+        if let Some(worker) = &self.worker {
+            worker.confirm_stop();
+            self.awaits_stop = true;
+        }
     }
 
-    /// Whether those have ended.
-    pub fn has_run_awaited(&self) -> bool {
-        self.awaited.is_empty()
+    /// Whether the FIFOs have got STOP, and its scripts have ended.
+    pub fn has_delivered_stop(&self) -> bool {
+        !self.awaits_stop
     }
 
     /// Sends what was kept of these subjects, in its order.
@@ -137,7 +140,7 @@ impl Frame {
         while let Some(report) = self.worker.as_ref().and_then(Worker::try_report) {
             match report {
                 Report::Tracker(report) => trackers.push(report),
-                Report::CheckUnrunnable { .. } | Report::ProxyLeaves { .. } | Report::ProxyLeft => {
+                Report::CheckOutput { .. } | Report::ProxyLeaves { .. } | Report::ProxyLeft => {
                     self.failover_reports.push(report);
                 }
                 other => self.worker_report(other),
@@ -152,7 +155,7 @@ impl Frame {
         trackers
     }
 
-    /// What proxies want that stop, and which checks cannot be run; to be asked after [`Self::tracker_reports`].
+    /// What proxies want that stop, and the output of checks; to be asked after [`Self::tracker_reports`].
     pub fn failover_reports(&mut self) -> Vec<Report> {
         std::mem::take(&mut self.failover_reports)
     }
@@ -174,16 +177,13 @@ impl Frame {
     fn worker_report(&mut self, report: Report) {
         match report {
             Report::Tracker(_)
-            | Report::CheckUnrunnable { .. }
+            | Report::CheckOutput { .. }
             | Report::ProxyLeaves { .. }
             | Report::ProxyLeft => {}
             Report::ChecksEnded => self.part_is_ready_for_upgrade(),
+            Report::StopDelivered => self.awaits_stop = false,
             Report::ScriptDequeued(subject) => self.backlog.pop(&subject),
             Report::ScriptFinished { subject, program, outcome, took } => {
-                // An earlier run of the same program is not the awaited one.
-                if !self.backlog.has(&subject) {
-                    self.awaited.retain(|it| (&it.0, &it.1) != (&subject, &program));
-                }
                 if outcome.is_success() {
                     log::debug!("{subject}: {} done in {took:.1?}", program.display());
                 } else {

@@ -84,6 +84,60 @@ impl Condition {
         Series::new(inputs).holds(self)
     }
 
+    /// Whether it holds for any form of the request's target: one of `others`, or the target itself.
+    pub fn holds_for_any(&self, inputs: &Inputs<'_>, others: &[Vec<u8>]) -> Holds {
+        either(self.for_each_form(inputs, others))
+    }
+
+    /// Whether it holds for all these forms.
+    pub fn holds_for_all(&self, inputs: &Inputs<'_>, others: &[Vec<u8>]) -> Holds {
+        !either(self.for_each_form(inputs, others).map(Not::not))
+    }
+
+    /// Only tests of the path are repeated: the others may count something. The target itself comes last, so that
+    /// `path,set-var(…)` leaves what the client sent.
+    ///
+    /// A pattern that matches the target matches its other forms too, unless `..` leads these elsewhere. Otherwise a list
+    /// of allowed paths would refuse its own entries, such as `/queues/%2F/`.
+    fn for_each_form<'a>(
+        &'a self,
+        inputs: &'a Inputs<'a>,
+        others: &'a [Vec<u8>],
+    ) -> impl Iterator<Item = Holds> {
+        let mut known: Vec<(&Test, Holds)> = Vec::new();
+        let leads_elsewhere =
+            inputs.request.is_some_and(|it| http::url::has_parent_segment(it.target()));
+        others.iter().map(|other| Some(&other[..])).chain([None]).map(move |target| {
+            self.evaluate(|test| {
+                if test.expression.needs().contains(Needs::PATH) {
+                    let as_sent = (target.is_some() && !leads_elsewhere).then_some(None);
+                    let test = |target| Series::new(&Inputs { target, ..*inputs }).test(test);
+                    return either([target].into_iter().chain(as_sent).map(test));
+                }
+                if let Some((_, holds)) = known.iter().find(|(it, _)| std::ptr::eq(*it, test)) {
+                    return *holds;
+                }
+                let holds = Series::new(inputs).test(test);
+                known.push((test, holds));
+                holds
+            })
+        })
+    }
+
+    /// A term is looked at only when those before it hold: it may count something (`sc0_inc_gpc0`). And later rules rely
+    /// on the bytes that a term has waited for.
+    fn evaluate<'a>(&'a self, mut test: impl FnMut(&'a Test) -> Holds) -> Holds {
+        let mut term = |term: &'a Term| {
+            let holds = either(term.acl.tests.iter().map(&mut test));
+            if term.negated { !holds } else { holds }
+        };
+        let every = |terms: &'a Vec<Term>| {
+            terms.iter().map(&mut term).find(|it| *it != Holds::Yes).unwrap_or(Holds::Yes)
+        };
+        let result = either(self.0.any.iter().map(every));
+        if self.0.unless { !result } else { result }
+    }
+
     /// Whether the client's addresses alone make it hold, whatever its other tests would say.
     pub fn holds_by_addresses(&self, inputs: &Inputs<'_>) -> bool {
         let Inner { unless, any, .. } = &*self.0;
@@ -151,21 +205,7 @@ impl<'i, 'a> Series<'i, 'a> {
 
     /// Whether a condition holds.
     pub fn holds(&mut self, condition: &'a Condition) -> Holds {
-        let result = either(condition.0.any.iter().map(|terms| self.every(terms)));
-        if condition.0.unless { !result } else { result }
-    }
-
-    /// A term is looked at only when those before it hold: it may count something (`sc0_inc_gpc0`). And later rules rely
-    /// on the bytes that a term has waited for.
-    fn every(&mut self, terms: &'a [Term]) -> Holds {
-        for term in terms {
-            let holds = either(term.acl.tests.iter().map(|test| self.test(test)));
-            match if term.negated { !holds } else { holds } {
-                Holds::Yes => {}
-                other => return other,
-            }
-        }
-        Holds::Yes
+        condition.evaluate(|test| self.test(test))
     }
 
     fn test(&mut self, test: &'a Test) -> Holds {
@@ -175,7 +215,7 @@ impl<'i, 'a> Series<'i, 'a> {
         let mut is_final = !(grows && needs.contains(Needs::MAY_CHANGE));
         let mut matches = |value: &Value<'_>| {
             is_final |= needs.contains(Needs::DECIDES);
-            test.patterns.matches(value)
+            self.inputs.checked(test.patterns.matches(value)).unwrap_or(false)
         };
         let any = match (self.inputs.looks, &self.last) {
             (Some(looks), _) => test.watched(self.inputs, looks, &mut matches),
@@ -239,7 +279,7 @@ impl Test {
             });
             let pattern = match self.patterns.method() {
                 Method::Found | Method::Bool => None,
-                _ => self.patterns.find(&value, |entry| entry.key.clone()),
+                _ => self.patterns.find(&value, |entry| entry.key.clone()).ok().flatten(),
             };
             let matches = matches(&value);
             looks.borrow_mut().push(Look {

@@ -7,6 +7,7 @@ use crate::args::Arg;
 use crate::convert::Converter;
 use crate::fetch::Source;
 use crate::inputs::Inputs;
+use crate::pattern::TooManySteps;
 use crate::value::{Found, Type, Value};
 
 bitflags::bitflags! {
@@ -43,6 +44,8 @@ bitflags::bitflags! {
         const MESSAGE = 1 << 13;
         /// Whatever a fetch in Lua, or `unique-id-format`, asks for.
         const SCRIPT = 1 << 14;
+        /// The path of the request.
+        const PATH = 1 << 15;
         /// A head that may have to be looked for in a stream.
         const HEAD = Self::REQUEST.bits() | Self::MESSAGE.bits();
     }
@@ -115,8 +118,12 @@ impl Expression {
     }
 
     /// What the map of its first converter says to a key. That needs no connection.
-    pub fn look_up<'a>(&'a self, key: &'a [u8]) -> Option<Value<'a>> {
-        crate::convert::look_up(Value::text(key), &self.0.steps.first()?.args)
+    ///
+    /// # Errors
+    /// A regular expression gave up.
+    pub fn look_up<'a>(&'a self, key: &'a [u8]) -> Result<Option<Value<'a>>, TooManySteps> {
+        let args = self.0.steps.first().map_or(&[][..], |step| &step.args);
+        crate::convert::look_up(Value::text(key), args)
     }
 
     /// Gives all values to `visit` until it says `true`: conditions look at each field of a name, while

@@ -15,7 +15,8 @@ use findings::source::Span;
 use http::Head;
 
 use crate::handshake::ClientHello;
-use crate::record::{Record, UniqueId};
+use crate::pattern::TooManySteps;
+use crate::record::{Record, RuleError, UniqueId};
 use crate::value::Value;
 use crate::variables::{Conditions, Name, Room, Scope, Variables};
 
@@ -40,7 +41,9 @@ pub struct Inputs<'a> {
     pub server_name: Option<&'a str>,
     /// The request, as it is after the rules so far.
     pub request: Option<&'a Head>,
-    /// There is none yet, but the stream may begin with one: what looks at it waits.
+    /// Another form of its target, which the fetches of the path read in its place.
+    pub target: Option<&'a [u8]>,
+    /// There is no request yet, but the stream may begin with one: what looks at it waits.
     pub request_follows: bool,
     /// Its body, that of its response, or the end of `inspect-delay`, may still be waited for: `wait_end` does so.
     pub body_follows: bool,
@@ -71,6 +74,11 @@ pub struct Inputs<'a> {
 }
 
 impl Inputs<'_> {
+    /// The result of a search. If it gave up, [`Record::rule_error`] is set.
+    pub fn checked<T>(&self, result: Result<T, TooManySteps>) -> Option<T> {
+        result.inspect_err(|_| self.record.rule_error.set(Some(RuleError::Regex))).ok()
+    }
+
     /// [`Conditions::admit`] for a variable of any scope.
     pub fn admits(&self, when: &Conditions, name: &Name, new: &Value<'_>) -> bool {
         if name.scope == Scope::Process {

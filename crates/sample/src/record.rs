@@ -1,12 +1,23 @@
 //! What is logged of a session or a request: facts first, text last.
 
 use std::borrow::Cow;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::SystemTime;
 
 use crate::format::Format;
+
+/// Why a rule could not judge a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RuleError {
+    /// A regular expression gave up.
+    Regex,
+    /// A Lua function failed.
+    Script,
+    /// An SPOE message did not fit into a frame.
+    FrameSize,
+}
 
 /// The name of a request: made when somebody first asks for it.
 #[derive(Clone, Debug, Default)]
@@ -90,6 +101,8 @@ pub struct Record {
     pub request_line: Option<Vec<u8>>,
     /// `%ID`
     pub unique_id: RefCell<UniqueId>,
+    /// An error that a rule ran into. The proxy takes it, and refuses the request.
+    pub rule_error: Cell<Option<RuleError>>,
     /// `%rt`: number of the request in this process.
     pub number: u64,
     /// The response had not ended when this was logged (`option logasap`): times and bytes get a `+`.
@@ -178,6 +191,7 @@ impl Record {
             queued: [0; 2],
             request_line: None,
             unique_id: RefCell::default(),
+            rule_error: Cell::new(None),
             number: 0,
             early: false,
             http,

@@ -1,12 +1,37 @@
 //! The name by which the program was called. Who runs several daemons often gives each a link of its own, such as
 //! `haproxy-internal`, so that `pidof` and `killall` tell them apart.
 
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
+use std::sync::LazyLock;
+
+/// The name of a proxy that does not serve.
+const STARTING: &str = "standfast-start";
+
+/// `argv[0]` as it was at the start.
+pub(crate) fn path() -> &'static OsStr {
+    static PATH: LazyLock<OsString> =
+        LazyLock::new(|| std::env::args_os().next().unwrap_or_default());
+    &PATH
+}
 
 /// That name, without folders.
 pub(crate) fn name() -> String {
-    let path = std::env::args_os().next().unwrap_or_default();
-    Path::new(&path).file_name().unwrap_or_default().to_string_lossy().into_owned()
+    Path::new(path()).file_name().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+/// Hides the process from `killall`, `pgrep` and `pidof`: checks take the name for proof that clients are served.
+pub(crate) fn hide() {
+    sys::process::set_first_argument(&path().as_bytes().to_ascii_uppercase());
+    sys::process::set_name(STARTING);
+}
+
+/// Gives the process its name.
+pub(crate) fn show() {
+    // First: process trackers look again when the name changes.
+    sys::process::set_first_argument(path().as_bytes());
+    sys::process::set_name(&name());
 }
 
 /// The program that a name stands for: the first one that it mentions.

@@ -157,6 +157,7 @@ mod tests {
                 address: None,
                 peer: None,
                 repeated: 0,
+                public: true,
                 what: What::Event(Record { seq, ..record }),
             };
             serde_json::to_string(&entry).unwrap() + "\n"

@@ -146,8 +146,8 @@ fn modern() -> u8 {
         Command::Check(options) => check::run(&options),
         Command::Doctor(options) => doctor::run(&options),
         Command::Keywords { word } => keywords::run(&word),
-        Command::Status { daemon, check: true, .. } => {
-            let (line, status) = client::check(&daemon.api());
+        Command::Status { daemon, check: true, health, .. } => {
+            let (line, status) = client::check(&daemon.api(), health);
             print(&line).max(status)
         }
         Command::Status { daemon, json, .. } => match client::status(&daemon.api(), json) {

@@ -1,7 +1,7 @@
 //! `standfast plan`, and what `standfast reload --dry-run` says besides the difference: what a reload would add,
 //! change, move or interrupt, compared with the configuration that runs.
 //!
-//! Both sides are read from texts without secrets, in the same way: the one that runs comes from the API.
+//! Both sides are read from texts without passwords, in the same way: the one that runs comes from the API.
 //!
 //! | part | module |
 //! |---|---|
@@ -23,6 +23,7 @@ use findings::render::{Style, group, whole};
 use findings::repeated::repeated;
 use findings::source::{SourceFile, SourceMap};
 use findings::{Language, Severity};
+use haproxy_cfg::Config;
 use haproxy_cfg::diagnostics::HaProxy;
 use keepalived_conf::Loaded;
 use keepalived_conf::diagnostic::Keepalived;
@@ -44,11 +45,10 @@ use crate::terminal::{self, painted};
 const CHANGES: u8 = 2;
 
 /// What a reload may change although the plan does not show it.
-const NOT_COMPARED: &str = "not compared: passwords, keys, tokens, paths of webhooks, and the contents of\n    certificates, lists, maps and scripts\n";
+const NOT_COMPARED: &str = "not compared: passwords, keys, paths of webhooks, and the contents of\n    certificates, lists, maps and scripts\n";
 
-/// What a reload does to a proxy even if its files are the same. It does not count as a change: a script that reloads
-/// whenever there is one would undo these orders for nothing.
-const UNDONE: &str = "any reload of the proxy undoes `add server`, and changes to maps, lists and\n    certificates that are not in their files\n";
+/// Follows it if the proxy does not report its runtime changes.
+const UNKNOWN: &str = "a reload of the proxy drops all runtime changes; only root can list them, and only\n    once the proxy runs this version\n";
 
 /// Only the daemon knows the errors of its first configuration.
 const ROLLBACK: &str = "but errors of keepalived.conf that the daemon was started with may come back:\n    put the file in its place and ask `standfast reload --dry-run`\n";
@@ -168,17 +168,20 @@ pub(crate) fn run(options: &PlanOptions) -> u8 {
         }
         return 1;
     }
-    let changes = match running {
-        Ok(running) => nodes.iter().flat_map(|node| changes(node, &running)).collect::<Vec<_>>(),
+    let running = match running {
+        Ok(running) => running,
         Err(error) => {
             terminal::complain(&error);
             return 1;
         }
     };
-    let undone = if nodes.iter().any(|node| node.proxy.is_some()) { UNDONE } else { "" };
+    let mut changes: Vec<_> = nodes.iter().flat_map(|node| changes(node, &running)).collect();
+    let dropped = runtime_changes(&nodes, &running);
+    let unknown = if dropped.is_none() { UNKNOWN } else { "" };
+    changes.extend(dropped.into_iter().flatten());
     let printed = crate::print(&match options.json {
         true => serde_json::to_string_pretty(&changes).unwrap_or_default() + "\n",
-        false => text(&changes, colour) + NOT_COMPARED + undone,
+        false => text(&changes, colour) + NOT_COMPARED + unknown,
     });
     if changes.is_empty() { printed } else { printed.max(CHANGES) }
 }
@@ -194,6 +197,36 @@ pub(crate) fn of_reload(api: &Api, settings: Vec<ChangedSettings>) -> Option<Vec
     for ChangedSettings { subject, what, interrupts } in settings {
         if !all.iter().any(|it| it.subject == subject && it.what == what) {
             all.push(Change::changed(subject, what).interrupts_if(interrupts));
+        }
+    }
+    Some(all)
+}
+
+/// For `standfast reload --dry-run`: the runtime changes that a reload of each proxy would drop, with the files that
+/// are in place.
+pub(crate) fn of_proxy_reloads(api: &Api) -> String {
+    let Ok(running) = client::running(api) else { return String::new() };
+    let mut lines = String::new();
+    for proxy in &running.configuration.proxies {
+        let paths: Vec<_> = proxy.files.iter().map(|it| it.path.clone().into()).collect();
+        let (nodes, _) = check::read(&paths, &Scope::default());
+        let dropped = runtime_changes(&nodes, &running).unwrap_or_default();
+        lines.extend(dropped.iter().map(|it| it.line(false)));
+    }
+    if lines.is_empty() {
+        return lines;
+    }
+    format!("this command does not reload the proxy; when that is reloaded:\n{lines}")
+}
+
+/// The runtime changes that a reload of the proxy with these files would drop. `None`: it does not report them.
+fn runtime_changes(nodes: &[Checked], running: &Running) -> Option<Vec<Change>> {
+    let mut all = Vec::new();
+    for file in nodes.iter().filter_map(|node| node.proxy.as_ref()) {
+        if let Some((config, now)) = file.config.as_ref().zip(proxy_of(Some(&file.path), running)) {
+            let changes = client::proxies::runtime_changes(now.pid)?;
+            let dropped = proxy::reload::changes::dropped_by(Config::clone(config), changes);
+            all.extend(proxies::dropped(&dropped, now));
         }
     }
     Some(all)
@@ -315,10 +348,9 @@ fn proxy_of<'r>(path: Option<&Path>, running: &'r Running) -> Option<&'r ProxySt
 
 /// Files as the API tells them.
 fn files<L: Language>(sources: &SourceMap) -> Vec<ConfigurationFile> {
-    let texts = sources.texts();
     let file = |file: &SourceFile| ConfigurationFile {
         path: file.path().display().to_string(),
-        text: whole::<L>(file.text(), &texts),
+        text: whole::<L>(file.text()),
     };
     sources.files().map(|(_, it)| file(it)).collect()
 }

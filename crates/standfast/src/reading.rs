@@ -4,10 +4,9 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
 
-use findings::Severity;
 use findings::files::{FileSystem, ReadError};
-use findings::render::{self, log_line};
 use findings::source::{SourceFile, SourceMap};
+use findings::{Public, Severity, render};
 use keepalived_conf::diagnostic::{Class, Code, Diagnostic, Language};
 use keepalived_conf::files::{PlainFiles, read_main};
 use keepalived_conf::model::Model;
@@ -61,14 +60,18 @@ pub(crate) struct Read {
 impl Read {
     /// Why it cannot be run, if so. Keepalived exits with status 2 in these cases.
     pub(crate) fn refusal(&self) -> Option<String> {
+        let error = self.fatal_error().map(|it| Public::new(&self.sources).line(it));
+        error.or_else(|| Some(format!("vrrp_instance {} cannot be used", self.unusable.first()?)))
+    }
+
+    /// The first finding with which it cannot be run.
+    pub(crate) fn fatal_error(&self) -> Option<&Diagnostic> {
         let stops = |finding: &&Diagnostic| {
             finding.class == Class::Fatal
                 || finding.class == Class::Unreadable
                 || finding.code == Code::Language(Language::DuplicateVrid)
         };
-        let finding =
-            self.findings.iter().find(stops).map(|finding| log_line(finding, &self.sources));
-        finding.or_else(|| Some(format!("vrrp_instance {} cannot be used", self.unusable.first()?)))
+        self.findings.iter().find(stops)
     }
 
     /// Whether a required include file is missing: Keepalived has an exit status for that.
@@ -224,7 +227,8 @@ fn once(opened: &Opened, options: &LoadOptions, names: &MachineNames) -> Read {
     };
     let is_empty = tree.items.is_empty() && !matches.iter().any(is_vacant);
     let routers = tree.items.iter().filter(|item| item.keyword.as_str() == "vrrp_instance");
-    // One without a name is reported and left out; the others run.
+    // One without exactly one name is reported and left out; the others run.
+    let routers = routers.filter(|router| router.args.len() == 1);
     let mut unusable: Vec<String> = routers.filter_map(|r| Some(r.arg(0)?.to_string())).collect();
     let lowered = keepalived_conf::lower::consume(tree, names);
     let usable: HashSet<&str> = lowered.model.vrrp.iter().map(|r| r.name.text.as_str()).collect();
@@ -243,11 +247,12 @@ fn once(opened: &Opened, options: &LoadOptions, names: &MachineNames) -> Read {
 
 /// Logs the errors. Advice is printed only by `standfast check`.
 pub(crate) fn log_findings(read: &Read) {
+    let public = Public::new(&read.sources);
     for finding in &read.findings {
         if finding.class == Class::Unnoticed && finding.severity == Severity::Advice {
             continue;
         }
-        let text = log_line(finding, &read.sources);
+        let text = public.line(finding);
         match finding.severity {
             Severity::Error => log::error!("{text}"),
             Severity::Warning | Severity::Deprecated => log::warn!("{text}"),

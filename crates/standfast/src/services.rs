@@ -13,6 +13,7 @@ use crate::machine;
 /// Where the originals and we find the options of their services.
 pub(crate) const FOLDERS: [&str; 2] = ["/etc/default", "/etc/sysconfig"];
 const UNITS: &str = "/etc/systemd/system";
+const GENERATED: &str = "/run/systemd/generator.early";
 const QUOTES: [char; 2] = ['"', '\''];
 const FAILOVER_OPTIONS: &str = "$KEEPALIVED_OPTIONS $DAEMON_ARGS";
 const HAPROXY_CFG: &str = "/etc/haproxy/haproxy.cfg";
@@ -90,6 +91,11 @@ fn shipped(service: &str) -> String {
 pub(crate) fn is_alias(name: &str, service: &str) -> bool {
     let target = fs::read_link(format!("{UNITS}/{name}.service"));
     target.is_ok_and(|it| it.ends_with(format!("{service}.service")))
+}
+
+/// Whether `name` means `service` to systemd: by [`is_alias`], or by `standfast-generator`, which leaves out the settings.
+pub(crate) fn answers_to(service: &str, name: &str) -> bool {
+    is_alias(name, service) || Path::new(&format!("{GENERATED}/{name}.service")).is_symlink()
 }
 
 /// What `systemctl edit` has added to a service.

@@ -147,9 +147,8 @@ fn refusal(program: &Path, reason: &dyn Display) -> String {
 
 /// Our command line and environment, with another program.
 pub(crate) fn again(program: &Path) -> Command {
-    let mut args = std::env::args_os();
-    let name = args.next().unwrap_or_default();
-    Command::new(program).name(name).args(args).keeps_variables()
+    let args = std::env::args_os().skip(1);
+    Command::new(program).name(crate::called::path()).args(args).keeps_variables()
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ const FLAPS: usize = 4;
 
 /// What is wrong with all instances. What concerns several is told once.
 pub fn all(snapshot: &Snapshot) -> Vec<Problem> {
-    let (mut of_node, mut of_instances) = (mishaps(snapshot), Vec::new());
+    let (mut of_node, mut of_instances) = (of_node(snapshot), Vec::new());
     for instance in &snapshot.instances {
         for problem in own(instance, snapshot) {
             if problem.subject == instance.name {
@@ -32,7 +32,7 @@ pub fn all(snapshot: &Snapshot) -> Vec<Problem> {
 /// What is wrong with an instance now, and what was in the last minutes.
 pub fn of(instance: &Instance, snapshot: &Snapshot) -> Vec<Problem> {
     let mut found = own(instance, snapshot);
-    found.extend(mishaps(snapshot));
+    found.extend(of_node(snapshot));
     found
 }
 
@@ -58,8 +58,14 @@ fn problem(weight: Weight, subject: &str, what: &str) -> Problem {
     Problem { weight, subject: subject.to_owned(), what: what.to_owned(), ..Problem::default() }
 }
 
-/// What happened to the whole machine.
-fn mishaps(snapshot: &Snapshot) -> Vec<Problem> {
+/// What is wrong with the whole machine, or has happened to it.
+fn of_node(snapshot: &Snapshot) -> Vec<Problem> {
+    let unfit = (!snapshot.unfit.is_empty()).then(|| Problem {
+        kind: Some(Kind::Unfit),
+        why: snapshot.unfit.join("; "),
+        remedy: "until that is fixed, it holds virtual IPs only if no other node does".to_owned(),
+        ..problem(Weight::Degraded, "", "this node is unfit")
+    });
     let of = |mishap: &Record| Problem {
         remedy: mishap.hint.clone().unwrap_or_default(),
         why: format!(
@@ -69,7 +75,7 @@ fn mishaps(snapshot: &Snapshot) -> Vec<Problem> {
         ),
         ..problem(Weight::Degraded, "", &mishap.message)
     };
-    snapshot.mishaps.iter().map(of).collect()
+    unfit.into_iter().chain(snapshot.mishaps.iter().map(of)).collect()
 }
 
 /// The firewall of this machine.
@@ -219,10 +225,13 @@ fn taken_away(instance: &Instance, now: Timestamp, found: &mut Vec<Problem>) {
 }
 
 fn flapping(tracker: &Tracker) -> Problem {
-    let Tracker { kind, name, failure, changes, .. } = tracker;
+    let Tracker { kind, name, failure, output, changes, .. } = tracker;
     let noun = tracker.noun();
-    let last =
-        if failure.is_empty() { String::new() } else { format!("; last failure: {failure}") };
+    let last = match (failure.as_str(), output.as_str()) {
+        ("", _) => String::new(),
+        (_, "") => format!("; last failure: {failure}"),
+        _ => format!("; last failure: {failure}: {output}"),
+    };
     Problem {
         why: format!("{} changes{last}", changes.len()),
         remedy: if kind == "script" {

@@ -295,7 +295,7 @@ pub struct RealServer {
     pub upper_threshold: u32,
     /// `lthreshold`, 0 for none.
     pub lower_threshold: u32,
-    /// `notify_up`, `notify_down`: keyword and command line.
+    /// `notify_up`, `notify_down`: keyword and program.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub scripts: Vec<(String, String)>,
     /// `alpha`.
@@ -380,7 +380,7 @@ pub struct Settings {
     pub ha_suspend: bool,
     /// `smtp_alert`.
     pub smtp_alert: bool,
-    /// `quorum_up`, `quorum_down`: keyword and command line.
+    /// `quorum_up`, `quorum_down`: keyword and program.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub scripts: Vec<(String, String)>,
     /// The group's name, for `virtual_server group`.

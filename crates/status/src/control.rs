@@ -10,6 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
 
+/// The name under which the balancer reports, like a [BFD session](FromRole::Session), whether it has IPVS. No
+/// `bfd_instance` can have it.
+pub const IPVS: &str = "\0ipvs";
+
 /// Numbers of the file descriptors that a role inherits.
 pub mod fd {
     /// The channel to the supervisor (a `SOCK_SEQPACKET` socket).

@@ -57,6 +57,22 @@ pub struct RealOf<'a> {
 const LISTED: usize = 20;
 
 impl Status {
+    /// Removes the free text, which only root may see: script output, and what health checks send and expect.
+    pub fn withhold(&mut self) {
+        for tracker in self.failover.iter_mut().flat_map(|it| &mut it.trackers) {
+            tracker.output.clear();
+        }
+        let services = self.balancing.iter_mut().flat_map(|it| &mut it.virtual_servers);
+        for check in services.flat_map(|it| &mut it.real_servers).flat_map(|it| &mut it.checks) {
+            check.settings.clear();
+        }
+        let backends = self.proxies.iter_mut().flat_map(|it| &mut it.backends);
+        for server in backends.flat_map(|it| &mut it.servers) {
+            server.by_hand.clear();
+            server.output.clear();
+        }
+    }
+
     /// The virtual router, the sync group or the servers of this name.
     ///
     /// # Errors
@@ -211,7 +227,7 @@ pub enum RoleState {
 pub struct Configuration {
     /// Its generation.
     pub generation: u64,
-    /// All files, each after a comment with its path; secrets are masked.
+    /// All files, each after a comment with its path; passwords are masked.
     pub text: String,
     /// The same, file by file; the main one first.
     #[serde(default)]
@@ -229,7 +245,7 @@ pub struct Configuration {
 pub struct ConfigurationFile {
     /// Its path.
     pub path: String,
-    /// What it said when it was read; secrets are masked.
+    /// What it said when it was read; passwords are masked.
     pub text: String,
 }
 
@@ -247,11 +263,17 @@ pub struct Upgrade {
 /// The result of a reload.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verdict {
-    /// Removed (`-`) and added (`+`) lines with context; secrets are masked.
+    /// Removed (`-`) and added (`+`) lines with context. After [`Self::withhold`]: the lines of `changes`.
     pub difference: String,
+    /// The first changed lines as file, line and keyword.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub changes: Vec<String>,
     /// Why the current configuration stays, if it does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<String>,
+    /// The error that `refused` names, with the configuration values that it quotes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
     /// The new configuration is the current one all the same: `refused` names a role that has not applied it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub incomplete: bool,
@@ -263,6 +285,15 @@ pub struct Verdict {
     pub settings: Vec<ChangedSettings>,
     /// Generation of the current configuration.
     pub generation: u64,
+}
+
+impl Verdict {
+    /// Removes the configuration values, which only root may see.
+    pub fn withhold(&mut self) {
+        self.difference = self.changes.iter().flat_map(|change| [change, "\n"]).collect();
+        self.error = None;
+        self.settings.clear();
+    }
 }
 
 /// Settings that a reload would change.

@@ -64,6 +64,9 @@ pub struct Entry {
     /// How often the same happened since the last such entry, without entries of its own.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub repeated: u64,
+    /// It was written without free text. Earlier versions did not set this: see [`Entry::withhold`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub public: bool,
     /// What happened.
     #[serde(flatten)]
     pub what: What,
@@ -84,6 +87,15 @@ pub enum What {
 }
 
 impl Entry {
+    /// Removes the free text of an entry that an earlier version wrote, before it is published.
+    pub fn withhold(&mut self) {
+        if let What::Event(record) = &mut self.what
+            && !std::mem::replace(&mut self.public, true)
+        {
+            record.withhold();
+        }
+    }
+
     /// The event, if it is one.
     pub fn event(&self) -> Option<&Record> {
         match &self.what {
@@ -244,6 +256,7 @@ mod tests {
             address: None,
             peer: Some("198.51.100.12".parse().unwrap()),
             repeated: 0,
+            public: true,
             what,
         }
     }
@@ -282,6 +295,40 @@ mod tests {
         let read = Journal::read(text.as_bytes()).unwrap();
         assert_eq!((read.entries.as_slice(), read.unreadable), (&entries[..], 3));
         assert!(read.entries[1].event().is_none());
+    }
+
+    #[test]
+    fn the_free_text_of_earlier_versions_is_read_but_not_published() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = path(directory.path(), "failover", "");
+        let old = |kind: &str, message: &str, cause: &str| {
+            let (kind, message, cause) = (kind.into(), message.into(), Some(cause.into()));
+            let record = Record { kind, message, cause, ..event(1).into_event().unwrap() };
+            Entry { public: false, ..entry(1, What::Event(record)) }
+        };
+        let written = [
+            old("tracker-down", "VRRP_Script(a) failed (exited with status 1: -p hunter2)", ""),
+            old("reloaded", "configuration 2 is in force: +$A=hunter2", "asked for by root"),
+            old("reload-refused", "Reload refused: unknown keyword `hunter2`", "'hunter2'"),
+            old("server-down", "(a/b) is DOWN", "did not match content 'hunter2' at step 1"),
+            Entry { public: true, ..old("reloaded", "in force: a.cfg:3 maxconn", "") },
+        ];
+        std::fs::write(&path, lines(&written)).unwrap();
+        assert_eq!(Journal::open(&path).unwrap().entries, written);
+        let excerpt = Excerpt::read(std::slice::from_ref(&path), &Wanted::default()).entries;
+        assert_eq!(Tail::whole(&path).news(), excerpt);
+        let texts = excerpt.into_iter().filter_map(Entry::into_event);
+        let texts = texts.map(|it| format!("{} / {}", it.message, it.cause.unwrap_or_default()));
+        assert_eq!(
+            texts.collect::<Vec<_>>(),
+            [
+                "VRRP_Script(a) failed (exited with status 1) / ",
+                "configuration 2 is in force / asked for by root",
+                "Reload refused / ",
+                "(a/b) is DOWN / did not match content '…' at step 1",
+                "in force: a.cfg:3 maxconn / ",
+            ]
+        );
     }
 
     #[test]

@@ -153,6 +153,10 @@ pub enum Kind {
     StoppedProxy,
     /// The worker of a proxy has died lately, and another one serves.
     CrashedProxy,
+    /// Most requests of a backend or frontend fail.
+    FailingRequests,
+    /// This node holds virtual IPs only if no other node does.
+    Unfit,
     /// One of a later version.
     #[serde(other)]
     Unknown,

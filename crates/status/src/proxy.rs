@@ -118,6 +118,8 @@ pub enum ProxyRequest {
     Certificates,
     /// The lists of `crl-file` in force ([`ProxyReply::Revocations`]).
     Revocations,
+    /// What has changed since the files were loaded ([`ProxyReply::RuntimeChanges`]).
+    RuntimeChanges,
     /// Tells requests as they end, from now on ([`ProxyReply::Requests`]).
     Requests {
         /// Which ones.
@@ -155,6 +157,13 @@ pub enum ProxyReply {
     Certificates(Vec<ServedCertificate>),
     /// To [`ProxyRequest::Revocations`].
     Revocations(Vec<LoadedList>),
+    /// To [`ProxyRequest::RuntimeChanges`].
+    RuntimeChanges {
+        /// The process that serves.
+        pid: u32,
+        /// Where it differs from its files.
+        changes: Vec<RuntimeChange>,
+    },
     /// To [`ProxyRequest::Requests`]: at once without any, so that the client knows that it misses none from
     /// now on; then as they end.
     Requests(Batch),
@@ -169,6 +178,24 @@ pub struct ProxyConfiguration {
     pub pid: u32,
     /// Its files, in the order in which they were read.
     pub files: Vec<ConfigurationFile>,
+}
+
+/// A difference between a running proxy and the files that it has loaded.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RuntimeChange {
+    /// What has changed: `server app/a`, `map /etc/haproxy/hosts.map`.
+    pub subject: String,
+    /// Which of its settings, such as `weight`; or [`Self::ADDED`], or [`Self::DELETED`].
+    pub setting: String,
+    /// Of the present value.
+    pub digest: u64,
+}
+
+impl RuntimeChange {
+    /// The files do not have the subject.
+    pub const ADDED: &str = "added";
+    /// Only the files have it.
+    pub const DELETED: &str = "deleted";
 }
 
 /// A certificate as the process has it in memory: the file may be another one by now.
@@ -253,6 +280,9 @@ pub struct Frontend {
     /// Handshakes that failed lately.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failures: Vec<Failures>,
+    /// Most requests fail without having reached a backend that has servers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outage: Option<Outage>,
 }
 
 /// A backend.
@@ -278,6 +308,24 @@ pub struct Backend {
     /// Sessions that failed lately before they had a server.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failures: Vec<Failures>,
+    /// Most requests fail.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outage: Option<Outage>,
+}
+
+/// More than half of the recent requests have failed, for five seconds or longer.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outage {
+    /// Requests that got status 500 or above, or no response.
+    pub failed: u64,
+    /// All requests of that time.
+    pub among: u64,
+    /// The length of that time.
+    pub seconds: u64,
+    /// The status of the last failed request; 0: none was sent.
+    pub status: u16,
+    /// Its termination state, two letters ([`crate::termination`]).
+    pub ended: String,
 }
 
 /// A server.
@@ -305,6 +353,9 @@ pub struct Server {
     /// What the last check said; empty without checks.
     #[serde(default)]
     pub check: String,
+    /// The free text of that result: what the server sent, or what was expected. Only for root.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub output: String,
     /// While it is down by an HTTP check: a command that asks the same.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub by_hand: String,

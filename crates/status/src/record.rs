@@ -36,3 +36,33 @@ pub struct Record {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
 }
+
+impl Record {
+    /// Removes the free text that earlier versions put into records: script output, changed lines of the configuration,
+    /// errors that quote it, and the strings that health checks expect.
+    pub fn withhold(&mut self) {
+        let head = self.message.split_once(": ").map(|(head, _)| head.to_owned());
+        match (self.kind.as_str(), head) {
+            ("tracker-down", Some(head)) if head.starts_with("VRRP_Script(") => {
+                self.message = head + ")";
+            }
+            ("reloaded", Some(head)) => self.message = head,
+            ("reload-refused", Some(head)) => (self.message, self.cause) = (head, None),
+            (kind, _) if kind.starts_with("server-") => {
+                self.cause = self.cause.as_deref().map(without_expected);
+            }
+            _ => {}
+        }
+    }
+}
+
+/// The result of a proxy's health check without the string of its `expect` rule, which format version 1 quotes.
+fn without_expected(result: &str) -> String {
+    match (result.split_once('\''), result.rsplit_once('\'')) {
+        (Some((before, quoted)), Some((_, after))) if quoted.contains('\'') => {
+            format!("{before}'…'{after}")
+        }
+        (Some((before, _)), _) => format!("{before}'…"),
+        _ => result.to_owned(),
+    }
+}

@@ -30,6 +30,9 @@ pub struct Snapshot {
     pub sessions: Vec<Session>,
     /// Interfaces that the configuration names.
     pub interfaces: Vec<Interface>,
+    /// Why this node is unfit: it then holds virtual IPs only if no other node does. Empty if it is fit.
+    #[serde(default)]
+    pub unfit: Vec<String>,
     /// Problems with the configuration or the system, in sentences.
     pub notices: Vec<String>,
     /// What happened to the node as a whole in the last ten minutes and should not have, oldest first.
@@ -432,6 +435,9 @@ pub struct Tracker {
     /// Details such as the last exit status, in one sentence.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub detail: String,
+    /// The last line that a script printed when it last failed. Only for root: see [`crate::daemon::Status::withhold`].
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub output: String,
     /// When the state last changed.
     pub since: Timestamp,
     /// Details of its last failure, also after it has recovered.
@@ -443,6 +449,15 @@ pub struct Tracker {
 }
 
 impl Tracker {
+    /// [`Self::detail`], followed by [`Self::output`] if there is any.
+    #[must_use]
+    pub fn explanation(&self) -> String {
+        match self.output.as_str() {
+            "" => self.detail.clone(),
+            output => format!("{}: {output}", self.detail),
+        }
+    }
+
     /// What it is, in a sentence: of a proxy the part that is tracked (`backend shop`).
     #[must_use]
     pub fn noun(&self) -> &str {
@@ -559,7 +574,7 @@ pub struct Settings {
     /// Multicast group, or `None` for unicast.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub multicast: Option<IpAddr>,
-    /// `notify_*` commands: key in `keepalived.json` (`script_master`, …) and command line.
+    /// `notify_*` commands: key in `keepalived.json` (`script_master`, …) and program.
     pub scripts: Vec<(String, String)>,
     /// Tracked interfaces other than its own.
     pub track_interfaces: Vec<String>,

@@ -191,12 +191,17 @@ pub fn explain(
     if i.handed_over {
         row("handed over", "by an operator: it stays BACKUP until the master fails");
     }
-    row("priority", &sum(i));
+    match snapshot.unfit.is_empty() {
+        true => row("priority", &sum(i)),
+        false => {
+            row("priority", &format!("1 while this node is unfit; {} configured", i.priority.base));
+        }
+    }
     for term in &i.priority.terms {
         row("", &term_text(term));
         let same = |t: &&Tracker| t.kind == term.kind && t.name == term.name && t.state == "down";
-        if let Some(tracker) = snapshot.trackers.iter().find(same) {
-            row("", &format!("down since {}: {}", local_time(tracker.since), tracker.detail));
+        if let Some(it) = snapshot.trackers.iter().find(same) {
+            row("", &format!("down since {}: {}", local_time(it.since), it.explanation()));
         }
     }
     let place = format!(

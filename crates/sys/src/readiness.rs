@@ -2,12 +2,39 @@
 //! until one of many is writable (connection attempts).
 
 use std::io;
+use std::net::TcpStream;
+use std::ops::Deref;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
+
+/// A TCP connection in the event loop. Unlike with tokio's `TcpStream`, urgent data is reported too.
+#[derive(Debug)]
+pub struct Connection(AsyncFd<TcpStream>);
+
+impl Connection {
+    /// Registers a socket that does not block. Must be called in a tokio runtime with I/O.
+    ///
+    /// # Errors
+    /// The event loop cannot take it.
+    pub fn new(stream: TcpStream) -> io::Result<Self> {
+        let interest = Interest::READABLE | Interest::WRITABLE | Interest::PRIORITY;
+        // SAFETY: the stream owns its descriptor, and cannot be replaced: only shared references are given out.
+        let watched = unsafe { AsyncFd::register_with_interest(stream, interest) };
+        Ok(Self(watched.map_err(io::Error::from)?))
+    }
+}
+
+impl Deref for Connection {
+    type Target = AsyncFd<TcpStream>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
 
 /// Waits until a descriptor is readable.
 ///

@@ -27,7 +27,7 @@ pub struct ScriptCommand {
     pub program: PathBuf,
     /// The path with links that led to `program`. It is started if that has gone: an update has moved the links.
     pub link: Option<PathBuf>,
-    /// `link` is started only if nobody but root can change where it leads, or what is there.
+    /// `enable_script_security`: before each start it is checked that only root can change the program.
     pub is_guarded: bool,
     /// The zeroth argument if it differs from `program`: a program started through a link gets the
     /// link's name (`pidof` is a link to `killall5`).
@@ -130,7 +130,7 @@ pub enum Obstacle {
     /// Somebody has its file open for writing.
     BeingWritten,
     /// Its user may not execute it or reach it (`chmod -x`, `chmod 700`, a mount with `noexec`), or it is gone, or its
-    /// interpreter is.
+    /// interpreter is, or it is unsafe for root.
     Unrunnable,
     /// Anything else.
     Other,
@@ -178,23 +178,17 @@ impl ScriptCommand {
         if let Some([Ok(out), Ok(error)]) = pipe.map(|it| [it.try_clone(), it.try_clone()]) {
             start = start.stdout(Stdio::Descriptor(out)).stderr(Stdio::Descriptor(error));
         }
-        let started = match on_parent_exit {
+        let examined = if self.is_guarded { guard::examine(&self.program) } else { Ok(()) };
+        let examined = examined.map_err(|source| SpawnError { step: Step::Execute, source });
+        let started = examined.and_then(|()| match on_parent_exit {
             OnParentExit::Continue => start.spawn_aside(),
             OnParentExit::Terminate => match Lifeline::new() {
                 Ok(lifeline) => lifeline.spawn_aside(start),
                 Err(_) => start.die_with_parent(Signal::SIGTERM as i32).spawn_aside(),
             },
-        };
+        });
         started.or_else(|error| match &self.link {
             Some(link) if error.source.kind() == io::ErrorKind::NotFound => {
-                if self.is_guarded && !guard::is_roots_alone(link) {
-                    let link = link.display();
-                    let reason = format!(
-                        "{}, and {link} leads to no file that is root's alone",
-                        explain(self, &error)
-                    );
-                    return Err(NotStarted { reason, obstacle: Obstacle::Unrunnable });
-                }
                 let by_link = Self { program: link.clone(), link: None, ..self.clone() };
                 by_link.start_writing_to(pipe, on_parent_exit)
             }
@@ -233,7 +227,7 @@ fn obstacle(error: &SpawnError) -> Obstacle {
     match (&error.step, error.source.raw_os_error().map(Errno::from_raw)) {
         _ if is_shortage(&error.source) => Obstacle::Shortage,
         (_, Some(Errno::ETXTBSY)) => Obstacle::BeingWritten,
-        (Step::Execute, Some(Errno::EACCES | Errno::ENOENT)) => Obstacle::Unrunnable,
+        (Step::Execute, None | Some(Errno::EACCES | Errno::ENOENT)) => Obstacle::Unrunnable,
         _ => Obstacle::Other,
     }
 }
@@ -253,6 +247,7 @@ fn explain(command: &ScriptCommand, error: &SpawnError) -> String {
             }
             None => format!("make it executable: chmod +x {program}"),
         },
+        (Step::Execute, None) => return format!("{program}: {source}"),
         (Step::Execute, Some(Errno::ENOEXEC)) => "it is no program for this machine".to_owned(),
         (Step::Process, _) => "the system is out of processes or memory".to_owned(),
         _ => return format!("{program}: {error}"),

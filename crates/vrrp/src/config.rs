@@ -61,6 +61,10 @@ pub struct Config {
     pub groups: Vec<GroupConfig>,
     /// Log (rate-limited) adverts for unknown virtual router ids.
     pub log_unknown_vrids: bool,
+    /// What the whole node needs: it is unfit while one of these is [`TrackerState::Absent`]. Weights do not count, and
+    /// [`Track::holds_init`] only keeps routers from preempting.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub needs: Vec<Track>,
 }
 
 /// A sync group: its members are MASTER together or not at all.
@@ -233,7 +237,7 @@ impl Default for Settings {
             check_unicast_src: false,
             skip_check_adv_addr: false,
             lower_prio_no_advert: false,
-            fast_takeover: true,
+            fast_takeover: false,
             higher_prio_send_advert: false,
             owner_ignore_adverts: false,
             timer_expired_backup: 254,
@@ -451,6 +455,8 @@ pub enum TrackKind {
     SourceAddress,
     /// A part of the proxy on this machine.
     Proxy,
+    /// The kernel's IPVS.
+    Ipvs,
 }
 
 impl TrackKind {
@@ -462,6 +468,7 @@ impl TrackKind {
             Self::File => "file",
             Self::Process => "process",
             Self::Proxy => "proxy",
+            Self::Ipvs => "ipvs",
             Self::Bfd => "bfd",
             Self::SourceAddress => "source address",
         }
@@ -518,7 +525,7 @@ pub enum TrackerState {
     Up,
     /// It does not.
     Down,
-    /// It does not, because it does not exist (an interface).
+    /// It does not exist (an interface, IPVS), or cannot be run (a script, which then has no result).
     Absent,
     /// A number (a tracked file).
     Value(i64),

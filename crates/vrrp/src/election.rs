@@ -25,7 +25,7 @@ impl Engine {
         if router.state == State::Master
             && router.yielding.is_none()
             && router.config.owner_ignore_adverts
-            && router.config.priority.get() == 255
+            && router.is_owner()
         {
             return;
         }
@@ -58,6 +58,10 @@ impl Engine {
     fn heard_as_backup(&mut self, id: RouterId, advert: &Advert) {
         let now = self.now.mono;
         let from = advert.from;
+        if self.routers[id].declines_offer(advert) {
+            let wait = self.routers[id].down_time().max(self.offer_time(id) * 2);
+            return self.arm(id, Timer::MasterDown, Some(now + wait));
+        }
         if advert.priority == 0 {
             let router = &mut self.routers[id];
             let skew = router.skew_after_resignation();
@@ -76,7 +80,10 @@ impl Engine {
             }
             self.step_down(id, self.group_cause(id));
         }
-        match self.routers[id].preemption(from, advert.priority) {
+        match self.routers[id]
+            .preemption(from, advert.priority)
+            .filter(|_| !self.fitness.bars_preemption)
+        {
             Some(cause) => {
                 if !self.preempt_delayed(id, from) {
                     self.discard_lower(id, advert, cause);
@@ -192,7 +199,10 @@ impl Engine {
         if is_equal && router.preempts() && router.equal.replace(from) != Some(from) {
             self.event(id, EventKind::SamePriority { address: from, priority: theirs });
         }
-        if ours == 255 && theirs == 255 {
+        if self.routers[id].is_offering() {
+            // Also to the same priority: a working peer may have no higher one.
+            self.yield_to(id, advert, Cause::HigherPriority { from, theirs, ours: 0 });
+        } else if ours == 255 && theirs == 255 {
             self.heard_second_owner(id, advert, higher_address);
         } else if theirs > ours || (theirs == ours && higher_address) {
             let tie = theirs == ours;
@@ -213,7 +223,9 @@ impl Engine {
 
     /// Changes to BACKUP because of this advert.
     fn yield_to(&mut self, id: RouterId, advert: &Advert, cause: Cause) {
-        if self.routers[id].config.higher_prio_send_advert || self.took_over_without_resignation(id)
+        let router = &self.routers[id];
+        if !router.is_offering()
+            && (router.config.higher_prio_send_advert || self.took_over_without_resignation(id))
         {
             self.advertise(id);
         }
@@ -260,9 +272,8 @@ impl Engine {
         if answered && self.may_answer(id) {
             self.advertise(id);
         }
-        self.announce_when_rival_is_gone(id);
         if !fresh {
-            return;
+            return self.announce_last_later(id);
         }
         if answered {
             self.tell_sequence_numbers(id);

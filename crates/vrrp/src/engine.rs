@@ -6,9 +6,11 @@ use std::ops::{Index, IndexMut};
 
 use crate::acceptance::{Advert, Packet, examine};
 use crate::config::{
-    Auth, Config, Family, InterfaceId, RouterConfig, RouterId, TrackerId, TrackerState, Transport,
+    Auth, Config, Family, InterfaceId, RouterConfig, RouterId, Track, TrackerId, TrackerState,
+    Transport,
 };
 use crate::event::{Event, EventKind, Rejection, State};
+use crate::fitness::Fitness;
 use crate::groups::Group;
 use crate::io::{Datagram, Input, Notify, NotifyKind, Output, Source, Subject};
 use crate::peers::{Peers, SenderProblem};
@@ -27,6 +29,9 @@ pub struct Engine {
     pub(crate) order: Vec<RouterId>,
     pub(crate) groups: Vec<Group>,
     pub(crate) trackers: Trackers,
+    /// [`Config::needs`]
+    pub(crate) needs: Vec<Track>,
+    pub(crate) fitness: Fitness,
     /// The routers that track an object, directly or through their group.
     pub(crate) watchers: HashMap<TrackerId, Vec<RouterId>>,
     /// The routers that an advert may be for.
@@ -54,6 +59,8 @@ impl Engine {
             order: Vec::new(),
             groups: Vec::new(),
             trackers: Trackers::new(),
+            needs: Vec::new(),
+            fitness: Fitness::default(),
             watchers: HashMap::new(),
             places: HashMap::new(),
             queue: Queue::default(),
@@ -121,6 +128,7 @@ impl Engine {
                 Timer::StandIn => self.stand_in_over(id),
                 Timer::GarpSecond
                 | Timer::GarpRivalGone
+                | Timer::GarpLast
                 | Timer::GarpLowerPrio
                 | Timer::GarpRefresh => {
                     self.announce_due(id, timer);
@@ -254,8 +262,10 @@ impl Engine {
         sources: impl IntoIterator<Item = (RouterId, Source)>,
     ) {
         let mut watchers: Vec<RouterId> = Vec::new();
+        let mut is_news = false;
         for (id, state) in trackers {
             if self.trackers.insert(id, state) != Some(state) {
+                is_news = true;
                 watchers.extend(self.watchers.get(&id).into_iter().flatten());
             }
         }
@@ -267,6 +277,10 @@ impl Engine {
         }
         if self.stopping {
             return;
+        }
+        if is_news && self.assess_fitness() {
+            self.reassess_all();
+            self.start_owners();
         }
         for id in watchers {
             self.reassess(id);

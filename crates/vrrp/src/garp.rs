@@ -18,11 +18,16 @@ const REMOVAL_TIME: Duration = Duration::from_millis(150);
 const REMOVAL_TIME_EACH: Duration = Duration::from_millis(2);
 
 impl Engine {
-    /// Sends the first set on becoming MASTER, and starts the timers of the others.
-    pub(crate) fn announce_takeover(&mut self, id: RouterId) {
+    /// Sends the first set on becoming MASTER, and starts the timers of the others. `has_rival`: the master before
+    /// us is alive.
+    pub(crate) fn announce_takeover(&mut self, id: RouterId, has_rival: bool) {
         let garp = self.routers[id].config.garp;
         let now = self.now.mono;
-        self.announce(id, Announced::All, garp.repeat);
+        if has_rival {
+            self.announce_over_rival(id, garp.repeat);
+        } else {
+            self.announce(id, Announced::All, garp.repeat);
+        }
         if garp.delay > Duration::ZERO {
             self.arm(id, Timer::GarpSecond, Some(now + garp.delay));
         }
@@ -40,8 +45,8 @@ impl Engine {
         let garp = self.routers[id].config.garp;
         let repeat = match timer {
             Timer::GarpSecond => garp.repeat,
-            Timer::GarpRivalGone => garp.lower_prio_repeat.max(1),
-            Timer::GarpLowerPrio => garp.lower_prio_repeat,
+            Timer::GarpLast => 1,
+            Timer::GarpRivalGone | Timer::GarpLowerPrio => garp.lower_prio_repeat,
             _ => garp.refresh_repeat,
         };
         self.announce(id, Announced::All, repeat);
@@ -58,7 +63,7 @@ impl Engine {
             if self.routers[id].state != State::Master || garp.lower_prio_repeat == 0 {
                 continue;
             }
-            self.announce(id, Announced::All, garp.lower_prio_repeat);
+            self.announce_over_rival(id, garp.lower_prio_repeat);
             if garp.lower_prio_delay > Duration::ZERO {
                 let at = self.now.mono + garp.lower_prio_delay;
                 self.arm(id, Timer::GarpLowerPrio, Some(at));
@@ -66,14 +71,12 @@ impl Engine {
         }
     }
 
-    /// Called after each advert of a second master: the whole group announces again when that
-    /// router must have removed the addresses. A further advert delays this, so that our
-    /// announcement is the last one.
+    /// Another node may have had the addresses: the whole group announces again when that must have removed them.
     pub(crate) fn announce_when_rival_is_gone(&mut self, lead: RouterId) {
         for id in self.unit(lead) {
             let router = &self.routers[id];
             if router.state == State::Master && router.config.garp.lower_prio_repeat > 0 {
-                self.announce_when_predecessor_is_gone(id);
+                self.arm(id, Timer::GarpRivalGone, Some(self.now.mono + self.removal_time(id)));
             }
         }
     }
@@ -123,9 +126,23 @@ impl Engine {
         }
     }
 
-    /// Announces the addresses again when the master before us must have removed them.
-    pub(crate) fn announce_when_predecessor_is_gone(&mut self, id: RouterId) {
-        self.arm(id, Timer::GarpRivalGone, Some(self.now.mono + self.removal_time(id)));
+    /// Sends a set while another node may still answer for the addresses. Its last announcement waits until that node
+    /// must have removed them. A set of one is sent now and then: clients can neither wait, nor do without the last.
+    fn announce_over_rival(&mut self, id: RouterId, repeat: u32) {
+        if repeat > 0 {
+            self.announce(id, Announced::All, (repeat - 1).max(1));
+            self.arm(id, Timer::GarpLast, Some(self.now.mono + self.removal_time(id)));
+        }
+    }
+
+    /// A second master has sent a further advert: our announcement must still be the last one.
+    pub(crate) fn announce_last_later(&mut self, lead: RouterId) {
+        for id in self.unit(lead) {
+            let router = &self.routers[id];
+            if router.state == State::Master && router.config.garp.lower_prio_repeat > 0 {
+                self.arm(id, Timer::GarpLast, Some(self.now.mono + self.removal_time(id)));
+            }
+        }
     }
 
     /// How long another master may keep the addresses after it has heard us.

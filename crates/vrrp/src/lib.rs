@@ -24,6 +24,7 @@ mod config;
 mod election;
 mod engine;
 mod event;
+mod fitness;
 mod garp;
 mod groups;
 mod handover;

@@ -32,6 +32,7 @@ fn ahead(id: RouterId, interval: Duration) -> Duration {
 impl Engine {
     /// Calls [`Engine::reassess`] for every router, once per group.
     pub(crate) fn reassess_all(&mut self) {
+        self.assess_fitness();
         for id in self.order.clone() {
             let group = self.routers[id].group.map(|group| &self.groups[group]);
             if group.is_none_or(|group| group.members.first() == Some(&id)) {
@@ -88,9 +89,11 @@ impl Engine {
         if matches!(&router.config.transport, Transport::Unicast { peers } if peers.is_empty()) {
             now.faults.push(FaultReason::NoPeers);
         }
+        let is_unfit = !self.fitness.lacks.is_empty();
         let router = &mut self.routers[id];
         let before = router.effective;
-        router.effective = now.effective;
+        let was_unfit = std::mem::replace(&mut router.is_unfit, is_unfit);
+        router.set_priority(now.effective, self.now.mono);
         if started && router.state == State::Master && router.effective < before {
             self.note_fall(id);
         }
@@ -113,6 +116,9 @@ impl Engine {
                 };
                 self.notify(id, kind);
             }
+        }
+        if started && was_unfit != is_unfit {
+            self.fitness_changed(id);
         }
         faulty
     }
@@ -175,7 +181,7 @@ impl Engine {
         let whole = new.len() == unit.len();
         let initial = self.routers[lead].state == State::Init;
         // Owners, and groups of owners, become MASTER immediately afterwards.
-        let told = whole && !new.iter().all(|&id| self.routers[id].starts_as_master());
+        let told = whole && !new.iter().all(|&id| self.starts_as_master(id));
         if told && initial {
             self.settle_group(lead, State::Backup);
         }
@@ -190,10 +196,15 @@ impl Engine {
         }
     }
 
+    /// Whether a router changes from INIT to MASTER at once (RFC 9568 §6.4.1): an owner whose node is known to be fit.
+    pub(crate) fn starts_as_master(&self, id: RouterId) -> bool {
+        self.routers[id].is_owner() && !self.routers[id].handed_over && !self.fitness.is_open
+    }
+
     /// INIT or FAULT → BACKUP (RFC 9568 §6.4.1). `state MASTER` has no effect; an owner's first
     /// timer expires almost at once.
     fn enter_backup(&mut self, id: RouterId) {
-        let now = self.now.mono;
+        let (now, owner) = (self.now.mono, self.starts_as_master(id));
         let router = &mut self.routers[id];
         let from_fault = router.state == State::Fault;
         router.master = None;
@@ -201,7 +212,6 @@ impl Engine {
         router.silent_since = now;
         router.preempt_at = None;
         router.discarding = None;
-        let owner = router.starts_as_master();
         router.pending = owner.then_some(Cause::Owner);
         let wait = if owner { OWNER_START } else { router.down_time() };
         let late = std::mem::take(&mut router.waited) || from_fault;
@@ -295,7 +305,7 @@ impl Engine {
             // All receivers recognise the last number, and accept that the sequence restarts.
             router.ah_sequence = 0;
         }
-        if router.config.priority.get() == 255 {
+        if router.config.priority.get() == 255 && !router.is_unfit {
             router.effective = 255;
         }
         self.arm(id, Timer::MasterDown, None);
@@ -304,10 +314,7 @@ impl Engine {
         self.transition(id, State::Master, cause);
         self.advertise(id);
         self.out(Output::Hold { router: id });
-        self.announce_takeover(id);
-        if is_succession {
-            self.announce_when_predecessor_is_gone(id);
-        }
+        self.announce_takeover(id, is_succession);
         self.notify(id, NotifyKind::Master);
         if alone {
             self.tell_nobody_heard(id, listened);
@@ -334,6 +341,9 @@ impl Engine {
             self.step_down(id, Cause::SequenceExhausted);
             return;
         }
+        if self.offer(id) {
+            return;
+        }
         self.advertise(id);
         self.announce_after_rejected(id);
         // Return to the regular schedule gradually: the advert after a late one must not follow too
@@ -353,6 +363,7 @@ impl Engine {
         if router.state != State::Master
             || router.yielding.is_some()
             || router.config.preempt
+            || router.is_offering()
             || silent <= limit
         {
             return false;
@@ -441,6 +452,7 @@ impl Engine {
 
     /// Sends priority 0: others may take over after their skew time.
     pub(crate) fn resign(&mut self, id: RouterId) {
+        self.withdraw_rank(id);
         self.send_advert(id, 0);
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use crate::config::{GroupConfig, RouterConfig, Track, TrackerId, TrackerState};
+use crate::config::{GroupConfig, RouterConfig, Track, TrackKind, TrackerId, TrackerState};
 use crate::event::{FaultReason, Term};
 
 /// A file's value times its weight means FAULT if it subtracts this much.
@@ -93,6 +93,9 @@ impl Assessment {
 
 /// The value that a tracked object adds, and whether it means FAULT.
 fn effect(track: &Track, state: TrackerState) -> (i64, bool) {
+    if (track.kind, state) == (TrackKind::Script, TrackerState::Absent) {
+        return (0, false);
+    }
     let Some(weight) = weight(track) else { return (0, track.fails(state)) };
     match state {
         TrackerState::Unknown => (0, false),
@@ -116,7 +119,7 @@ mod tests {
     use std::num::NonZeroU8;
 
     use super::*;
-    use crate::config::{Family, Interface, InterfaceId, TrackKind, Version};
+    use crate::config::{Family, Interface, InterfaceId, Version};
 
     fn track(weight: Option<i32>, reverse: bool) -> Track {
         Track {

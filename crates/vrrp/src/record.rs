@@ -201,6 +201,7 @@ impl Engine {
             routers: self.order.iter().map(|&id| self.recorded_config(id)).collect(),
             groups: self.groups.iter().map(|group| group.config.clone()).collect(),
             log_unknown_vrids: self.log_unknown_vrids,
+            needs: self.needs.clone(),
         };
         let step = Step::Begin { config: Box::new(config), routers, trackers };
         let mut steps = self.recorder.take().map(|old| old.steps).unwrap_or_default();

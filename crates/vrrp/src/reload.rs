@@ -21,6 +21,7 @@ impl Engine {
             let id = self.routers.add(router, self.now.mono);
             self.order.push(id);
         }
+        self.needs = config.needs;
         self.arrange(config.groups);
         self.reassess_all();
     }
@@ -56,6 +57,7 @@ impl Engine {
             });
         }
         self.order = order;
+        self.needs = config.needs;
         let joined = self.arrange(config.groups);
         self.reassess_all();
         self.align_joined(&joined);
@@ -163,6 +165,7 @@ impl Engine {
     /// Rebuilds the indexes of tracked objects and received adverts, and detects duplicate VRIDs.
     fn fill_tables(&mut self) {
         self.watchers.clear();
+        self.watchers.extend(self.needs.iter().map(|need| (need.id, Vec::new())));
         self.places.clear();
         for &id in &self.order {
             let router = &self.routers[id];

@@ -44,7 +44,15 @@ pub(crate) struct Router {
     /// Why it has no source, if not for want of an address.
     pub(crate) obstacle: Option<String>,
     pub(crate) effective: u8,
-    /// When that last fell while it was MASTER.
+    /// The node is unfit, as of the last assessment.
+    pub(crate) is_unfit: bool,
+    /// The priority that it would have if the node were fit, as an offer states it.
+    pub(crate) rank: u8,
+    /// The rank that its unfit master has just stated.
+    pub(crate) offered_rank: Option<u8>,
+    /// While unfit and MASTER: when it offers its addresses next.
+    pub(crate) offer_at: Time,
+    /// When its priority last fell while it was MASTER.
     pub(crate) fell_at: Option<Time>,
     pub(crate) total: i64,
     pub(crate) terms: Vec<Term>,
@@ -148,6 +156,10 @@ impl Router {
             source: config.source,
             obstacle: None,
             effective: config.priority.get(),
+            is_unfit: false,
+            rank: config.priority.get(),
+            offered_rank: None,
+            offer_at: now,
             fell_at: None,
             total: i64::from(config.priority.get()),
             terms: Vec::new(),
@@ -235,14 +247,9 @@ impl Router {
         self.effective == 255
     }
 
-    /// Whether it changes from INIT to MASTER at once (RFC 9568 §6.4.1).
-    pub(crate) fn starts_as_master(&self) -> bool {
-        self.is_owner() && !self.handed_over
-    }
-
     /// Whether it preempts a lower priority.
     pub(crate) fn preempts(&self) -> bool {
-        self.config.preempt && !self.handed_over
+        self.config.preempt && !self.handed_over && !self.is_unfit
     }
 
     /// Why it takes over from the sender of this advert, if it does. Notes the priorities after a handover.

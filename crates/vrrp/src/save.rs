@@ -97,7 +97,7 @@ pub struct SavedRouter {
     pub hmac_seen: Vec<(IpAddr, u64)>,
     /// Routers heard, so that they are not reported as new.
     pub peers: Vec<Peer>,
-    /// States of tracked objects (its own and its group's), used until there are new ones.
+    /// States of tracked objects (its own, its group's, and what the node lacks), used until there are new ones.
     pub trackers: Vec<(TrackKind, String, TrackerState)>,
     /// The last transition.
     pub last_transition: Option<TransitionRecord>,
@@ -187,7 +187,7 @@ impl Engine {
                     engine.out(Output::Hold { router: id });
                     // The process before may have died before it announced, or another router may have had
                     // the addresses meanwhile. Keepalived gives them back without a word.
-                    engine.announce_takeover(id);
+                    engine.announce_takeover(id, false);
                 }
                 State::Backup => {
                     let router = &engine.routers[id];
@@ -208,7 +208,8 @@ impl Engine {
 
     fn restore(&mut self, id: RouterId, saved: &SavedRouter) {
         let group = self.routers[id].group.map(|group| self.groups[group].config.tracks.as_slice());
-        for track in self.routers[id].config.tracks.iter().chain(group.into_iter().flatten()) {
+        let tracks = self.routers[id].config.tracks.iter().chain(group.into_iter().flatten());
+        for track in tracks.chain(&self.needs) {
             let same = |(kind, name, _): &&(TrackKind, String, TrackerState)| {
                 *kind == track.kind && *name == track.name
             };
@@ -262,7 +263,8 @@ impl Engine {
     /// The state of a router for [`Engine::resume`]. `None` if it does not exist.
     pub fn save(&self, router: RouterId) -> Option<SavedRouter> {
         let router = self.routers.get(router)?;
-        let terms = router.terms.iter();
+        let terms = router.terms.iter().map(|term| (term.kind, term.name.clone(), term.state));
+        let lacks = self.lacks().iter().map(|it| (it.kind, it.name.clone(), TrackerState::Absent));
         Some(SavedRouter {
             key: router.key(),
             name: router.config.name.clone(),
@@ -277,7 +279,7 @@ impl Engine {
             hmac_sent: router.hmac_sent,
             hmac_seen: router.peers.marks().to_vec(),
             peers: router.peers.iter().cloned().collect(),
-            trackers: terms.map(|term| (term.kind, term.name.clone(), term.state)).collect(),
+            trackers: terms.chain(lacks).collect(),
             last_transition: router.last_transition.clone(),
             statistics: router.stats,
             watch: router.watch,

@@ -212,7 +212,7 @@ impl Engine {
         self.routers[id].yielding = None;
         self.disarm_all(id);
         self.advertise(id);
-        self.announce_takeover(id);
+        self.announce_takeover(id, false);
     }
 
     fn yielded(&mut self, id: RouterId, successor: Option<IpAddr>) {

@@ -88,6 +88,9 @@ impl Event {
             EventKind::GroupTransition { member: Some(member), .. } => {
                 Some(format!("its member {member} made it so"))
             }
+            EventKind::PriorityChanged { to: 1, total: 2.., .. } => {
+                Some("the node is unfit".to_owned())
+            }
             EventKind::PriorityChanged { total, terms, .. } => {
                 let base = total - terms.iter().map(|term| term.adds).sum::<i64>();
                 let mut text = format!("base {base}");
@@ -554,7 +557,11 @@ impl fmt::Display for Rejection {
             Self::HmacStale { off, window } => write!(
                 f,
                 "auth_hmac stamp is {} from our clock, the window is {}",
-                secs(*off),
+                // Whole seconds: the fraction depends on the advert's delay.
+                secs(
+                    Duration::from_secs(off.as_secs_f64().round() as u64)
+                        .max(window.saturating_add(Duration::from_secs(1)))
+                ),
                 secs(*window)
             ),
             Self::HmacReplay => write!(f, "auth_hmac stamp was used before"),

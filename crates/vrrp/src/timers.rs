@@ -20,6 +20,8 @@ pub(crate) enum Timer {
     GarpLowerPrio,
     /// MASTER: the set after a second master has removed its addresses.
     GarpRivalGone,
+    /// The last announcement of a set, which has waited until another master removed the addresses.
+    GarpLast,
     /// MASTER in a group that is deciding whether to yield: its next advert.
     Turn,
     /// Resigned: the maximum wait for a successor.
@@ -34,7 +36,7 @@ pub(crate) enum Timer {
 
 impl Timer {
     /// All timers. If several are due at the same time, the first in this list is handled first.
-    pub(crate) const ALL: [Self; 11] = [
+    pub(crate) const ALL: [Self; 12] = [
         Self::Yield,
         Self::StandIn,
         Self::Advert,
@@ -44,6 +46,7 @@ impl Timer {
         Self::Reminder,
         Self::GarpSecond,
         Self::GarpRivalGone,
+        Self::GarpLast,
         Self::GarpLowerPrio,
         Self::GarpRefresh,
     ];

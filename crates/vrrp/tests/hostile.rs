@@ -24,6 +24,7 @@ fn engine(version: Version, family: Family, state: State, auth: Auth) -> Engine 
     let interface = Interface { id: InterfaceId(1), name: "eth0".into() };
     let vrid = NonZeroU8::new(51).unwrap();
     let mut config = RouterConfig::new("V", interface, version, family, vrid);
+    config.fast_takeover = true;
     config.auth = auth;
     (config.source, config.addresses) = match family {
         Family::V4 => (Some(OURS.into()), vec![VIP.into()]),

@@ -53,11 +53,6 @@ impl Report {
         }
         Some(report)
     }
-
-    /// An empty line, or the error message of a script that has failed.
-    pub(super) fn says_nothing(&self) -> bool {
-        self.weight.is_none() && self.maxconn.is_none() && self.order.is_none() && self.up.is_none()
-    }
 }
 
 /// A weight as `set weight` and agents write it: a number up to 256, or percents of the initial one,

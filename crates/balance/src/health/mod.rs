@@ -15,7 +15,6 @@ pub use types::{
 pub use verdict::{Status, Verdict};
 
 use crate::Time;
-use crate::select::takes_weight;
 
 /// Why a server is out of service or gets no new clients: the bits of `show servers state`.
 mod admin {
@@ -42,43 +41,18 @@ pub struct Health {
     settings: Settings,
     state: State,
     admin: u8,
-    /// The last order for maintenance, drain or their end came from the agent.
-    by_agent: bool,
     check: Counter,
     agent: Counter,
-    /// See [`Self::give_chance`].
+    /// What checks alone have found, whatever commands and traffic did to `check`, and the state that follows from it.
+    /// `None`: no check has ended since the start, or since checks were last suspended.
+    observed: Option<(Counter, State)>,
+    /// See [`Self::inherit`].
     has_chance: bool,
-    hearing: Hearing,
-    /// The last weight that the agent has told, and the pool has taken.
-    agent_weight: Option<u32>,
-    /// Its pool takes only the weight of the file, and 0.
-    is_static: bool,
-    /// The agent has told a `maxconn`, which is still in force.
-    is_limited_by_agent: bool,
     tracked: Option<View>,
     /// Errors in traffic, one after the other.
     errors: u32,
     /// When the state last changed.
     changed: Time,
-}
-
-/// The agent's first answer after a reload: see [`Health::hear_agent_afresh`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Hearing {
-    /// It has come, or there was no reload.
-    Over,
-    /// It is awaited.
-    Due,
-    /// It is still awaited after a question without an answer that counts.
-    Late,
-}
-
-/// Who has a say on a server.
-#[derive(Clone, Copy, Debug)]
-struct Sources {
-    check: bool,
-    agent: bool,
-    track: bool,
 }
 
 impl Health {
@@ -87,14 +61,10 @@ impl Health {
         let mut health = Self {
             state: State::Running,
             admin: 0,
-            by_agent: false,
             check: Counter::new(settings.check && !settings.added, settings.rise, settings.fall),
             agent: Counter::new(settings.agent.is_some() && !settings.added, 1, 1),
             has_chance: false,
-            hearing: Hearing::Over,
-            agent_weight: None,
-            is_static: false,
-            is_limited_by_agent: false,
+            observed: None,
             tracked: None,
             errors: 0,
             changed: now,
@@ -121,62 +91,29 @@ impl Health {
         if is_up { State::Running } else { State::Stopped }
     }
 
-    /// Other settings (a reload): what is known of the server stays.
-    pub fn reconfigure(&mut self, settings: Settings, now: Time) {
-        self.check.limit(settings.rise, settings.fall);
-        // An operator may have switched them off: that stays, unless the file changes.
-        if settings.check != self.settings.check {
-            self.check.enabled = settings.check;
-            // Nothing speaks for a server that was not checked: the first failure takes it down, whatever `fall` is now.
-            if self.check.is_up() && settings.initial != Initial::FullyUp {
-                self.check.doubt();
-            }
-        }
-        if settings.agent.is_some() != self.settings.agent.is_some() {
-            self.agent.enabled = settings.agent.is_some();
-        }
-        if settings.track != self.settings.track {
-            self.tracked = None;
-            self.admin &= !(admin::MAINTAINED_WITH | admin::DRAINED_WITH);
-        }
-        let before = std::mem::replace(&mut self.settings, settings);
-        let (agent, track) = (before.agent.is_some(), before.track.is_some());
-        self.forget_who_is_gone(Sources { check: before.check, agent, track }, now);
-        // Without checks nobody would end what the old `init-state` has said.
-        let waits = !self.settings.check && self.state == State::Stopped && !self.check.is_up();
-        let is_free = self.settings.track.is_none() && self.agent.allows() && !self.is_maintained();
-        if before.initial != self.settings.initial && waits && is_free {
-            let state = self.begin();
-            self.enter(state, now);
-        }
-        let disabled = before.disabled;
-        if self.settings.disabled && !disabled {
-            self.disable(now);
-        } else if disabled && !self.settings.disabled && self.admin & admin::DISABLED != 0 {
-            self.admin &= !(admin::MAINTAINED | admin::DISABLED);
-            if self.state == State::Stopped && !self.is_maintained() {
-                let state = self.begin();
-                self.enter(state, now);
-            }
+    /// Takes over the check results of the same server before a reload, and nothing that commands or the agent have set.
+    /// Returns whether there were results that apply.
+    ///
+    /// A server that they keep out gets one chance: if its next check passes, it is up without `rise` further ones, as
+    /// it would be in HAProxy. Not with `init-state fully-down`, which requires all of them.
+    pub fn inherit(&mut self, old: &Self) -> bool {
+        let Some((mut check, state)) = old.observed.filter(|_| self.is_checked()) else {
+            return false;
+        };
+        check.limit(self.settings.rise, self.settings.fall);
+        (self.check, self.state, self.observed) = (check, state, Some((check, state)));
+        self.has_chance = state != State::Running && self.settings.initial != Initial::FullyDown;
+        true
+    }
+
+    /// Keeps the time of the last change over a reload that leaves the server as it was.
+    pub fn inherit_time(&mut self, old: &Self) {
+        if (self.usable(), self.admin) == (old.usable(), old.admin) {
+            self.changed = old.changed;
         }
     }
 
-    /// The file says `disabled`.
-    fn disable(&mut self, now: Time) {
-        self.admin |= admin::MAINTAINED | admin::DISABLED;
-        self.check.settle(false);
-        self.enter(State::Stopped, now);
-    }
-
-    /// A reload may have corrected the check that took the server down, or made it `NOLB`: if the next one passes, it is
-    /// up without `rise` further ones. Not with `init-state fully-down`, which asks for all of them.
-    pub fn give_chance(&mut self) {
-        let is_strict = self.settings.initial == Initial::FullyDown;
-        let is_out = !self.check.allows() || self.check.enabled && self.state == State::Stopping;
-        self.has_chance = !is_strict && is_out && !self.is_maintained();
-    }
-
-    /// The check of [`Self::give_chance`] may have gone to another machine: the next one decides, whatever came of that.
+    /// The first check after a reload may have gone to the server's former address: the next one decides instead.
     pub fn repeat_chance(&mut self) {
         self.has_chance = self.is_checked();
         if self.has_chance && self.check.is_up() {
@@ -184,94 +121,16 @@ impl Health {
         }
     }
 
-    /// Checks that were off begin as at the start: the first one that fails takes the server down.
-    pub fn doubt_unchecked(&mut self) {
-        if self.is_unchecked() && self.check.is_up() {
-            self.check.doubt();
-        }
-    }
-
-    /// A reload may have corrected the agent, or been meant to end what it once said: `down`, `drain`, `maint`, `0%` and
-    /// `maxconn:` last only if its next answer repeats them. Many agents never say `up` or `ready`, and one that has
-    /// been stopped repeats nothing.
-    pub fn hear_agent_afresh(&mut self) {
-        self.hearing = Hearing::Due;
-    }
-
-    /// Its agent has kept clients away before a reload, and has not been asked since.
-    pub fn awaits_agent(&self) -> bool {
-        let is_ordered = self.by_agent && self.admin & (admin::MAINTAINED | admin::DRAINED) != 0;
-        self.hearing == Hearing::Due
-            && (is_ordered || !self.agent.allows() || self.is_emptied_by_agent())
-    }
-
-    /// The agent has not answered. If it brings the server back later, its machine may have just started.
-    pub fn miss_agent(&mut self) {
-        if self.hearing == Hearing::Due {
-            self.hearing = Hearing::Late;
-        }
-    }
-
-    /// Ends a slow start that has begun `since` then; whether there was one. Whom a reload puts into service may have to
-    /// take all clients at once, as at the start of the process.
-    pub fn skip_slow_start(&mut self, since: Time) -> bool {
-        let is_new = self.state == State::Starting && self.changed >= since;
-        if is_new {
+    /// Ends a slow start. As at the start of the process, a reload has none.
+    pub fn skip_slow_start(&mut self) {
+        if self.state == State::Starting {
             self.state = State::Running;
         }
-        is_new
     }
 
-    /// It is in maintenance since its name has no address.
-    pub fn is_unresolved(&self) -> bool {
-        self.admin & admin::UNRESOLVED != 0
-    }
-
-    /// It was given a chance, and has not been checked since.
+    /// [`Self::inherit`] has given it a chance, and it has not been checked since.
     pub fn has_chance(&self) -> bool {
         self.has_chance
-    }
-
-    /// Whether this event may take back what was said before a reload. No slow start is to follow from that.
-    pub fn is_heard_afresh(&self, event: &Event) -> bool {
-        match event {
-            Event::Check(_) => self.has_chance,
-            Event::Agent(_) | Event::AgentStopped => self.hearing == Hearing::Due,
-            _ => false,
-        }
-    }
-
-    /// What checks, an agent or a tracked server have said counts no longer when they are not asked any more: nobody
-    /// would ever say that the server is up again.
-    fn forget_who_is_gone(&mut self, before: Sources, now: Time) {
-        let Settings { check, agent, track, .. } = &self.settings;
-        let is_alone = track.is_none();
-        let untracked = before.track && is_alone;
-        let unchecked = before.check && !check;
-        let unasked = before.agent && agent.is_none();
-        if unchecked {
-            self.check.doubt();
-        }
-        if unasked {
-            self.agent.doubt();
-            (self.agent_weight, self.is_limited_by_agent) = (None, false);
-            if std::mem::take(&mut self.by_agent) {
-                self.admin &= !(admin::MAINTAINED | admin::DRAINED);
-                if self.settings.disabled {
-                    self.disable(now);
-                }
-            }
-        }
-        let is_down = matches!(self.state, State::Stopped | State::Stopping);
-        let may_be_up = is_alone && self.check.allows() && self.agent.allows();
-        if (untracked || unchecked || unasked) && is_down && may_be_up && !self.is_maintained() {
-            self.enter(State::Running, now);
-        }
-    }
-
-    /// Whether its pool is static: a weight that this refuses counts as not told.
-    pub fn set_static(&mut self, is_static: bool) {
-        self.is_static = is_static;
     }
 
     /// As configured.
@@ -286,10 +145,8 @@ impl Health {
         match event {
             Event::Check(_) if !self.check.enabled || self.is_maintained() => {}
             Event::Check(outcome) => self.checked(outcome, now, &mut changes),
-            Event::Agent(_) | Event::AgentStopped if !self.agent.enabled => {}
-            Event::Agent(report) if report.says_nothing() => self.miss_agent(),
+            Event::Agent(_) if !self.agent.enabled => {}
             Event::Agent(report) => self.told_by_agent(&report, now, &mut changes),
-            Event::AgentStopped => self.told_by_agent(&Report::default(), now, &mut changes),
             Event::Traffic(well) => self.saw(well, now, &mut changes),
             Event::Order(order) => {
                 let before = self.check.number();
@@ -326,9 +183,18 @@ impl Health {
     fn checked(&mut self, outcome: Outcome, now: Time, changes: &mut Vec<Change>) {
         let passed = outcome != Outcome::Failed;
         let is_corrected = std::mem::take(&mut self.has_chance) && passed;
+        let (observed, state) = self.observed.get_or_insert((self.check, State::Running));
         if is_corrected {
             self.check.doubt();
+            observed.doubt();
         }
+        observed.count(passed);
+        *state = match outcome {
+            _ if !observed.is_up() => State::Stopped,
+            Outcome::Passed => State::Running,
+            Outcome::Stopping => State::Stopping,
+            Outcome::Failed => *state,
+        };
         if passed {
             // Errors in traffic with a good check between them are not consecutive.
             self.errors = 0;
@@ -345,26 +211,18 @@ impl Health {
             Outcome::Passed => self.set_state(State::Running, Cause::Check, now, changes),
             Outcome::Stopping => self.set_state(State::Stopping, Cause::Check, now, changes),
         }
+        if is_corrected {
+            self.skip_slow_start();
+        }
     }
 
     fn told_by_agent(&mut self, report: &Report, now: Time, changes: &mut Vec<Change>) {
-        let is_new = std::mem::replace(&mut self.hearing, Hearing::Over) != Hearing::Over;
-        let was_emptied = is_new && self.agent_weight == Some(0);
-        let usual = self.settings.weight;
-        let told = report.weight.filter(|&it| takes_weight(self.is_static, it, usual));
-        let weight = told.or(was_emptied.then_some(usual));
-        self.agent_weight = weight.or(self.agent_weight);
-        changes.extend(weight.map(Change::Weight));
-        let was_limited = is_new && std::mem::take(&mut self.is_limited_by_agent);
-        self.is_limited_by_agent |= report.maxconn.is_some();
-        let maxconn = report.maxconn.or(was_limited.then_some(self.settings.maxconn));
-        changes.extend(maxconn.map(Change::MaxConnections));
-        let takes_back = is_new && self.by_agent && !self.settings.disabled;
-        if let Some(order) = report.order.or(takes_back.then_some(Order::Ready)) {
+        changes.extend(report.weight.map(Change::Weight));
+        changes.extend(report.maxconn.map(Change::MaxConnections));
+        if let Some(order) = report.order {
             self.obey(order, &Cause::Agent, now, changes);
         }
-        let recovers = is_new && !self.agent.is_up();
-        let Some(up) = report.up.or(recovers.then_some(true)) else { return };
+        let Some(up) = report.up else { return };
         if self.agent.count(up) {
             changes.push(Change::Counted);
         }
@@ -410,10 +268,7 @@ impl Health {
         let free = self.admin & !(admin::MAINTAINED | admin::DRAINED);
         let before = self.admin;
         let only = |flag: u8, on: bool| if on { before | flag } else { before & !flag };
-        let mut set = |admin: u8| {
-            self.by_agent = *cause == Cause::Agent;
-            self.set_admin(admin, cause, now, changes);
-        };
+        let mut set = |admin: u8| self.set_admin(admin, cause, now, changes);
         match order {
             Order::Ready => set(free),
             Order::Drain => set(free | admin::DRAINED),
@@ -442,7 +297,10 @@ impl Health {
                 self.agent.settle(false);
                 self.set_state(State::Stopped, cause.clone(), now, changes);
             }
-            Order::Check(on) => self.check.enabled = on && self.settings.check,
+            Order::Check(on) => {
+                self.check.enabled = on && self.settings.check;
+                self.observed = self.observed.filter(|_| on);
+            }
             Order::Agent(on) => self.agent.enabled = on && self.settings.agent.is_some(),
         }
     }
@@ -508,6 +366,7 @@ impl Health {
             let was_up = self.state != State::Stopped;
             self.enter(State::Stopped, now);
             self.check.settle(false);
+            self.observed = None;
             changes.push(Change::Maintained { was_up, cause: cause.clone() });
         } else if !maintained && was_maintained {
             let own = self.begin();
@@ -554,17 +413,12 @@ impl Health {
         self.changed = changed;
     }
 
-    /// What HAProxy's columns do not tell: 1 it tracks another server, 2 the last order came from its agent, 16 that has
-    /// said `down`, 32 `0%`; and what is left of a reload: 4 [`Self::give_chance`], 8 [`Self::hear_agent_afresh`],
-    /// 64 [`Self::miss_agent`].
+    /// What HAProxy's columns do not show: 1 it tracks another server, 4 [`Self::has_chance`], 16 its agent has reported
+    /// `down`. Earlier versions also set 2, 8, 32 and 64: do not reuse them.
     pub fn own_bits(&self) -> u32 {
         u32::from(self.settings.track.is_some())
-            | u32::from(self.by_agent) << 1
             | u32::from(self.has_chance) << 2
-            | u32::from(self.hearing != Hearing::Over) << 3
             | u32::from(self.settings.agent.is_some() && !self.agent.is_up()) << 4
-            | u32::from(self.agent_weight == Some(0)) << 5
-            | u32::from(self.hearing == Hearing::Late) << 6
     }
 
     /// After [`Self::restore`]: `srv_check_state` and `srv_agent_state` ([`Self::check_bits`]), and [`Self::own_bits`]. What
@@ -573,20 +427,22 @@ impl Health {
         let is_off = |bits: u32| bits & 6 == 2;
         self.check.enabled &= !is_off(check);
         self.agent.enabled &= !is_off(agent);
-        self.by_agent = own & 2 != 0;
         self.has_chance = own & 4 != 0;
-        self.hearing = match (own & 8 != 0, own & 64 != 0) {
-            (false, _) => Hearing::Over,
-            (true, false) => Hearing::Due,
-            (true, true) => Hearing::Late,
-        };
-        self.agent_weight = (own & 32 != 0).then_some(0);
-        if own & 16 != 0 {
+        if own & 16 != 0 && self.settings.agent.is_some() {
             self.agent.settle(false);
         }
-        let is_configured = |bits: u32| bits & 2 != 0;
-        let (check, agent) = (is_configured(check), is_configured(agent));
-        self.forget_who_is_gone(Sources { check, agent, track: own & 1 != 0 }, now);
+        // A check, agent or tracked server that has left the file could never bring the server up again.
+        let is_alone = self.settings.track.is_none();
+        let unchecked = check & 2 != 0 && !self.settings.check;
+        let unasked = agent & 2 != 0 && self.settings.agent.is_none();
+        if unchecked {
+            self.check.doubt();
+        }
+        let is_down = matches!(self.state, State::Stopped | State::Stopping);
+        let may_be_up = is_alone && self.check.allows() && self.agent.allows();
+        if (own & 1 != 0 || unchecked || unasked) && is_down && may_be_up && !self.is_maintained() {
+            self.enter(State::Running, now);
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Counter, Health, Initial, Order, Settings, State, View, admin};
+use super::{Counter, Health, Order, Settings, State, View, admin};
 use crate::Time;
 use crate::select::Usable;
 
@@ -99,39 +99,30 @@ impl Health {
         self.admin & admin::ANY_MAINTENANCE != 0
     }
 
-    /// An operator has ordered maintenance or drain: neither its agent nor the file. Who switches an agent off makes
-    /// its last word their own.
+    /// Whether a command or its agent has put it into maintenance or drain.
     pub fn is_set_aside(&self) -> bool {
-        let is_ordered = self.admin & (admin::MAINTAINED | admin::DRAINED) != 0;
-        let is_of_agent = self.by_agent && self.is_asked();
-        is_ordered && !is_of_agent && !self.settings.disabled
+        self.admin & (admin::MAINTAINED | admin::DRAINED) != 0 && !self.settings.disabled
     }
 
-    /// Its agent has said `0%`, and will be asked again.
-    pub fn is_emptied_by_agent(&self) -> bool {
-        self.agent_weight == Some(0) && self.is_asked()
-    }
-
-    /// An operator has switched its checks off.
-    pub fn is_unchecked(&self) -> bool {
-        self.settings.check && !self.check.enabled
-    }
-
-    /// It gets no new clients, and no check, agent or tracked server will change that: as after `set server … health down`.
-    pub fn is_stranded(&self) -> bool {
-        let begins_up = matches!(self.settings.initial, Initial::FullyUp | Initial::Up);
-        let is_alone = !self.check.enabled && self.settings.track.is_none() && self.agent.allows();
-        let is_out =
-            matches!(self.state, State::Stopped | State::Stopping) && !self.is_maintained();
-        is_out && is_alone && begins_up
+    /// What commands, agents and state files can set, by name: a reload resets all of it.
+    pub fn overrides(&self) -> [(&'static str, bool); 6] {
+        // Where checks run, the next one ends a forced health anyway.
+        let is_forced = !self.check.enabled && self.settings.track.is_none() && self.agent.allows();
+        let is_out = matches!(self.state, State::Stopped | State::Stopping);
+        [
+            ("maintenance", self.admin & admin::MAINTAINED != 0),
+            ("drain", self.admin & admin::DRAINED != 0),
+            ("health", is_forced && is_out && !self.is_maintained()),
+            ("health check switch", self.check.enabled),
+            ("agent switch", self.agent.enabled),
+            ("agent verdict", self.agent.is_up()),
+        ]
     }
 
     /// Whether an order concerns it, as HAProxy's statistics page counts: `state ready` always does, `enable` only in maintenance.
     pub fn heeds(&self, order: Order) -> bool {
         match order {
             Order::Ready | Order::Drain | Order::Maintain => true,
-            // What the agent has ordered becomes the operator's, and outlasts a reload.
-            Order::Maintained(true) | Order::Drained(true) if self.by_agent => true,
             Order::Maintained(on) => on != (self.admin & admin::MAINTAINED != 0),
             Order::Drained(on) => on != (self.admin & admin::DRAINED != 0),
             Order::Up | Order::Stopping | Order::Down => self.settings.track.is_none(),

@@ -154,85 +154,18 @@ fn the_next_worker_knows_what_an_agent_has_said() {
     let said = |line: &str| Event::Agent(Report::parse(line.as_bytes(), 1).unwrap());
     let mut old = Health::new(settings.clone(), START);
     old.handle(said("down\n"), START);
-    old.hear_agent_afresh();
     let (mut new, (check, agent)) = (Health::new(settings, START), old.check_bits());
     new.restore(old.state() as u8, old.admin(), old.check().number(), START);
     new.restore_sources(check.into(), agent.into(), old.own_bits(), START);
     new.handle(Event::Check(Outcome::Passed), START);
     assert_eq!(new.usable(), Usable::No);
-    new.handle(said("100%\n"), START);
+    new.handle(said("up\n"), START);
     assert_eq!(new.usable(), Usable::Yes);
 }
 
 #[test]
-fn the_next_worker_knows_that_an_agent_is_late() {
-    let settings = Settings { agent: Some(Duration::from_secs(2)), ..Settings::default() };
-    let is_afresh_after = |old: &Health| {
-        let (mut new, (check, agent)) = (Health::new(settings.clone(), START), old.check_bits());
-        new.restore_sources(check.into(), agent.into(), old.own_bits(), START);
-        new.is_heard_afresh(&Event::AgentStopped)
-    };
-    let mut old = Health::new(settings.clone(), START);
-    old.hear_agent_afresh();
-    assert!(is_afresh_after(&old));
-    old.miss_agent();
-    assert!(!is_afresh_after(&old));
-}
-
-#[test]
-fn an_agent_that_says_nothing_after_a_reload_takes_nothing_back() {
-    let agent = Some(Duration::from_secs(2));
-    let mut health = Health::new(Settings { agent, ..Settings::default() }, START);
-    let said = |line: &str| Event::Agent(Report::parse(line.as_bytes(), 1).unwrap());
-    health.handle(said("down maint\n"), START);
-    health.hear_agent_afresh();
-    for line in ["\n", "sh: mysql: not found\n"] {
-        health.handle(said(line), START);
-        assert_eq!(health.usable(), Usable::No, "{line}");
-    }
-    health.handle(said("100%\n"), START);
-    assert_eq!(health.usable(), Usable::Yes);
-}
-
-#[test]
-fn a_weight_of_0_ends_if_the_agent_does_not_repeat_it_after_a_reload() {
-    let agent = Some(Duration::from_secs(2));
-    let settings = Settings { agent, weight: 10, ..Settings::default() };
-    let said = |line: &str| Event::Agent(Report::parse(line.as_bytes(), 10).unwrap());
-    let weight = |changes: Vec<Change>| {
-        changes.iter().find_map(|it| if let Change::Weight(it) = it { Some(*it) } else { None })
-    };
-    for (before, after, expected) in
-        [("0%\n", "up\n", Some(10)), ("0%\n", "0%\n", Some(0)), ("50%\n", "up\n", None)]
-    {
-        let mut old = Health::new(settings.clone(), START);
-        old.handle(said(before), START);
-        assert_eq!(weight(old.handle(said("up\n"), START)), None);
-        old.hear_agent_afresh();
-        let (mut new, (check, agent)) = (Health::new(settings.clone(), START), old.check_bits());
-        new.restore_sources(check.into(), agent.into(), old.own_bits(), START);
-        for mut health in [old, new] {
-            assert_eq!(weight(health.handle(said(after), START)), expected, "{before}{after}");
-        }
-    }
-}
-
-#[test]
-fn a_weight_that_a_static_pool_refuses_does_not_hide_an_agents_0() {
-    let agent = Some(Duration::from_secs(2));
-    let mut health = Health::new(Settings { agent, weight: 10, ..Settings::default() }, START);
-    health.set_static(true);
-    let said = |line: &str| Event::Agent(Report::parse(line.as_bytes(), 10).unwrap());
-    assert_eq!(health.handle(said("0%\n"), START), [Change::Weight(0)]);
-    assert_eq!(health.handle(said("80%\n"), START), []);
-    health.hear_agent_afresh();
-    assert_eq!(health.handle(said("80%\n"), START), [Change::Weight(10)]);
-}
-
-#[test]
 fn an_agent_moves_state_weight_and_limits() {
-    let settings =
-        Settings { agent: Some(Duration::from_secs(2)), weight: 10, ..Settings::default() };
+    let settings = Settings { agent: Some(Duration::from_secs(2)), ..Settings::default() };
     let mut health = Health::new(settings, START);
     let mut say = |text: &str| {
         let report = Report::parse(text.as_bytes(), 10).expect("a line");
@@ -385,22 +318,40 @@ fn a_maintenance_that_ends_with_its_process_ends_as_init_state_says() {
     }
 }
 
-#[test]
-fn a_reload_keeps_what_is_known() {
-    let mut health = Health::new(checked(), START);
-    health.handle(Event::Check(Outcome::Failed), START);
-    health.reconfigure(Settings { rise: 5, fall: 7, ..checked() }, START);
-    assert_eq!(health.status(), "DOWN");
-    health.handle(Event::Order(Order::Up), START);
-    health.reconfigure(checked(), START);
-    assert_eq!(health.status(), "UP");
+/// The health of a server with these settings after the events and a reload.
+fn reloaded(settings: &Settings, events: &[Event]) -> Health {
+    let mut old = Health::new(settings.clone(), START);
+    for event in events {
+        old.handle(event.clone(), START);
+    }
+    let mut new = Health::new(settings.clone(), START);
+    new.inherit(&old);
+    new
 }
 
 #[test]
-fn checks_that_a_reload_brings_begin_as_at_the_start() {
-    let mut health = Health::new(Settings::default(), START);
-    health.reconfigure(Settings { fall: 30, ..checked() }, START);
-    assert_eq!(health.status(), "UP 1/30");
+fn a_reload_keeps_what_checks_have_found_and_nothing_else() {
+    let agent = Some(Duration::from_secs(2));
+    let settings = Settings { agent, error_limit: 1, on_error: OnError::MarkDown, ..checked() };
+    let (passed, failed) = (Event::Check(Outcome::Passed), Event::Check(Outcome::Failed));
+    let said = |line: &str| Event::Agent(Report::parse(line.as_bytes(), 1).unwrap());
+    for (events, expected) in [
+        (vec![], "UP 1/3"),
+        (vec![passed.clone()], "UP"),
+        (vec![passed.clone(), failed.clone()], "UP 2/3"),
+        (vec![failed.clone()], "DOWN"),
+        (vec![Event::Check(Outcome::Stopping)], "NOLB"),
+        (vec![failed.clone(), Event::Order(Order::Up)], "DOWN"),
+        (vec![passed.clone(), Event::Order(Order::Down), passed.clone()], "UP"),
+        (vec![passed.clone(), Event::Order(Order::Drain)], "UP"),
+        (vec![passed.clone(), Event::Traffic(false)], "UP"),
+        (vec![passed, said("down drain\n")], "UP"),
+        // Results from before checks were suspended are out of date.
+        (vec![failed.clone(), Event::Order(Order::Maintain)], "UP 1/3"),
+        (vec![failed, Event::Order(Order::Check(false))], "UP 1/3"),
+    ] {
+        assert_eq!(reloaded(&settings, &events).status(), expected, "{events:?}");
+    }
 }
 
 #[test]
@@ -409,9 +360,9 @@ fn only_the_first_check_after_a_reload_brings_a_server_up_alone() {
     for (outcomes, expected) in
         [(&[passed][..], State::Running), (&[failed, passed], State::Stopped)]
     {
-        let mut health = Health::new(Settings { rise: 5, ..checked() }, START);
-        health.handle(Event::Check(failed), START);
-        health.give_chance();
+        let slow_start = Some(Duration::from_secs(9));
+        let settings = Settings { rise: 5, slow_start, ..checked() };
+        let mut health = reloaded(&settings, &[Event::Check(failed)]);
         assert_eq!(health.status(), "DOWN");
         for outcome in outcomes {
             health.handle(Event::Check(*outcome), START);
@@ -422,8 +373,8 @@ fn only_the_first_check_after_a_reload_brings_a_server_up_alone() {
 
 #[test]
 fn with_fully_down_a_reload_spares_no_check() {
-    let mut health = Health::new(Settings { initial: Initial::FullyDown, ..checked() }, START);
-    health.give_chance();
+    let settings = Settings { initial: Initial::FullyDown, ..checked() };
+    let mut health = reloaded(&settings, &[Event::Check(Outcome::Failed)]);
     for expected in [State::Stopped, State::Running] {
         health.handle(Event::Check(Outcome::Passed), START);
         assert_eq!(health.state(), expected);
@@ -431,60 +382,24 @@ fn with_fully_down_a_reload_spares_no_check() {
 }
 
 #[test]
-fn a_server_without_checks_is_up_when_its_init_state_goes() {
-    let waiting = |settings| Settings { initial: Initial::Down, ..settings };
-    let asked = || Settings { agent: Some(Duration::from_secs(2)), ..Settings::default() };
-    let down = Event::Agent(Report { up: Some(false), ..Report::default() });
-    for (settings, event, expected) in [
-        (Settings::default(), Event::Tick, State::Running),
-        (Settings::default(), Event::Order(Order::Maintain), State::Stopped),
-        (asked(), Event::Tick, State::Running),
-        (asked(), down, State::Stopped),
-        (checked(), Event::Check(Outcome::Failed), State::Stopped),
-    ] {
-        let mut health = Health::new(waiting(settings.clone()), START);
-        health.handle(event, START);
-        health.reconfigure(settings, START);
-        assert_eq!(health.state(), expected);
-    }
-}
-
-/// Who takes a wrong check out of the file wants the server back.
-#[test]
-fn a_server_is_not_down_for_those_who_are_not_asked_any_more() {
-    let asked = || Settings { agent: Some(Duration::from_secs(2)), ..Settings::default() };
-    let tracking = || Settings { track: Some("a/s".into()), ..Settings::default() };
-    let down = Report { up: Some(false), ..Report::default() };
-    let ordered = |order| Event::Agent(Report { order: Some(order), ..Report::default() });
+fn a_saved_state_ends_when_its_source_has_left_the_file() {
+    let asked = Settings { agent: Some(Duration::from_secs(2)), ..Settings::default() };
+    let tracking = Settings { track: Some("a/s".into()), ..Settings::default() };
     let mut other = Health::new(checked(), START);
-    other.handle(Event::Order(Order::Maintain), START);
+    other.handle(Event::Check(Outcome::Failed), START);
     for (settings, event) in [
         (checked(), Event::Check(Outcome::Failed)),
-        (asked(), Event::Agent(down.clone())),
-        (asked(), ordered(Order::Maintain)),
-        (asked(), ordered(Order::Drain)),
-        (tracking(), Event::Tracked(other.view())),
+        (asked, Event::Agent(Report { up: Some(false), ..Report::default() })),
+        (tracking, Event::Tracked(other.view())),
     ] {
-        let mut health = Health::new(settings, START);
-        health.handle(event, START);
-        assert_ne!(health.usable(), Usable::Yes);
-        health.reconfigure(Settings::default(), START);
-        assert_eq!((health.status().as_str(), health.usable()), ("no check", Usable::Yes));
+        let mut old = Health::new(settings, START);
+        old.handle(event, START);
+        assert_eq!(old.usable(), Usable::No);
+        let (mut new, (check, agent)) = (Health::new(Settings::default(), START), old.check_bits());
+        new.restore(old.state() as u8, old.admin(), old.check().number(), START);
+        new.restore_sources(check.into(), agent.into(), old.own_bits(), START);
+        assert_eq!((new.status().as_str(), new.usable()), ("no check", Usable::Yes));
     }
-    let mut both = Health::new(Settings { check: true, ..asked() }, START);
-    both.handle(Event::Agent(down), START);
-    both.reconfigure(asked(), START);
-    assert_eq!(both.usable(), Usable::No, "the agent still says so");
-}
-
-/// `disabled` comes into the file with one reload and goes with the next.
-#[test]
-fn a_reload_takes_a_server_out_of_service_and_back() {
-    let mut health = Health::new(checked(), START);
-    health.reconfigure(Settings { disabled: true, ..checked() }, START);
-    assert_eq!((health.status().as_str(), health.usable()), ("MAINT", Usable::No));
-    health.reconfigure(checked(), START);
-    assert_eq!((health.status().as_str(), health.usable()), ("UP 1/3", Usable::Yes));
 }
 
 #[test]

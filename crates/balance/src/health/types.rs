@@ -38,10 +38,6 @@ pub struct Settings {
     pub added: bool,
     /// `track`: `backend/server`, whose state this one takes.
     pub track: Option<Arc<str>>,
-    /// `weight`: agents speak of percents of it.
-    pub weight: u32,
-    /// `maxconn`, which an agent may move; 0: without limit.
-    pub maxconn: u32,
 }
 
 /// What a server is before its first check: at the start, and after maintenance.
@@ -75,8 +71,6 @@ impl Default for Settings {
             disabled: false,
             added: false,
             track: None,
-            weight: 1,
-            maxconn: 0,
         }
     }
 }
@@ -113,10 +107,8 @@ pub enum State {
 pub enum Event {
     /// A check ended.
     Check(Outcome),
-    /// The agent said something.
+    /// The agent said something. A connection to it that fails is no event.
     Agent(Report),
-    /// Nobody listens at the agent's port. Other connections to it that fail are no event.
-    AgentStopped,
     /// A request went well (`true`) or failed, as `observe` sees it.
     Traffic(bool),
     /// An operator wants something.

@@ -127,8 +127,8 @@ pub struct Verdict {
     pub code: i64,
     /// What the server, the system or the configuration says of it; often nothing.
     pub info: String,
-    /// The error of the system that has ended it, as far as it is known.
-    pub error: Option<io::ErrorKind>,
+    /// The length of the start of `info` that quotes neither a server nor the configuration.
+    pub public: usize,
     /// How long it took.
     pub took: Duration,
 }
@@ -136,18 +136,12 @@ pub struct Verdict {
 impl Verdict {
     /// A status alone. How long it took is filled in at the end of the check.
     pub fn new(status: Status) -> Self {
-        Self { status, code: 0, info: String::new(), error: None, took: Duration::ZERO }
+        Self { status, code: 0, info: String::new(), public: 0, took: Duration::ZERO }
     }
 
     /// Nobody listens at the port.
     pub fn refused() -> Self {
-        let error = Some(io::ErrorKind::ConnectionRefused);
-        Self { error, ..Self::new(Status::L4Connection).info("Connection refused") }
-    }
-
-    /// Whether nobody listens at the port, or at the unix socket.
-    pub fn is_refused(&self) -> bool {
-        self.status == Status::L4Connection && self.error == Some(io::ErrorKind::ConnectionRefused)
+        Self::new(Status::L4Connection).info("Connection refused")
     }
 
     /// With a code.
@@ -155,16 +149,27 @@ impl Verdict {
         Self { code, ..self }
     }
 
-    /// With more to say.
+    /// With a text of ours or of the system.
     pub fn info(self, info: impl Into<String>) -> Self {
-        Self { info: info.into(), ..self }
+        let info = info.into();
+        Self { public: info.len(), info, ..self }
+    }
+
+    /// Appends free text of a server or of the configuration, which only HAProxy's own outputs show.
+    pub fn quote(mut self, text: &str) -> Self {
+        self.info.push_str(text);
+        self
+    }
+
+    /// Without that free text.
+    pub fn published(&self) -> Self {
+        self.clone().info(&self.info[..self.public])
     }
 
     /// An error of the system.
     pub fn error(status: Status, error: &io::Error) -> Self {
         let text = error.to_string();
-        let error = error.raw_os_error().map(|_| error.kind());
-        Self { error, ..Self::new(status).info(text.split(" (os error").next().unwrap_or(&text)) }
+        Self::new(status).info(text.split(" (os error").next().unwrap_or(&text))
     }
 }
 
@@ -220,15 +225,6 @@ mod tests {
             let verdict = Verdict { took: Duration::from_millis(2), ..verdict };
             assert_eq!(verdict.to_string(), expected);
         }
-    }
-
-    #[test]
-    fn only_the_system_says_that_nobody_listens() {
-        let failed = |error| Verdict::error(Status::L4Connection, &error);
-        assert_eq!(failed(io::Error::from_raw_os_error(111)), Verdict::refused());
-        assert!(Verdict::refused().info("in other words").is_refused());
-        // As a SOCKS proxy does.
-        assert!(!failed(io::ErrorKind::ConnectionRefused.into()).is_refused());
     }
 
     #[test]

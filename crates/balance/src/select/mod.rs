@@ -19,7 +19,6 @@ mod types;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-pub(crate) use types::takes_weight;
 pub use types::{Affinity, Algorithm, Answer, Member, Settings, Ticket, Usable, Why, Wish};
 
 use crate::Time;
@@ -67,8 +66,6 @@ struct Server<T> {
     who: T,
     /// Slow start: so many percent of weight and `maxconn`.
     throttle: u32,
-    /// See [`Pool::hold`].
-    is_held: bool,
     /// Slots taken.
     served: u32,
     /// See [`Pool::dequeued`].
@@ -93,7 +90,6 @@ impl<T> Server<T> {
             member,
             who,
             throttle: 100,
-            is_held: false,
             served: 0,
             dequeued: 0,
             turn: None,
@@ -182,43 +178,6 @@ impl<T> Pool<T> {
         self.served = self.servers.iter().map(|it| it.served).sum();
         self.regroup();
         self.hash_again();
-    }
-
-    /// A server has no slots until [`Self::admit`]. It counts like one that is full: others take its turns, and who has
-    /// no other waits, instead of being refused or sent to a backup.
-    pub fn hold(&mut self, server: usize) {
-        if let Some(it) = self.servers.get_mut(server) {
-            it.is_held = true;
-        }
-    }
-
-    /// Whether a server that could take this waiter is held.
-    pub fn is_held_up(&self, ticket: Ticket) -> bool {
-        match self.waits_for(ticket) {
-            Some(server) => self.servers.get(server).is_some_and(|it| it.is_held),
-            None => self.holds_any(),
-        }
-    }
-
-    /// Whether a server that would get new requests is held.
-    pub fn holds_any(&self) -> bool {
-        self.servers.iter().any(|it| it.is_held && it.used)
-    }
-
-    /// Ends each [`Self::hold`]. Call [`Self::next`] afterwards.
-    pub fn admit(&mut self) {
-        for (place, it) in self.servers.iter_mut().enumerate() {
-            // A weight of 0 alone sends nobody away who waits.
-            if std::mem::take(&mut it.is_held) && !it.is_usable() {
-                self.queues.release(place, false);
-            }
-        }
-        self.hash_again();
-    }
-
-    /// Whether the present servers would serve requests, and none of these.
-    pub fn would_strand<'a>(&self, mut members: impl Iterator<Item = &'a Member>) -> bool {
-        !self.group.is_empty() && !members.any(Member::is_usable)
     }
 
     /// What the server at a place is known by.
@@ -409,7 +368,7 @@ impl<T> Pool<T> {
 
     /// Whether operators and agents may give this weight to a server that has `usual` in the file.
     pub fn takes_weight(&self, weight: u32, usual: u32) -> bool {
-        takes_weight(self.is_static(), weight, usual)
+        self.settings.takes_weight(weight, usual)
     }
 
     /// A server as it is configured now, with what operators changed.
@@ -498,10 +457,7 @@ impl<T> Pool<T> {
     }
 
     fn has_room(&self, server: usize) -> bool {
-        let Server { served, is_held, .. } = self.servers[server];
-        if is_held {
-            return false;
-        }
+        let served = self.servers[server].served;
         // Who asks is a session too.
         let sessions = self.served + self.queues.total() as u32 + 1;
         let Some(limit) = self.limit_with(server, sessions) else { return true };
@@ -511,7 +467,7 @@ impl<T> Pool<T> {
 
     fn is_queue_full(&self, server: usize) -> bool {
         let most = self.servers[server].member.maxqueue as usize;
-        most > 0 && self.queued_at(server) >= most && !self.servers[server].is_held
+        most > 0 && self.queued_at(server) >= most
     }
 
     fn take(&mut self, server: usize, now: Time) -> Answer {
@@ -532,7 +488,7 @@ impl<T> Pool<T> {
 
     /// The next waiter for this server, who takes a slot.
     fn next_at(&mut self, server: usize, now: Time) -> Option<(Ticket, usize)> {
-        let it = self.servers.get(server).filter(|it| !it.is_held)?;
+        let it = self.servers.get(server)?;
         if self.queues.is_empty() || self.limit(server).is_some_and(|limit| it.served >= limit) {
             return None;
         }

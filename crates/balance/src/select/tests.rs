@@ -672,18 +672,3 @@ fn a_ring_that_follows_other_servers_is_like_a_new_one() {
         assert_eq!(format!("{:?}", pool.ring), format!("{:?}", new.ring));
     }
 }
-
-#[test]
-fn a_held_server_is_passed_over_or_waited_for() {
-    for (weight, expected) in [(1, 0), (0, 1)] {
-        let mut pool = pool(by(Algorithm::Hash), &[1, 1]);
-        pool.hold(0);
-        assert_eq!(order(&mut pool, (0..3).map(|_| Wish::default())), "222");
-        let wish = Wish { hash: Some(0), ..Wish::default() };
-        let Answer::Wait(ticket) = pool.ask(&wish, START) else { panic!("it does not wait") };
-        pool.set_weight(0, weight);
-        assert_eq!(pool.next(START), None);
-        pool.admit();
-        assert_eq!(pool.next(START), Some((ticket, expected)));
-    }
-}

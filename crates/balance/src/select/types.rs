@@ -48,12 +48,12 @@ impl Settings {
             _ => false,
         }
     }
-}
 
-/// Whether a pool takes a weight for a server that has `usual` in the file. In a static pool any other than that and 0
-/// would move the clients of all servers.
-pub(crate) fn takes_weight(is_static: bool, weight: u32, usual: u32) -> bool {
-    !is_static || weight == usual || weight == 0
+    /// Whether a pool takes a weight for a server that has `usual` in the file. In a static pool any other than that and
+    /// 0 would move the clients of all servers.
+    pub fn takes_weight(&self, weight: u32, usual: u32) -> bool {
+        !self.is_static() || weight == usual || weight == 0
+    }
 }
 
 /// `balance`

@@ -82,9 +82,6 @@ data! {
 }
 
 impl Data {
-    /// The general purpose counters and tags, with which rules mark clients.
-    pub const MARKS: [Self; 5] = [Self::Gpc0, Self::Gpc1, Self::Gpc, Self::Gpt0, Self::Gpt];
-
     /// The one of this word. `server_name` is the older word for `server_key`.
     pub fn from_word(word: &str) -> Option<Self> {
         let word = if word == "server_name" { Self::ServerKey.word() } else { word };
@@ -94,11 +91,6 @@ impl Data {
     /// It is a rate, and has a period.
     pub const fn is_rate(self) -> bool {
         self.counter().is_some()
-    }
-
-    /// It says which server a key belongs to.
-    pub const fn is_server(self) -> bool {
-        matches!(self, Self::ServerId | Self::ServerKey)
     }
 
     /// There are several, and each has a number.

@@ -275,22 +275,6 @@ impl Table {
         removed
     }
 
-    /// Sets all values of all entries to 0, but their servers. Peers are not told.
-    pub fn forget_counts(&self) {
-        let counts = Data::ALL.iter().zip(&self.places).filter(|(data, _)| !data.is_server());
-        for (first, count, _) in counts.filter_map(|(_, place)| *place) {
-            for shard in &self.shards {
-                let mut shard = lock(shard);
-                let places: Vec<_> = shard.from(0).map(|(place, _)| place).collect();
-                for place in places {
-                    for value in &mut shard.entry(place).values[first..][..count as usize] {
-                        value.set(0, Time::default());
-                    }
-                }
-            }
-        }
-    }
-
     /// The entries that are wanted, ordered by key. Each is read when its turn comes: all rows at once would take more
     /// memory than the table.
     pub fn rows(&self, now: Time, wanted: impl Fn(&Row) -> bool) -> impl Iterator<Item = Row> {

@@ -183,8 +183,13 @@ impl Table {
     }
 
     /// Begins with what another table has, as far as this one stores it too. Connections that follow its
-    /// entries go on with them there. Of entries that name a server it takes those whose server `stays`.
-    pub fn inherit(&self, old: &Self, stays: impl Fn(&str) -> bool, now: Time) {
+    /// entries go on with them there.
+    pub fn inherit(&self, old: &Self, now: Time) {
+        self.inherit_while(old, || {}, now);
+    }
+
+    /// `meanwhile` runs before each entry is copied, as other threads may.
+    pub(super) fn inherit_while(&self, old: &Self, meanwhile: impl Fn(), now: Time) {
         if self.settings.kind != old.settings.kind {
             return;
         }
@@ -202,9 +207,7 @@ impl Table {
             .flat_map(|(data, count, period)| (0..count).map(move |index| (data, index, period)))
             .collect();
         let take = |Changed { key, expires, values, .. }| {
-            if values.iter().any(|it| matches!(it, Datum::Name(Some(name)) if !stays(name))) {
-                return;
-            }
+            meanwhile();
             // Rates over different periods say different things.
             let values = stored.iter().zip(values).filter_map(|(&(data, index, period), value)| {
                 (self.period(data, index) == Some(period)).then_some((data, index, value))

@@ -251,7 +251,7 @@ fn a_table_with_other_settings_begins_with_what_the_old_one_had() {
     old.set(&key(1), Data::Gpt, 2, 7, at(0));
     old.add(&key(1), Data::RequestRate, 0, 3, at(0));
     let new = table(20, Some(90 * SECOND), "http_req_cnt,gpt,gpc0,http_req_rate");
-    new.inherit(&old, |_| true, at(1000));
+    new.inherit(&old, at(1000));
     let row = new.row_of(&key(1), at(1000)).unwrap();
     assert_eq!(row.expires, Some(59 * SECOND));
     let get = |data, index| new.get(&key(1), data, index, at(1000));
@@ -259,7 +259,7 @@ fn a_table_with_other_settings_begins_with_what_the_old_one_had() {
     assert_eq!((get(Data::RequestRate, 0), get(Data::RequestCount, 0)), (Some(3), Some(0)));
     let smaller = table(1, None, "gpc0");
     old.add(&key(2), Data::Gpc0, 0, 1, at(0));
-    smaller.inherit(&old, |_| true, at(1000));
+    smaller.inherit(&old, at(1000));
     assert_eq!(smaller.len(at(1000)), 1);
 }
 
@@ -292,7 +292,7 @@ fn inherited_entries_make_room_when_their_time_is_over() {
     for (number, now) in [(1, 0), (2, 0), (3, 0), (1, 9000)] {
         old.touch(&key(number), at(now));
     }
-    new.inherit(&old, |_| true, at(9000));
+    new.inherit(&old, at(9000));
     assert_eq!(new.len(at(11_000)), 1);
 }
 
@@ -303,7 +303,7 @@ fn a_smaller_table_inherits_the_entries_that_were_used_last() {
         for (now, number) in (0..).zip((0..100).chain([7, 3, 5])) {
             old.touch(&key(number), at(now));
         }
-        new.inherit(&old, |_| true, at(200));
+        new.inherit(&old, at(200));
         let has = || [7, 3, 5].map(|number| new.contains(&key(number), at(200)));
         assert_eq!(has(), [true; 3]);
         new.touch(&key(100), at(200));
@@ -319,14 +319,13 @@ fn what_is_written_during_the_copy_is_inherited_too() {
     }
     old.set_server(&key(4), &"s".into(), 1, at(0));
     let busy = std::sync::Once::new();
-    let stays = |_: &str| {
+    let write = || {
         busy.call_once(|| {
             old.set(&key(1), Data::Gpc0, 0, 7, at(1));
             old.learn(&key(5), None, [(Data::Gpc0, 0, Datum::Number(9))], at(1));
         });
-        true
     };
-    new.inherit(&old, stays, at(0));
+    new.inherit_while(&old, write, at(0));
     let found = [1, 5].map(|number| new.get(&key(number), Data::Gpc0, 0, at(2)));
     assert_eq!((found, new.len(at(2))), ([Some(7), Some(9)], 5));
 }

@@ -18,7 +18,7 @@ use super::marks::MarkNumbers;
 use super::plan::{CheckPlan, Plan, VsPlan, destination};
 use super::resolved::QueryState;
 use super::save::{Memory, SavedCheck, SavedService};
-use super::server::{Change, Check, RealServer, VirtualServer};
+use super::server::{Change, Check, Doubt, RealServer, VirtualServer};
 use super::text;
 
 /// All virtual servers of a process.
@@ -273,6 +273,7 @@ impl Core {
             alive: false,
             told_down: false,
             is_new: true,
+            is_last_resort: false,
             change: self.change(self.now, String::new()),
             checks: started.into_boxed_slice(),
             order: None,
@@ -307,18 +308,35 @@ impl Core {
             service: vs.plan.name.clone(),
             server,
             check: plan.clone(),
-            resumed: known.as_ref().filter(|known| known.has_run).map(|known| known.up),
+            resumed: known
+                .as_ref()
+                .filter(|it| it.has_run && it.doubt == Doubt::None)
+                .map(|it| it.up),
             suspended: vs.suspended,
         }));
         match known {
-            Some(SavedCheck { up, has_run, adjust, since, detail, .. }) => {
-                Check { id, plan, up, has_run, adjust, since, detail }
-            }
+            Some(SavedCheck {
+                up, has_run, adjust, since, detail, doubt, has_response, ..
+            }) => Check {
+                id,
+                plan,
+                up,
+                has_run,
+                adjust,
+                since,
+                detail,
+                doubt,
+                has_response,
+                is_skipped: false,
+            },
             None => Check {
                 id,
                 up: !plan.checker.schedule.alpha,
                 has_run: false,
-                detail: if plan.lacks_script() { "its script cannot be run" } else { "" }.into(),
+                detail: String::new(),
+                doubt: Doubt::None,
+                has_response: false,
+                is_skipped: false,
                 plan,
                 adjust: None,
                 since: self.now,
@@ -344,14 +362,19 @@ impl Core {
         let server = &mut vs.servers[s];
         let before = server.weight(&vs.plan.servers[server.block()]);
         let check = &mut server.checks[c];
-        let (was_up, first) = (check.up, !check.has_run);
+        let (was_up, first) = (check.up, !check.has_run || check.doubt != Doubt::None);
         let keyword = check.plan.keyword();
+        check.is_skipped = result == CheckResult::Skipped;
+        let has_response = matches!(result, CheckResult::Down { has_response: true, .. });
         let (up, detail, adjust) = match result {
             CheckResult::Up { weight, detail } => (true, detail, weight),
-            CheckResult::Down { failure } => (false, failure, None),
+            CheckResult::Down { failure, .. } => (false, failure, None),
+            CheckResult::Skipped => return,
             CheckResult::Unable { reason } => return self.check_unable(v, s, c, reason),
         };
         check.has_run = true;
+        check.doubt = Doubt::None;
+        check.has_response = has_response;
         check.up = up;
         // A failing check keeps its weight adjustment; it sends a new one when it recovers.
         check.adjust = if up { adjust } else { check.adjust };
@@ -388,28 +411,61 @@ impl Core {
         self.update_quorum(v, !begun);
     }
 
-    /// A check reports a permanent local problem. If it had failed or has no result yet, it is
-    /// ignored from now on; its next real result counts as the first one. A server that is up
-    /// always stays up.
+    /// A check cannot run. [`Self::settle_doubts`] decides what that means for its server.
     fn check_unable(&mut self, v: usize, s: usize, c: usize, reason: String) {
-        let vs = &mut self.virtual_servers[v];
-        let server = &mut vs.servers[s];
-        let before = server.weight(&vs.plan.servers[server.block()]);
-        let check = &mut server.checks[c];
-        if !check.up {
-            check.has_run = false;
-            check.up = true;
-            check.adjust = None;
+        let check = &mut self.virtual_servers[v].servers[s].checks[c];
+        if check.doubt == Doubt::None {
+            let had_failed = check.has_run && !check.up;
+            check.doubt = if had_failed { Doubt::HadFailed } else { Doubt::Unchecked };
+            check.has_run = true;
             check.since = self.now;
         }
         check.detail.clone_from(&reason);
         let keyword = check.plan.keyword();
         self.event(v, Some(s), EventKind::CheckUnable { check: keyword, reason }, None);
-        self.update_server(v, s, UpCause::Unable(keyword));
-        self.weight_event(v, s, before, WeightCause::Check(keyword));
         self.touch(v);
         let begun = self.virtual_servers[v].begun;
         self.update_quorum(v, !begun);
+    }
+
+    /// Checks that cannot run fail, unless the quorum needs their servers. They never empty the kernel's table.
+    pub(super) fn settle_doubts(&mut self, v: usize) {
+        let mut accepted = None;
+        for s in 0..self.virtual_servers[v].servers.len() {
+            let vs = &mut self.virtual_servers[v];
+            let in_doubt = |check: &Check| check.doubt != Doubt::None;
+            let Some(c) = vs.servers[s].checks.iter().position(in_doubt) else { continue };
+            let accepted = *accepted.get_or_insert_with(|| vs.accepted_doubt());
+            let server = &mut vs.servers[s];
+            for check in server.checks.iter_mut().filter(|check| in_doubt(check)) {
+                check.up = check.doubt <= accepted;
+            }
+            let check = &server.checks[c];
+            if !server.alive && server.checks_pass() {
+                let cause = UpCause::Unable(check.plan.keyword());
+                self.server_up(v, s, cause);
+            } else if (server.alive || !server.told_down)
+                && let Some(c) = server.checks.iter().position(|it| in_doubt(it) && !it.up)
+            {
+                let (check, failure) =
+                    (server.checks[c].plan.keyword(), server.checks[c].detail.clone());
+                let kind = EventKind::CheckDown { check, failure: failure.clone() };
+                self.tell_check(v, s, c, kind, false, true);
+                self.server_down(v, s, DownCause::Check { check, failure });
+            }
+        }
+        let vs = &mut self.virtual_servers[v];
+        let is_empty = accepted.is_some() && vs.weight() == 0;
+        let mut has_changed = false;
+        for server in &mut vs.servers {
+            let is = is_empty
+                && !server.alive
+                && server.checks.iter().all(|it| it.up || it.doubt != Doubt::None);
+            has_changed |= std::mem::replace(&mut server.is_last_resort, is) != is;
+        }
+        if has_changed {
+            self.touch(v);
+        }
     }
 
     /// Updates a server's state after its checks changed.
@@ -444,8 +500,8 @@ impl Core {
         server.change = change;
         let kind = EventKind::ServerUp { cause, inhibit };
         let mut notice = self.server_notice(v, s, true);
-        if matches!(cause, UpCause::Name) {
-            notice.mail = self.server_mail(v, s, true, ServerCause::Other(text::BACK));
+        if matches!(cause, UpCause::Name | UpCause::Unable(_)) {
+            notice.mail = self.server_mail(v, s, true, ServerCause::Other(&text::up_cause(cause)));
         }
         self.event(v, Some(s), kind, Some(notice));
         self.touch(v);
@@ -597,7 +653,9 @@ impl Core {
                 assert_eq!(server.alive, server.checks_pass(), "{} by its checks", server.address);
                 let wanted = vs.destination(server, vs.is_sorry());
                 assert!(
-                    server.alive || wanted.is_none_or(|wanted| wanted.weight == 0),
+                    server.alive
+                        || server.is_last_resort
+                        || wanted.is_none_or(|wanted| wanted.weight == 0),
                     "{} is down and weighs something",
                     server.address
                 );

@@ -58,7 +58,7 @@ pub enum EventKind {
         /// Expected and actual answer.
         failure: String,
     },
-    /// A check cannot run as configured: it is ignored.
+    /// A check cannot run or negotiate.
     CheckUnable {
         /// Its keyword: `TCP_CHECK`.
         check: &'static str,
@@ -227,7 +227,7 @@ pub enum UpCause {
     Reload,
     /// Its name resolves to it again.
     Name,
-    /// The last failing check can no longer run.
+    /// Its check cannot run, and the quorum needs it.
     Unable(&'static str),
 }
 

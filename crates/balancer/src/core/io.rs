@@ -89,8 +89,12 @@ pub enum CheckResult {
         /// Expected and actual answer in one sentence:
         /// `HTTP 503, wanted 200-299, from 198.51.100.11:80 after 41 ms`.
         failure: String,
+        /// The server responded, so the check itself works.
+        has_response: bool,
     },
-    /// The check cannot run as configured, which is permanent.
+    /// One probe could not run as configured. The check keeps its state; its next result is reported.
+    Skipped,
+    /// The check cannot run or negotiate. It has failed, unless the virtual server needs its server.
     Unable {
         /// The reason, in one sentence.
         reason: String,

@@ -144,7 +144,7 @@ impl CheckPlan {
 
 impl Plan {
     /// Creates the plan of a checked configuration. `script` resolves commands; if it returns
-    /// `None`, the notification is disabled or the `MISC_CHECK` not run.
+    /// `None`, the notification is disabled or the `MISC_CHECK` cannot run.
     pub fn new(model: &Model, script: impl FnMut(&Command) -> Option<ScriptId>) -> Self {
         let mut planner = Planner::new(model, &MarkNumbers::new(), script);
         for server in &model.virtual_servers {
@@ -447,7 +447,7 @@ impl<'a, S: FnMut(&Command) -> Option<ScriptId>> Planner<'a, S> {
         let mut checks = Vec::with_capacity(real.checkers.len());
         for checker in std::mem::take(&mut real.checkers) {
             let known = before.and_then(|before| before.checks.get(checks.len()));
-            checks.extend(self.check(checker, &key, known));
+            checks.push(self.check(checker, known));
         }
         let settings = RsSettings {
             notify_up: self.resolve(real.notify_up.as_deref()),
@@ -464,38 +464,18 @@ impl<'a, S: FnMut(&Command) -> Option<ScriptId>> Planner<'a, S> {
         }
     }
 
-    /// `None`: its script cannot be run. With `alpha` such a check stays, and never has a result: a
-    /// server that nobody has seen working gets no clients, and one that is up stays up.
-    fn check(
-        &mut self,
-        checker: Checker,
-        server: &RsKey,
-        known: Option<&Arc<CheckPlan>>,
-    ) -> Option<Arc<CheckPlan>> {
+    fn check(&mut self, checker: Checker, known: Option<&Arc<CheckPlan>>) -> Arc<CheckPlan> {
         let mut command = None;
         if let CheckerKind::Misc(misc) = &checker.kind {
             command = self.resolve(Some(&misc.command));
-            if command.is_none() {
-                let consequence = match checker.schedule.alpha {
-                    true => "cannot bring the server up, as `alpha` asks",
-                    false => "is left out",
-                };
-                self.plan.notes.push(format!(
-                    "the MISC_CHECK `{}` of {server} cannot be run and {consequence}",
-                    keepalived_conf::arguments::masked(misc.command.program()),
-                ));
-                if !checker.schedule.alpha {
-                    return None;
-                }
-            }
         }
         let question = known.map_or(0, |known| known.question);
         let mut plan = CheckPlan { script: command, question, checker };
         if let Some(known) = known.filter(|known| ***known == plan) {
-            return Some(Arc::clone(known));
+            return Arc::clone(known);
         }
         plan.question = self::question(&plan.checker.kind);
-        Some(Arc::new(plan))
+        Arc::new(plan)
     }
 }
 

@@ -17,6 +17,7 @@ impl Core {
     /// ([`Core::awaits_results`]): otherwise a start or reload could briefly activate the sorry
     /// server, or report a quorum that is lost at once.
     pub(super) fn update_quorum(&mut self, v: usize, initial: bool) {
+        self.settle_doubts(v);
         let vs = &self.virtual_servers[v];
         let awaited = self.awaits_results(vs);
         if awaited && !vs.begun {

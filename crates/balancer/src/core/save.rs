@@ -14,7 +14,7 @@ use super::io::{Answer, Lookup, Now};
 use super::key::{RsKey, VsKey};
 use super::plan::CheckPlan;
 use super::resolved::QueryState;
-use super::server::{Check, Leaving, Ordered, Override, RealServer, VirtualServer};
+use super::server::{Check, Doubt, Leaving, Ordered, Override, RealServer, VirtualServer};
 use crate::record::Part;
 
 /// A virtual server as saved by [`Core::save`]. Later versions of the program read it: fields are added at
@@ -62,6 +62,8 @@ pub(super) struct SavedCheck {
     pub(super) adjust: Option<Weight>,
     pub(super) since: Now,
     pub(super) detail: String,
+    pub(super) doubt: Doubt,
+    pub(super) has_response: bool,
 }
 
 impl From<&Check> for SavedCheck {
@@ -73,6 +75,8 @@ impl From<&Check> for SavedCheck {
             adjust: check.adjust,
             since: check.since,
             detail: check.detail.clone(),
+            doubt: check.doubt,
+            has_response: check.has_response,
         }
     }
 }
@@ -273,6 +277,7 @@ impl Core {
             alive,
             told_down: earlier.told_down,
             is_new: false,
+            is_last_resort: false,
             change: self.change(earlier.since.unwrap_or(saved.since), earlier.cause.clone()),
             checks: checks.into_boxed_slice(),
             order: earlier.order.map(|order| Box::new(order.0)),

@@ -73,6 +73,8 @@ pub(super) struct RealServer {
     pub(super) told_down: bool,
     /// Whether it has joined since the quorum was last decided.
     pub(super) is_new: bool,
+    /// It is down only because checks cannot run, and no server is up: it gets clients all the same.
+    pub(super) is_last_resort: bool,
     pub(super) change: Arc<Change>,
     pub(super) checks: Box<[Check]>,
     pub(super) order: Option<Box<Override>>,
@@ -91,13 +93,30 @@ pub(super) struct Change {
 pub(super) struct Check {
     pub(super) id: CheckId,
     pub(super) plan: Arc<CheckPlan>,
-    /// Its last result; initially set by `alpha`.
+    /// Its last result; initially set by `alpha`. If it cannot run: whether its server is needed.
     pub(super) up: bool,
+    pub(super) doubt: Doubt,
+    /// Its last probe could not run: `up` may be outdated.
+    pub(super) is_skipped: bool,
+    /// It has failed with a response of the server.
+    pub(super) has_response: bool,
     /// Whether it had a result.
     pub(super) has_run: bool,
     pub(super) adjust: Option<Weight>,
     pub(super) since: Now,
     pub(super) detail: String,
+}
+
+/// Whether a check cannot run, and what is known of its server then. Servers with less doubt are used first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum Doubt {
+    /// It runs.
+    #[default]
+    None,
+    /// It had succeeded, or had no result.
+    Unchecked,
+    /// It had failed.
+    HadFailed,
 }
 
 /// An operator's override for a real server.
@@ -162,6 +181,26 @@ impl VirtualServer {
         serving.map(|server| server.quorum_weight(self.plan_of(server))).sum()
     }
 
+    /// The least doubt that must be accepted for the quorum. Only results count, not what is assumed without one.
+    /// None if a server fails with a response: the checks work then, and the quorum may really be lost.
+    pub(super) fn accepted_doubt(&self) -> Doubt {
+        let responds = |check: &Check| check.has_response && !check.is_skipped;
+        let judged = |server: &&RealServer| server.checks.iter().all(|it| it.doubt == Doubt::None);
+        if self.servers.iter().filter(judged).any(|server| server.checks.iter().any(responds)) {
+            return Doubt::None;
+        }
+        let is_enough = |most: &Doubt| {
+            let passes = |check: &Check| match check.doubt {
+                Doubt::None => check.up && check.has_run && !check.is_skipped,
+                doubt => doubt <= *most,
+            };
+            let servers = self.servers.iter().filter(|server| server.checks.iter().all(passes));
+            let weight: u64 = servers.map(|it| it.quorum_weight(self.plan_of(it))).sum();
+            weight >= self.quorum().0.into()
+        };
+        [Doubt::None, Doubt::Unchecked].into_iter().find(is_enough).unwrap_or(Doubt::HadFailed)
+    }
+
     /// The total weight if no probe of a new server had a result yet. At first all servers are new.
     pub(super) fn assumed_weight(&self) -> u64 {
         let weight = |server: &RealServer| {
@@ -208,7 +247,7 @@ impl VirtualServer {
             Some(Ordered::Draining { .. }) if server.alive => Some(0),
             // It may have connections from the time of an earlier daemon.
             Some(Ordered::Draining { .. } | Ordered::Weight(0)) if server.is_undecided() => Some(0),
-            _ if !server.alive || sorry => out,
+            _ if !server.alive && !server.is_last_resort || sorry => out,
             _ => Some(server.weight(plan)),
         };
         Some(Destination {

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use super::engine::Core;
 use super::io::Now;
 use super::plan::{CheckPlan, VsPlan};
-use super::server::{Check, Ordered, RealServer, VirtualServer};
+use super::server::{Check, Doubt, Ordered, RealServer, VirtualServer};
 use checkers::CheckId;
 use keepalived_conf::model::Command;
 use keepalived_conf::model::balancer::Service;
@@ -139,7 +139,7 @@ fn block(vs: &VirtualServer, p: usize) -> out::RealServer {
     let commands = [&settings.notify_up, &settings.notify_down];
     let keywords = ["notify_up", "notify_down"].into_iter().zip(commands);
     let script = |(keyword, command): (&str, &Option<Box<Command>>)| {
-        Some((keyword.to_owned(), command.as_ref()?.shown().join(" ")))
+        Some((keyword.to_owned(), command.as_ref()?.name().to_owned()))
     };
     out::RealServer {
         forwarding: method(settings.forwarding).to_owned(),
@@ -209,7 +209,7 @@ fn shown_order(order: Ordered, now: Now) -> out::Order {
 fn check(vs: &VirtualServer, check: &Check, details: &mut impl Details) -> out::Check {
     let mut shown = out::Check {
         kind: check.plan.keyword().to_owned(),
-        state: match (check.has_run, check.up) {
+        state: match (check.has_run, check.up && check.doubt == Doubt::None) {
             (false, _) => out::Health::Unknown,
             (true, true) => out::Health::Up,
             (true, false) => out::Health::Down,
@@ -243,7 +243,7 @@ fn settings(plan: &VsPlan) -> out::Settings {
     ];
     let flags = flags.into_iter().filter(|(flag, _)| model.scheduler_flags.contains(*flag));
     let script = |keyword: &str, command: Option<&Command>| {
-        command.map(|command| (keyword.to_owned(), command.shown().join(" ")))
+        command.map(|command| (keyword.to_owned(), command.name().to_owned()))
     };
     let scripts = [
         script("quorum_up", model.quorum_up.as_deref()),

@@ -166,7 +166,7 @@ impl fmt::Display for Event {
             }
             EventKind::CheckUnable { check, reason } => write!(
                 f,
-                "{check} of service {rs} of VS {vs} cannot judge and counts as if it were not there: \
+                "{check} of service {rs} of VS {vs} cannot run, and fails unless too few servers pass: \
                  {reason}"
             ),
             EventKind::ServerUp { cause: UpCause::Start, .. } => {
@@ -306,16 +306,13 @@ pub(super) fn quorum_cause(quorum: &Quorum, up: bool) -> String {
     format!("the servers that serve weigh {have}, needed {needed}")
 }
 
-/// Why a server by name is up again.
-pub(super) const BACK: &str = "its name stands for it again";
-
 pub(super) fn up_cause(cause: UpCause) -> String {
     match cause {
         UpCause::Check(check) => format!("{check} succeeded"),
         UpCause::Start => "it starts as up".to_owned(),
         UpCause::Reload => "the check that had failed is gone from the file".to_owned(),
-        UpCause::Name => BACK.to_owned(),
-        UpCause::Unable(check) => format!("{check} had failed and cannot judge any more"),
+        UpCause::Name => "its name stands for it again".to_owned(),
+        UpCause::Unable(check) => format!("{check} cannot run, and too few other servers pass"),
     }
 }
 

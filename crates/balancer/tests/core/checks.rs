@@ -1,7 +1,7 @@
 //! The state and the weight of a real server with one or several checks. The sequences named "as 2.2.7"
 //! were seen with Keepalived 2.2.7 on a kernel with IPVS.
 
-use standfast_balancer::core::{Input, Weight};
+use standfast_balancer::core::{CheckResult, Input, Weight};
 
 use crate::world::{World, rs, rs_with, vs, vs_on};
 use crate::{A, B, two};
@@ -116,5 +116,76 @@ fn ha_suspend_means_nothing_with_marks_as_2_2_7() {
         let world = World::new(&text(what));
         assert!(world.suspended.is_empty(), "{what}");
         assert_eq!(world.scripts.clone().plan(&text(what)).notes.len(), 1);
+    }
+}
+
+#[test]
+fn a_check_that_cannot_run_fails_unless_that_empties_the_pool() {
+    for more in ["", "alpha", "sorry_server 203.0.113.99 80"] {
+        let mut world = World::new(&two(more));
+        world.unable(A, 0);
+        assert!(world.servers().contains(&format!("{A} 1")), "no other server has passed yet");
+        world.told();
+        world.up(B, 0);
+        assert_eq!(world.servers(), [format!("{B} 1")], "{more}");
+        assert!(world.told().contains(&"run down 11".to_owned()));
+        world.down(B, 0);
+        assert_eq!(world.servers(), [format!("{A} 1")], "{more}");
+        assert!(!world.told().contains(&"run quorum_down".to_owned()));
+        let mut world = World::resumed(&two(more), &world.core.save(), world.now);
+        world.up(B, 0);
+        assert_eq!(world.servers(), [format!("{B} 1")], "{more}");
+        world.up(A, 0);
+        assert_eq!(world.servers().len(), 2);
+    }
+}
+
+#[test]
+fn a_check_that_cannot_run_does_not_cost_the_quorum() {
+    let mut world = World::new(&two("quorum 2\nsorry_server 203.0.113.99 80"));
+    world.up(B, 0);
+    world.unable(A, 0);
+    assert_eq!(world.servers(), [format!("{A} 1"), format!("{B} 1")]);
+}
+
+#[test]
+fn a_script_that_vanishes_for_all_servers_changes_nothing() {
+    const DEAD: &str = "203.0.113.13:80";
+    let mut world = World::new(&vs(&[11, 12, 13].map(|n| rs(n, "")).concat()));
+    world.up(A, 0);
+    world.up(B, 0);
+    world.down(DEAD, 0);
+    world.told();
+    for server in [A, B, DEAD] {
+        world.input(Input::Check { id: world.checks_of(server)[0], result: CheckResult::Skipped });
+    }
+    for server in [A, B, DEAD] {
+        world.unable(server, 0);
+        assert_eq!(world.servers(), [format!("{A} 1"), format!("{B} 1")]);
+    }
+    assert!(!world.told().iter().any(|line| line.starts_with("run ")));
+}
+
+#[test]
+fn a_server_that_fails_another_check_is_never_kept() {
+    let mut world = World::new(&vs(&rs_with(11, "", "TCP_CHECK {\n }\n PING_CHECK {\n }")));
+    world.down(A, 1);
+    world.unable(A, 0);
+    assert!(world.servers().is_empty());
+    world.up(A, 1);
+    assert_eq!(world.servers(), [format!("{A} 1")]);
+}
+
+#[test]
+fn beside_a_bad_response_it_is_down_but_the_table_is_not_emptied() {
+    for (more, left) in [("", A), ("sorry_server 203.0.113.99 80", "203.0.113.99:80")] {
+        let mut world = World::new(&two(more));
+        let result = CheckResult::Down { failure: "HTTP 503".into(), has_response: true };
+        world.input(Input::Check { id: world.checks_of(B)[0], result });
+        world.unable(A, 0);
+        assert!(world.told().contains(&"run down 11".to_owned()));
+        assert_eq!(world.servers(), [format!("{left} 1")]);
+        world.up(B, 0);
+        assert_eq!(world.servers(), [format!("{B} 1")]);
     }
 }

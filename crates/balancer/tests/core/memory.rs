@@ -1,7 +1,7 @@
 //! What a check knows belongs to what it asks: it survives another schedule, another place in the file
 //! and the end of the process. And what becomes of a check that cannot judge.
 
-use standfast_balancer::core::{CheckResult, Input, Weight};
+use standfast_balancer::core::Weight;
 
 use crate::world::{World, rs, rs_with, vs, vs_on};
 use crate::{A, B};
@@ -382,38 +382,4 @@ fn a_successor_without_alpha_lets_servers_without_a_result_in() {
     world.down(A, 0);
     let successor = World::resumed(&text(""), &world.core.save(), world.now);
     assert_eq!(successor.servers(), [format!("{B} 1")]);
-}
-
-#[test]
-fn a_check_that_cannot_judge_counts_as_if_it_were_not_there() {
-    let unable = |world: &mut World, n: usize| {
-        let id = world.checks_of(A)[n];
-        let result = CheckResult::Unable { reason: "no such file: /etc/ca.pem".into() };
-        world.input(Input::Check { id, result });
-    };
-    for body in ["", "alpha\n"] {
-        let checks = "TCP_CHECK {\n }\n PING_CHECK {\n }";
-        let mut world = World::new(&vs(&format!("{body}{}", rs_with(11, "", checks))));
-        world.up(A, 1);
-        world.down(A, 0);
-        assert!(world.servers().is_empty());
-        world.told_all();
-        unable(&mut world, 0);
-        assert_eq!(world.servers(), [format!("{A} 1")]);
-        let told = world.told_all();
-        assert_eq!(
-            told[..2],
-            [
-                "TCP_CHECK of service [203.0.113.11]:tcp:80 of VS [198.51.100.1]:tcp:80 cannot judge \
-                 and counts as if it were not there: no such file: /etc/ca.pem",
-                "Adding service [203.0.113.11]:tcp:80 to VS [198.51.100.1]:tcp:80",
-            ]
-        );
-        // The others count, and so does this one when it can judge again.
-        world.down(A, 1);
-        assert!(world.servers().is_empty());
-        world.up(A, 1);
-        world.down(A, 0);
-        assert!(world.servers().is_empty());
-    }
 }

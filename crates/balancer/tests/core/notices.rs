@@ -129,29 +129,6 @@ fn mail_about_the_quorum_has_keepalived_s_numbers() {
 }
 
 #[test]
-fn a_script_that_cannot_run_is_left_out() {
-    let misc = "MISC_CHECK {\n misc_path \"/refused\"\n }\n TCP_CHECK {\n }";
-    let world = World::new(&vs(&rs_with(11, "", misc)));
-    assert_eq!(world.checks_of(A).len(), 1);
-    let plan = world.scripts.clone().plan(&vs(&rs_with(11, "", misc)));
-    assert_eq!(plan.notes.len(), 1, "{:?}", plan.notes);
-}
-
-#[test]
-fn with_alpha_a_script_that_cannot_run_lets_nobody_in_and_takes_nobody_out() {
-    let text = |path: &str| {
-        vs(&rs_with(11, "", &format!("alpha\n MISC_CHECK {{\n misc_path {path}\n }}")))
-    };
-    let mut world = World::new(&text("/refused"));
-    assert!(world.servers().is_empty());
-    world.reload(&text("/check"));
-    world.up(A, 0);
-    assert_eq!(world.servers(), [format!("{A} 1")]);
-    world.reload(&text("/refused"));
-    assert_eq!(world.servers(), [format!("{A} 1")]);
-}
-
-#[test]
 fn the_snapshot_says_what_is_and_why() {
     let mut world = World::new(&two("quorum 2"));
     world.up(A, 0);
@@ -166,7 +143,7 @@ fn the_snapshot_says_what_is_and_why() {
     assert_eq!(b.cause, "TCP_CHECK: connection refused by 203.0.113.12:80");
     assert_eq!(
         b.scripts,
-        [("notify_up".into(), "up 12".into()), ("notify_down".into(), "down 12".into())]
+        [("notify_up".into(), "up".into()), ("notify_down".into(), "down".into())]
     );
     assert_eq!(b.checks[0].state, Health::Down);
     world.order(VS, A, Order::Drain { deadline: Some(secs(20)) }).unwrap();

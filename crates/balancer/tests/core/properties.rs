@@ -287,7 +287,8 @@ fn play(first: &[Option<Service>], steps: Vec<Step>, overlap: bool) {
             Step::Down(n) => {
                 if let Some(id) = nth(world.checks.keys().copied(), n) {
                     onlooker.results.insert(id, false);
-                    let result = CheckResult::Down { failure: "refused".into() };
+                    let result =
+                        CheckResult::Down { failure: "refused".into(), has_response: false };
                     world.input(Input::Check { id, result });
                 }
             }

@@ -37,7 +37,10 @@ fn one_result_among_forty_thousand_servers_touches_one_service() {
     for n in 0..results {
         let id = *world.checks.keys().nth(n * 200).expect("there are enough");
         world.core.handle(
-            Input::Check { id, result: CheckResult::Down { failure: "refused".into() } },
+            Input::Check {
+                id,
+                result: CheckResult::Down { failure: "refused".into(), has_response: false },
+            },
             world.now,
         );
         assert_eq!(world.core.take_changes().len(), 1);

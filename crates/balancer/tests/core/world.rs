@@ -214,7 +214,17 @@ impl World {
     /// The n-th check of a server fails.
     pub(crate) fn down(&mut self, server: &str, n: usize) {
         let id = self.checks_of(server)[n];
-        let result = CheckResult::Down { failure: format!("connection refused by {server}") };
+        let result = CheckResult::Down {
+            failure: format!("connection refused by {server}"),
+            has_response: false,
+        };
+        self.input(Input::Check { id, result });
+    }
+
+    /// The n-th check of a server cannot run.
+    pub(crate) fn unable(&mut self, server: &str, n: usize) {
+        let id = self.checks_of(server)[n];
+        let result = CheckResult::Unable { reason: "no such file: /etc/ca.pem".into() };
         self.input(Input::Check { id, result });
     }
 

@@ -26,8 +26,8 @@ pub(crate) const TESTS: &[Test] = &[
     ("misc_a_script_that_ignores_sigterm_is_killed", stubborn_script),
     ("misc_a_stopped_check_ends_its_script", stopped_check),
     ("misc_nothing_outlives_the_end", nothing_is_left),
-    ("misc_a_script_that_is_away_says_nothing", away),
-    ("misc_a_script_that_stays_away_keeps_nobody_out", away_for_good),
+    ("misc_a_script_that_stays_away_fails", away),
+    ("misc_another_kind_of_failure_is_reported", away_for_good),
     ("misc_without_descriptors_nobody_goes_down", no_descriptors),
     ("misc_a_signal_is_a_failure", signal),
     ("misc_runs_as_its_user", user),
@@ -217,7 +217,7 @@ fn nothing_is_left() {
     assert!(matches!(end, nix::sys::wait::WaitStatus::Signaled(_, Signal::SIGKILL, _)), "{end:?}");
 }
 
-/// A package upgrade takes it away and brings it back: no server goes, no weight changes.
+/// One missed run is a warning, and the next one a failure.
 fn away() {
     let script = Script::new("exit 7");
     run(async {
@@ -227,16 +227,13 @@ fn away() {
         let Change::LocalFailure(failure) = check.change().await else { panic!("not hindered") };
         let text = failure.to_string();
         assert!(text.starts_with("not started: ") && text.contains("does not exist"), "{text}");
-        check.looks(3).await;
+        assert!(check.down().await.starts_with("not started: "));
         script.says("exit 7");
-        check.looks(2).await;
-        assert!(check.events.try_recv().is_err(), "all is as before");
-        script.says("exit 1");
-        check.down().await;
+        check.up().await;
     });
 }
 
-/// As with Keepalived, where a script that cannot be executed exits with 0.
+/// The owner learns whether a check that is down can run.
 fn away_for_good() {
     let script = Script::new("exit 1");
     run(async {
@@ -244,10 +241,9 @@ fn away_for_good() {
         check.down().await;
         std::fs::remove_file(&script.path).unwrap();
         assert!(matches!(check.change().await, Change::LocalFailure(_)));
-        let text = check.up().await.to_string();
-        assert!(text.starts_with("counts as fine, cannot be judged: not started: "), "{text}");
-        let last = check.checkers.status(ID).unwrap().last.unwrap().1.unwrap().to_string();
-        assert!(last.starts_with("counts as fine, cannot be judged: "), "{last}");
+        assert!(check.down().await.starts_with("not started: "));
+        script.says("exit 1");
+        assert_eq!(check.down().await, "exit status 1, wanted 0");
     });
 }
 
@@ -288,7 +284,7 @@ fn user() {
         match Watched::new(kind, often()).change().await {
             Change::Up(_) => {}
             // In a user namespace with one user there is nobody to become.
-            Change::LocalFailure(failure) if failure.to_string().contains("only root may") => {
+            Change::Down { failure, .. } if failure.to_string().contains("only root may") => {
                 eprintln!("NOT TESTED: no other users here: {failure}");
             }
             other => panic!("{other:?}"),

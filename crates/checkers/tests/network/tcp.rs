@@ -156,11 +156,9 @@ fn foreign_address() {
             failure.to_string(),
             "cannot bind to our address: Cannot assign requested address for 127.0.0.1:8000"
         );
-        // Told once, tried again, and when the address comes all is well without a word: the
-        // server was up all the time.
+        assert!(check.down().await.starts_with("cannot bind to our address"));
         ip("address add 198.51.100.1/32 dev lo");
-        check.looks(2).await;
-        assert!(check.events.try_recv().is_err());
+        check.up().await;
     });
 }
 
@@ -177,9 +175,8 @@ fn interface() {
         let down = Watched::new(by("left"), often()).down().await;
         assert!(down.contains("127.0.0.1:8000"), "{down}");
         let mut check = Watched::new(by("absent"), often());
-        let Change::LocalFailure(failure) = check.change().await else { panic!("not hindered") };
         assert_eq!(
-            failure.to_string(),
+            check.down().await,
             "cannot bind to the interface: No such device for 127.0.0.1:8000"
         );
     });

@@ -168,6 +168,7 @@ fn the_past_before_a_restart_is_shown() {
         address: None,
         peer: None,
         repeated: 0,
+        public: true,
         what: What::Event(Record {
             seq: 7,
             time: Timestamp::from_micros(NOW.micros - 60_000_000),

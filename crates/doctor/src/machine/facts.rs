@@ -85,10 +85,6 @@ pub struct Facts {
     pub edited: Vec<&'static str>,
     /// Enabled services of any name, each with one of the four that its administrator has made it need: the service or its program.
     pub tied: Vec<(String, &'static str)>,
-    /// The commands of keepalived.conf and the scripts that they name: what to call each, and its text, which is never shown.
-    pub script_texts: Vec<(String, String)>,
-    /// Services of the originals whose names are only aliases of ours.
-    pub aliases: Vec<&'static str>,
     /// HAProxy itself is installed.
     pub has_haproxy: bool,
     /// Certificates that the proxy shows.

@@ -5,7 +5,6 @@ mod balancing;
 pub mod facts;
 mod kernel;
 mod network;
-mod orders;
 mod programs;
 mod proxy;
 mod routing;

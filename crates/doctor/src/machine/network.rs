@@ -67,7 +67,7 @@ fn closed_to_bfd(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         let what = format!("the firewall drops the fast takeover at UDP port {port}: {place}");
         let why = "If this node dies as MASTER, it is missed by its adverts, as with Keepalived, and not after 0.2 s. \
                    Open the port to the other nodes in the firewall's files, or to everybody with one of these \
-                   commands. `vrrp_fast_takeover off` does without.";
+                   commands. Or remove `fast_takeover`.";
         tell(*port, Complaint::advice("firewall-slows-takeover", what, why));
     }
 }

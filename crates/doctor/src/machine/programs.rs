@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use keepalived_conf::model::Tracks;
 
 use super::facts::Program;
-use super::{Complaint, Facts, Subject, orders};
+use super::{Complaint, Facts, Subject};
 
 /// The service of the original program, and ours.
 const SERVICES: [(&str, &str); 2] = [("keepalived", "standfast"), ("haproxy", "standfast-proxy")];
@@ -300,21 +300,8 @@ fn left_behind(facts: &Facts, used: &str, former: &str, found: &mut Vec<Complain
     still_needed(facts, used, former, found);
 }
 
-/// Units and scripts that depend on the `former` service.
+/// Units that depend on the `former` service.
 fn still_needed(facts: &Facts, used: &str, former: &str, found: &mut Vec<Complaint>) {
-    let is_same = facts.aliases.iter().any(|alias| [used, former].contains(alias));
-    let is_misled =
-        |text| !is_same && orders::are_given(text, former) && !orders::are_given(text, used);
-    if let Some((script, _)) = facts.script_texts.iter().find(|(_, text)| is_misled(text)) {
-        found.push(
-            Complaint::warning(
-                "orders-another-service",
-                format!("{script} gives orders to {former}.service, which {used}.service has replaced"),
-                "A stop or a reload does nothing: a check that gives up the virtual IP in this way keeps it. A start ends the other service.",
-            )
-            .mend(format!("in that script, or its line of keepalived.conf: write {used} for {former}")),
-        );
-    }
     let mut tied = facts.tied.iter().filter(|(service, _)| service != former);
     if let Some((service, _)) = tied.find(|(_, needed)| *needed == former) {
         found.push(
@@ -331,7 +318,7 @@ fn still_needed(facts: &Facts, used: &str, former: &str, found: &mut Vec<Complai
 pub(super) fn scripts(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
     for script in &subject.facts.scripts {
         let complaint = if script.is_fatal {
-            let why = "It is not run. A check guards nothing. A notification tells nobody.";
+            let why = "It is not run. If it is a tracked check, this node is unfit.";
             Complaint::error("script-not-runnable", script.problem.clone(), why)
         } else {
             let why = "It runs, but not as it should.";

@@ -321,27 +321,6 @@ fn our_names_of_services_are_found_on_the_way_back() {
 }
 
 #[test]
-fn a_script_that_stops_the_former_service_is_found() {
-    for (service, is_ours, stopped, is_told) in [
-        ("standfast", true, "keepalived", true),
-        ("standfast", true, "keepalived standfast", false),
-        ("standfast", true, "standfast", false),
-        ("keepalived", true, "standfast", true),
-        ("keepalived", false, "standfast", true),
-        ("keepalived", false, "keepalived", false),
-    ] {
-        let service = Some(service.to_owned());
-        let programs = vec![Program { role: "keepalived", is_ours, service, ..Program::default() }];
-        let text = format!("pidof nginx || systemctl stop {stopped}");
-        let facts = Facts { programs, script_texts: vec![("/c.sh".to_owned(), text)], ..healthy() };
-        let said = names(&facts, VRRP, None);
-        assert_eq!(said.contains(&"orders-another-service"), is_told, "{stopped}");
-        let facts = Facts { aliases: vec!["keepalived"], ..facts };
-        assert!(!names(&facts, VRRP, None).contains(&"orders-another-service"));
-    }
-}
-
-#[test]
 fn a_daemon_with_an_empty_file_is_not_fine() {
     let service = Some("standfast".to_owned());
     let programs =

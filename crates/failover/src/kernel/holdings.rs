@@ -172,7 +172,7 @@ impl KernelState {
         if let Some(slot) = self.slots.get_mut(&owner) {
             slot.held = true;
             // An address of the machine becomes a virtual one if the router is its owner no more.
-            let of_the_machine = slot.holding.of_the_machine;
+            let of_the_machine = slot.holding.may_be_the_machines();
             let is_settled = |it: &Piece| !it.is_missing() && (of_the_machine || !it.stood_before);
             let mut places: HashMap<Key, Vec<usize>> = HashMap::new();
             for (index, piece) in old.pieces.iter().enumerate() {

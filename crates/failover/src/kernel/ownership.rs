@@ -1,5 +1,6 @@
 //! Determines who added an object in the kernel. Objects that existed before us or were added by
-//! others are never removed, except for virtual addresses, which only the MASTER may have.
+//! others are never removed, except for virtual addresses, which only the MASTER may have,
+//! whatever its priority is ([`KernelState::stays`] has the exceptions).
 //!
 //! Addresses carry our mark where the kernel supports it (since 5.18), routes and rules carry our
 //! protocol number unless the configuration sets another. Objects without a mark are recorded in
@@ -8,9 +9,12 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use keepalived_conf::model::Address;
 use netlink::{Link, LinkFlags, ROUTE_PROTO};
 
 use super::form::{Form, Key};
+use super::holdings::Slot;
+use super::hops::is_link_local;
 use super::{KernelState, Owner};
 use crate::announce::speakers;
 use crate::plan::Holding;
@@ -63,18 +67,36 @@ impl KernelState {
     /// would answer for the MASTER. Also a virtual route or rule with a private protocol number.
     pub(super) fn must_go(&self, form: &Form, holding: &Holding) -> bool {
         let Form::Address(address) = form else {
-            return self.is_ours(form) || (!holding.of_the_machine && has_private_protocol(form));
+            return self.is_ours(form) || (!holding.is_static && has_private_protocol(form));
         };
-        let is_there = self.addresses.get(address).is_some();
-        let is_virtual = || !holding.of_the_machine || self.is_on_vmac(address, holding);
-        self.is_ours(form) || (is_there && is_virtual() && !self.is_by_mistake(address, holding))
+        self.is_ours(form) || self.addresses.get(address).is_some() && !self.stays(address, holding)
     }
 
-    /// No network configuration puts an address on a VMAC, not even that of an owner.
-    fn is_on_vmac(&self, address: &netlink::Address, holding: &Holding) -> bool {
-        let on_vmacs = holding.addresses.iter().filter(|it| it.vmac.is_some());
-        let mut devices = on_vmacs.filter_map(|it| it.device());
-        devices.any(|name| self.index_of(name) == Some(address.ifindex))
+    /// Whether an address that we have not added belongs to the machine: the file lists it as a static one, or the
+    /// machine would be cut off without it, because it is the primary address of the instance's interface.
+    fn stays(&self, address: &netlink::Address, holding: &Holding) -> bool {
+        let interface = holding.interface.as_deref().and_then(|name| self.index_of(name));
+        let is_primary = || match address.ip {
+            IpAddr::V4(_) => self.is_first(address),
+            // IPv6 has no primary address, and a router needs no global one of its own.
+            IpAddr::V6(_) => holding.is_owner && self.is_only_of_its_scope(address),
+        };
+        let statics = self.slots.get(&Owner::Static).map(|slot| &slot.holding.addresses);
+        let is_listed = |it: &Address| {
+            it.ip() == address.ip
+                && it.device().and_then(|name| self.index_of(name)) == Some(address.ifindex)
+        };
+        holding.is_static
+            || interface == Some(address.ifindex) && is_primary()
+            || statics.is_some_and(|all| all.iter().any(is_listed))
+    }
+
+    /// Whether all IPv6 addresses of this scope on its interface are virtual ones.
+    fn is_only_of_its_scope(&self, address: &netlink::Address) -> bool {
+        let is_alike =
+            |ip: &IpAddr| ip.is_ipv6() && is_link_local(ip) == is_link_local(&address.ip);
+        let all = self.addresses.of(address.ifindex).map(|it| it.ip);
+        all.filter(is_alike).all(|ip| ip == address.ip || self.is_virtual(ip))
     }
 
     /// The virtual addresses that others have set, with any prefix, while no router holds them. Only where neighbours
@@ -87,13 +109,9 @@ impl KernelState {
         let slot = self.slots.get(&owner).filter(|it| !it.held);
         let Some(holding) = slot.map(|slot| &slot.holding) else { return Vec::new() };
         let is_stray = |there: &netlink::Address| {
-            // A killed Keepalived may have left such an address. Network managers add a broadcast address.
-            let is_additional =
-                || there.ip.is_ipv4() && there.broadcast.is_none() && !self.is_first(there);
             !there.is_ours()
-                && (!holding.of_the_machine || is_additional())
                 && !self.held.contains_key(&Key::of_address(there))
-                && !self.is_by_mistake(there, holding)
+                && !self.stays(there, holding)
         };
         let answers = |link: &&Link| !link.flags.intersects(LinkFlags::NOARP | LinkFlags::LOOPBACK);
         let mut found = Vec::new();
@@ -106,14 +124,6 @@ impl KernelState {
             }
         }
         found
-    }
-
-    /// Whether an address must be the machine's own, listed as a virtual one by mistake: the first IPv4 address
-    /// of the interface by which the instance speaks. Any other interface may have virtual addresses only, and
-    /// the kernel lists IPv6 addresses in another order.
-    fn is_by_mistake(&self, address: &netlink::Address, holding: &Holding) -> bool {
-        let speaks_here = holding.interface.as_deref().and_then(|name| self.index_of(name));
-        speaks_here == Some(address.ifindex) && self.is_first(address)
     }
 
     fn is_first(&self, address: &netlink::Address) -> bool {
@@ -158,14 +168,14 @@ impl KernelState {
             return;
         }
         for &(owner, index) in self.held.get(&Key::of_address(address)).into_iter().flatten() {
-            let Some(slot) = self.slots.get_mut(&owner) else { continue };
-            let of_the_machine = slot.holding.of_the_machine;
-            let Some(piece) = slot.pieces.get_mut(index).filter(|piece| piece.ours) else {
-                continue;
-            };
+            let stays = self.slots.get(&owner).is_some_and(|Slot { holding, .. }| {
+                holding.may_be_the_machines() && self.stays(address, holding)
+            });
+            let piece = self.slots.get_mut(&owner).and_then(|slot| slot.pieces.get_mut(index));
+            let Some(piece) = piece.filter(|piece| piece.ours) else { continue };
             // The machine's network configuration has taken over its own address. A virtual address
             // stays ours, whoever changes it.
-            piece.stood_before = self.marks && of_the_machine;
+            piece.stood_before = self.marks && stays;
             piece.ours = !piece.stood_before;
             self.unmarked_changed = true;
         }

@@ -199,7 +199,7 @@ impl KernelState {
             });
         self.hops_changed |= narrows;
         let Some(slot) = self.slots.get(&owner) else { return };
-        let of_the_machine = slot.holding.of_the_machine;
+        let of_the_machine = slot.holding.may_be_the_machines();
         let ours = match &answer {
             Ok(()) => true,
             Err(_) if exists => self.must_go(&form, &slot.holding),

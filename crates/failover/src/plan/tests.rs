@@ -222,13 +222,14 @@ fn the_interfaces_of_rules_count() {
 }
 
 #[test]
-fn a_script_that_cannot_run_is_told_and_tracks_nothing() {
+fn a_script_that_cannot_run_is_told_and_needed() {
     let (_, plan) = plan_of(
         &("vrrp_script chk {\n script /nonexistent/check\n}\n".to_owned()
             + &instance(" track_script {\n chk\n }")),
     );
-    assert_eq!(tracks(&plan).len(), 1);
-    assert!(plan.worker.scripts.is_empty());
+    let needs: Vec<_> = plan.engine.needs.iter().map(|it| (it.kind, &*it.name)).collect();
+    assert_eq!(needs, [(TrackKind::Interface, "eth0"), (TrackKind::Script, "chk")]);
+    assert!(plan.worker.scripts.is_empty() && plan.unrunnable.len() == 1);
     assert!(plan.notices.iter().any(|n| n.contains("chk")), "{:?}", plan.notices);
 }
 

@@ -61,7 +61,7 @@ impl Sockets {
         let notices = taken.filter_map(|(token, _)| hops_of(*token)).map(|hops| {
             let port = hops.port();
             let effect = match hops {
-                Hops::Private => "no fast takeover; `vrrp_fast_takeover off` does without",
+                Hops::Private => "`fast_takeover on` has no effect",
                 Hops::Single | Hops::Multiple => "its BFD sessions stay down",
             };
             format!("another program has UDP port {port} (`ss -ulpn sport = {port}`): {effect}")

@@ -426,27 +426,27 @@ pub(crate) fn no_accept_holds_for_a_master_alone() {
     }
 }
 
-/// The role dies while `notify_backup` holds up `notify_master`.
-pub(crate) fn scripts_that_wait_outlive_the_role() {
+/// `notify_backup` still runs when the node becomes MASTER.
+pub(crate) fn notify_master_waits_for_no_script() {
     let directory = tempfile::tempdir().unwrap();
     let told = directory.path().join("told");
-    let script = |then: &str| format!("\"/bin/sh -c 'echo {then} >> {}'\"", told.display());
+    // It ends only after `notify_master` has run.
+    let wait =
+        format!("for i in `seq 400`; do test -e {} && break; sleep 0.01; done", told.display());
+    let script = |first: &str, word: &str| {
+        format!("\"/bin/sh -c '{first}; echo {word} >> {}'\"", told.display())
+    };
     let scripts = format!(
-        " notify_backup \"/bin/sleep 4\"\n notify_master {}\n notify_stop {}\n version 3",
-        script("master"),
-        script("stop")
+        " notify_backup {}\n notify_master {}\n version 3",
+        script(&wait, "backup"),
+        script("true", "master")
     );
-    let text = instance("A", 51, "198.51.100.100/24").replace(" version 3", &scripts);
-    let mut node = Node::start(&text);
+    let mut node =
+        Node::start(&instance("A", 51, "198.51.100.100/24").replace(" version 3", &scripts));
     node.await_address("198.51.100.100", true);
-    // The answer comes in a later turn than the takeover.
-    node.order(&ToRole::ReloadRefused { reason: String::new() }, &[]);
-    node.await_word(&FromRole::RefusalNoted);
-    node.crash(&text);
-    node.await_word(&FromRole::Ready);
     node.order(&ToRole::Stop, &[]);
     node.await_end();
-    assert_eq!(std::fs::read_to_string(told).unwrap(), "master\nstop\n");
+    assert_eq!(std::fs::read_to_string(told).unwrap(), "master\nbackup\n");
 }
 
 /// The kernel removes them with the address, which is put back without a transition.

@@ -2,7 +2,7 @@
 
 use http::{Head, list, url};
 use sample::Format;
-use sample::pattern::Regex;
+use sample::pattern::{Regex, TooManySteps};
 
 use super::edit::{Message, Refused, edit, grown};
 use super::{Action, Row, action};
@@ -45,7 +45,11 @@ pub(super) static ROWS: &[Row] = &[
         // Names are in lower case by then, which an expression must say itself.
         let names = context.patterns(&method, method != "reg", name)?;
         edit(move |message| {
-            message.head().retain(|name, _| !names.matches_text(name));
+            let mut searched = Ok(());
+            message.head().retain(|name, _| {
+                !names.matches_text(name).inspect_err(|it| searched = Err(*it)).unwrap_or(false)
+            });
+            message.inputs().checked(searched);
             Ok(())
         })
     }),
@@ -90,7 +94,10 @@ fn replace(context: &mut Context<'_>, args: &mut Args<'_>, parts: bool) -> Resul
         let with = message.text(&format);
         for index in 0..message.head().len() {
             let new = replaced(message.head(), index, name.as_bytes(), &regex, &with, parts);
-            let Some((new, more)) = new else { continue };
+            let Some((new, more)) = new.transpose().and_then(|it| message.inputs().checked(it))
+            else {
+                continue;
+            };
             if !message.has_room(more)? {
                 break;
             }
@@ -102,13 +109,23 @@ fn replace(context: &mut Context<'_>, args: &mut Args<'_>, parts: bool) -> Resul
 }
 
 /// Gives all fields of that name that match another value; `parts`: each part between commas.
-pub fn replace_fields(head: &mut Head, name: &[u8], regex: &Regex, with: &[u8], parts: bool) {
+///
+/// # Errors
+/// The regular expression gave up.
+pub fn replace_fields(
+    head: &mut Head,
+    name: &[u8],
+    regex: &Regex,
+    with: &[u8],
+    parts: bool,
+) -> Result<(), TooManySteps> {
     for index in 0..head.len() {
-        if let Some((new, _)) = replaced(head, index, name, regex, with, parts) {
+        if let Some((new, _)) = replaced(head, index, name, regex, with, parts)? {
             head.replace(index, &new);
             url::follow_host(head, name);
         }
     }
+    Ok(())
 }
 
 /// The new value of a field, if it has that name and matches, and by how much it is longer.
@@ -119,21 +136,20 @@ fn replaced(
     regex: &Regex,
     with: &[u8],
     parts: bool,
-) -> Option<(Vec<u8>, usize)> {
-    let (found, value) = head.fields().nth(index)?;
-    if !found.eq_ignore_ascii_case(name) {
-        return None;
-    }
-    let replace = |value: &[u8]| regex.replace_all_of(value, with);
+) -> Result<Option<(Vec<u8>, usize)>, TooManySteps> {
+    let field = head.fields().nth(index).filter(|(found, _)| found.eq_ignore_ascii_case(name));
+    let Some((_, value)) = field else { return Ok(None) };
     let new = if parts {
         // What is replaced loses the space round it, as in HAProxy.
-        let parts = list::parts(value);
-        let parts: Vec<_> =
-            parts.map(|part| replace(part.trim_ascii()).unwrap_or_else(|| part.to_vec())).collect();
-        parts.join(&b","[..])
+        let parts = list::parts(value).map(|part| {
+            Ok(regex.replace_all_of(part.trim_ascii(), with)?.unwrap_or_else(|| part.to_vec()))
+        });
+        Some(parts.collect::<Result<Vec<_>, _>>()?.join(&b","[..]))
     } else {
-        replace(value)?
+        regex.replace_all_of(value, with)?
     };
-    let more = grown(value, &new);
-    Some((new, more))
+    Ok(new.map(|new| {
+        let more = grown(value, &new);
+        (new, more)
+    }))
 }

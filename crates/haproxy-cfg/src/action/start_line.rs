@@ -97,7 +97,8 @@ fn replace(context: &mut Context<'_>, args: &mut Args<'_>, part: Part) -> Result
         if part != Part::Uri && has_no_path(message.head()) {
             return Ok(());
         }
-        match regex.replace_all_of(part.of(message.head()), &with) {
+        let new = regex.replace_all_of(part.of(message.head()), &with);
+        match message.inputs().checked(new).flatten() {
             Some(new) => put(message, part, &new),
             None => Ok(()),
         }

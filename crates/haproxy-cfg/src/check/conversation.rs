@@ -25,6 +25,19 @@ impl Conversation {
     }
 }
 
+impl PartialEq for Conversation {
+    /// The protocol decides all but the bytes that are sent.
+    fn eq(&self, other: &Self) -> bool {
+        let is_same = |steps: (&Step, &Step)| match steps {
+            (Step::Send(one), Step::Send(two)) => one == two,
+            _ => true,
+        };
+        self.protocol == other.protocol
+            && self.steps.len() == other.steps.len()
+            && self.steps.iter().zip(&other.steps).all(is_same)
+    }
+}
+
 /// One step of a conversation.
 #[derive(Clone, Debug)]
 pub enum Step {
@@ -81,17 +94,17 @@ pub(super) fn expect_or(refused: Status, judge: fn(&[u8], bool) -> Judgement) ->
 
 /// The wanted answer.
 pub(super) fn good(info: impl Into<String>) -> Judgement {
-    Some(Ok(Verdict::new(Status::L7Ok).info(info)))
+    Some(Ok(Verdict::new(Status::L7Ok).quote(&info.into())))
 }
 
 /// An answer of this protocol that says no.
 pub(super) fn refusal(info: impl Into<String>) -> Judgement {
-    Some(Err(Verdict::new(Status::L7Status).info(info)))
+    Some(Err(Verdict::new(Status::L7Status).quote(&info.into())))
 }
 
 /// Not an answer of this protocol, or one that cannot be used.
 pub(super) fn invalid(info: impl Into<String>) -> Judgement {
-    Some(Err(Verdict::new(Status::L7Response).info(info)))
+    Some(Err(Verdict::new(Status::L7Response).quote(&info.into())))
 }
 
 /// The first line, up to a NUL.

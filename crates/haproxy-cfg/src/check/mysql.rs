@@ -70,7 +70,7 @@ fn packet(input: &[u8]) -> Option<(&[u8], &[u8])> {
 fn greeting(input: &[u8], _ended: bool) -> Judgement {
     match packet(input)?.0 {
         [0xff, low, high, message @ ..] => {
-            let verdict = Verdict::new(Status::L7Status).info(first_line(message));
+            let verdict = Verdict::new(Status::L7Status).quote(&first_line(message));
             Some(Err(verdict.code(u16::from_le_bytes([*low, *high]).into())))
         }
         [] | [0xff, ..] => invalid(""),
@@ -81,7 +81,7 @@ fn greeting(input: &[u8], _ended: bool) -> Judgement {
 /// The answer to the login comes after the greeting, in which the version stands.
 fn answer(input: &[u8], ended: bool) -> Judgement {
     let (first, rest) = packet(input)?;
-    Some(greeting(rest, ended)?.map(|verdict| verdict.info(version(first))))
+    Some(greeting(rest, ended)?.map(|verdict| verdict.info("").quote(&version(first))))
 }
 
 /// After the version of the protocol a greeting has that of the server.

@@ -50,7 +50,7 @@ fn answer(mut input: &[u8], ended: bool, several_lines: bool) -> Judgement {
             return invalid(first_line(line));
         };
         let verdict = |status| {
-            Verdict::new(status).code(number).info(first_line(line.get(4..).unwrap_or_default()))
+            Verdict::new(status).code(number).quote(&first_line(line.get(4..).unwrap_or_default()))
         };
         match (number, is_last) {
             (200..=299, true) => return Some(Ok(verdict(Status::L7Ok))),

@@ -55,7 +55,7 @@ pub struct AuthRequest {
 }
 
 /// Where a value comes from.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum Set {
     /// `set-var`
     Expression(Expression),

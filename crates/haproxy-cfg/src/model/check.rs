@@ -11,7 +11,7 @@ use super::server::Server;
 pub use crate::check::{CheckKind, Conversation, ConversationStep};
 
 /// What is asked of the servers of a backend.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Checks {
     /// The kind.
     pub kind: CheckKind,
@@ -55,7 +55,7 @@ impl Checks {
 }
 
 /// One line of `http-check` or `tcp-check`.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Step {
     /// What is done.
     pub action: StepAction,
@@ -64,7 +64,7 @@ pub struct Step {
 }
 
 /// What a step does.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum StepAction {
     /// `connect`
     Connect(Box<Connect>),
@@ -83,7 +83,7 @@ pub enum StepAction {
 }
 
 /// `connect`: what differs from the server line.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Connect {
     /// `default`: as the server line says.
     pub default: bool,
@@ -108,7 +108,7 @@ pub struct Connect {
 }
 
 /// A request of `http-check send`.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct HttpRequest {
     /// `meth`
     pub method: String,
@@ -136,7 +136,7 @@ impl Default for HttpRequest {
 }
 
 /// `expect`
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Expect {
     /// `!`
     pub negated: bool,
@@ -153,7 +153,7 @@ pub struct Expect {
 }
 
 /// What is expected.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum Expected {
     /// `status`: ranges.
     Status(Vec<(u16, u16)>),
@@ -183,6 +183,20 @@ pub enum Wanted {
     Fixed(sample::pattern::Patterns),
     /// `name-lf`, `value-lf`: text that is made at each check, and how it is compared.
     Made(sample::pattern::Method, Format),
+}
+
+impl PartialEq for Wanted {
+    fn eq(&self, other: &Self) -> bool {
+        let keys = |patterns: &sample::pattern::Patterns| {
+            let entries = patterns.lists().flat_map(|list| list.entries());
+            entries.map(|entry| entry.key.clone()).collect::<Vec<_>>()
+        };
+        match (self, other) {
+            (Self::Fixed(a), Self::Fixed(b)) => a.method() == b.method() && keys(a) == keys(b),
+            (Self::Made(a, one), Self::Made(b, two)) => a == b && one == two,
+            _ => false,
+        }
+    }
 }
 
 /// When and how one server is checked.
@@ -224,6 +238,35 @@ pub struct ServerCheck {
     pub via_socks4: bool,
     /// `agent-check`
     pub agent: Option<Agent>,
+}
+
+impl ServerCheck {
+    /// The settings that decide the result of a check, without its schedule. All fields are named, so that a new one
+    /// needs a decision.
+    pub fn probe(&self) -> impl PartialEq {
+        let Self {
+            enabled,
+            port,
+            address,
+            tls,
+            sni,
+            auto_sni,
+            alpn,
+            protocol,
+            send_proxy,
+            via_socks4,
+            // `Proxy::checks_of` returns it.
+            section: _,
+            interval: _,
+            fast: _,
+            down: _,
+            rise: _,
+            fall: _,
+            moved_from: _,
+            agent: _,
+        } = self;
+        (enabled, port, address, tls, sni, auto_sni, alpn, protocol, send_proxy, via_socks4)
+    }
 }
 
 impl Default for ServerCheck {

@@ -1,6 +1,5 @@
 //! `global`: the process.
 
-use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -51,8 +50,6 @@ pub struct Global {
     pub threads: Option<u32>,
     /// `set-dumpable`: a crash may write the memory of the process to a file.
     pub core_dumps: bool,
-    /// `insecure-fork-wanted`. Programs are started without it too.
-    pub wants_forks: bool,
     /// `insecure-setuid-wanted`
     pub wants_setuid: bool,
     /// `ulimit-n`
@@ -154,9 +151,6 @@ pub struct Global {
     pub lua_files: Vec<(PathBuf, Vec<String>, bool, Span)>,
     /// What those files registered; `None`: there are none.
     pub scripts: Option<Arc<lua::Scripts>>,
-    /// Digests of the scripts with their arguments, of the files that they read while they are loaded, and of the names of
-    /// the actions that rules call. A reload tells by them whether the scripts have changed.
-    pub lua_digests: BTreeSet<u64>,
     /// `close-spread-time`: clients are sent away within this time, not all at once; [`Duration::MAX`]: they may
     /// stay.
     pub close_spread: Option<Duration>,

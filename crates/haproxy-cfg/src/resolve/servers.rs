@@ -150,15 +150,24 @@ pub(super) fn tracked(context: &mut Context<'_>, config: &Config) {
             wrong(context, Consistency::Undefined, server.place, message);
         }
         if let CheckKind::External { .. } = proxy.checks.kind
-            && !config.global.external_check
+            && let Some(keyword) = config.global.missing_for_external_checks()
             && proxy.servers.iter().any(|server| server.check.enabled)
         {
             let message = format!(
-                "Proxy '{}' : 'option external-check' needs 'external-check' in the global section",
+                "Proxy '{}' : 'option external-check' needs '{keyword}' in the global section",
                 proxy.name
             );
             context.findings.push(Finding::error(Usage::Misplaced, message).at(proxy.place, ""));
         }
+    }
+}
+
+impl crate::model::Global {
+    /// The keyword that is missing here for `option external-check`.
+    pub fn missing_for_external_checks(&self) -> Option<&'static str> {
+        let needed =
+            [("external-check", self.external_check), ("insecure-fork-wanted", self.lua.may_fork)];
+        needed.into_iter().find(|(_, is_set)| !is_set).map(|(keyword, _)| keyword)
     }
 }
 

@@ -106,7 +106,7 @@ impl CheckerKind {
             }
             Self::Dns(dns) => format!("{} at {}", dns.name, dns.target),
             Self::Misc(misc) => misc.script.as_ref().map_or_else(
-                || crate::arguments::masked(misc.command.program()),
+                || misc.command.name().to_owned(),
                 |script| script.program.display().to_string(),
             ),
             Self::File(file) => file.file.to_string(),
@@ -273,7 +273,8 @@ impl Context<'_> {
     fn ping(&mut self, block: &Item, common: &mut Common) -> CheckerKind {
         for item in block.items().iter().filter(|item| &*item.keyword == "bindto") {
             Language::NoEffect
-                .advice("`bindto` has no effect in a PING_CHECK, as in Keepalived")
+                .warning("`bindto` has no effect in a PING_CHECK, as in Keepalived")
+                .unnoticed()
                 .at(item.keyword.span, "the kernel chooses our address")
                 .report_to(self);
         }

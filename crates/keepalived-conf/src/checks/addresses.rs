@@ -216,13 +216,12 @@ fn interfaces_of(instance: &Instance) -> impl Iterator<Item = (&str, Span)> {
 fn static_interfaces(model: &Model) -> impl Iterator<Item = (&str, Span)> {
     let devices = model.static_addresses.iter().filter_map(|address| address.dev.as_ref());
     let routes = model.static_routes.iter().flat_map(interfaces_of_route);
-    let rules = model.static_rules.iter().filter(|rule| rule.track_group.is_some());
+    let rules = model.static_rules.iter();
     devices.map(|name| (&**name, name.span)).chain(routes).chain(rules.flat_map(interfaces_of_rule))
 }
 
-/// A rule can be set without its interfaces: they are needed only where it is tracked.
 fn interfaces_of_rule(rule: &Rule) -> impl Iterator<Item = (&str, Span)> {
-    rule.interfaces().filter(|_| !rule.no_track).map(|name| (name, rule.span))
+    rule.interfaces().map(|name| (name, rule.span))
 }
 
 fn interfaces_of_route(route: &Route) -> impl Iterator<Item = (&str, Span)> {

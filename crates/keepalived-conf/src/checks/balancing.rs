@@ -68,7 +68,7 @@ fn missing_interfaces(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
             {
                 Addresses::NoInterface
                     .warning(format!("there is no interface {name} for `bind_if`"))
-                    .at(server.span.0, "until there is, its check has no result")
+                    .at(server.span.0, "until there is, its check fails")
                     .help(
                         "Keepalived ignores `bind_if` in PING_CHECK and UDP_CHECK; here it counts",
                     )

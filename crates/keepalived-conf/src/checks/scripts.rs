@@ -39,7 +39,7 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
         }
         if program.contains('/') && !program.starts_with('/') {
             Scripts::Relative
-                .warning(format!("{} is a relative path", crate::arguments::masked(program)))
+                .warning(format!("{program} is a relative path"))
                 .at(command.span, "depends on where the daemon is started; for a service that is /")
                 .help("write its full path")
                 .report_to(found);

@@ -5,7 +5,6 @@ use std::collections::HashMap;
 use findings::source::Span;
 
 use super::Subject;
-use crate::arguments::{file_of_secret, names_file};
 use crate::diagnostic::{Diagnostic, IntoDiagnostic, Setup};
 use crate::model::Family;
 use crate::model::vrrp::{Auth, HmacMode, Transport, Version};
@@ -142,7 +141,7 @@ fn tokens(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
         if let Some(why) = subject.environment.token(path)
             && let Some(item) = first(&subject.tree.items, keyword)
         {
-            let help = match names_file(&path.to_string_lossy()) {
+            let help = match path.is_absolute() {
                 // Writing over it would leave its mode as it is, and lock out whoever has the token.
                 true if subject.environment.mode(path).is_some() => {
                     "it needs mode 600 or 640, and 32 to 64 characters, as `openssl rand -hex 32` prints".to_owned()
@@ -151,7 +150,7 @@ fn tokens(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
                 false => format!("put the token into a file: `{keyword} /etc/keepalived/FILE`"),
             };
             Setup::UnusableToken
-                .warning(format!("{} holds no token: {why}", file_of_secret(path)))
+                .warning(format!("{} holds no token: {why}", path.display()))
                 .at(item.arg(0).map_or(item.keyword.span, |word| word.span), "")
                 .help(help)
                 .report_to(found);

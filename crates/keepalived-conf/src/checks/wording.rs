@@ -5,7 +5,7 @@ use findings::meant::ascii_twin;
 use super::Subject;
 use crate::diagnostic::{Diagnostic, IntoDiagnostic, Wording};
 use crate::keywords::{self, BlockId, Content, Value};
-use crate::parser::child;
+use crate::nesting::child;
 use crate::tree::{Item, Token};
 
 pub(super) fn check(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {

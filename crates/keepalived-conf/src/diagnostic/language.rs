@@ -45,10 +45,6 @@ findings::family! {
             "IPv4 and IPv6 are mixed where only one of them can be. The first address decides which; list addresses of the other family under virtual_ipaddress_excluded or in an instance of their own.";
         PasswordTruncated = "SF0321" "password-truncated":
             "auth_pass counts only up to its eighth byte, because that is all that a packet holds. Two passwords that begin alike are the same. Outside double quotes it ends before a # or !, even one behind a backslash.";
-        BlockExpected = "SF0322" "block-expected":
-            "The keyword opens a block, and the next line belongs to the block round it, so that no block was begun. A real server or a check is used with its defaults; any other such line is ignored.";
-        BlockUnexpected = "SF0323" "block-unexpected":
-            "The keyword opens no block, and a { follows it. What stands between the braces is ignored.";
         BadCommand = "SF0324" "bad-command":
             "The command cannot be split into words because a quote in it is not closed.";
         ExtraWords = "SF0325" "extra-words":

@@ -6,11 +6,11 @@
 mod checks;
 mod language;
 mod pair;
+mod password;
 mod preprocess;
-mod secrets;
 mod syntax;
 
-use std::borrow::Cow;
+use std::ops::Range;
 use std::path::Path;
 
 pub use checks::{Addresses, Balancing, Election, Names, Scripts, Setup, Wording};
@@ -70,8 +70,26 @@ impl findings::Language for Keepalived {
 
     const PROGRAM: &'static str = "keepalived";
 
-    fn masked(text: &str) -> Cow<'_, str> {
-        secrets::masked(text)
+    const NAMING: &'static [&'static str] = &[
+        "announce_instance",
+        "bfd_instance",
+        "interface",
+        "track_file",
+        "track_script",
+        "virtual_server_group",
+        "vrrp_instance",
+        "vrrp_script",
+        "vrrp_sync_group",
+        "vrrp_track_file",
+        "vrrp_track_process",
+    ];
+
+    fn is_keyword(word: &str) -> bool {
+        !crate::keywords::blocks_with(word).is_empty()
+    }
+
+    fn password(line: &str) -> Option<Range<usize>> {
+        password::of(line)
     }
 
     /// `(FILE: Line N) message`, as Keepalived writes it.

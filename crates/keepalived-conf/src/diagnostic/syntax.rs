@@ -4,13 +4,13 @@ findings::family! {
     /// Braces, quotes, comments and characters.
     Syntax {
         UnclosedBlock = "SF0101" "unclosed-block":
-            "A `{` has no `}` before the end of the configuration, or before a block that can only stand outside all others. Keepalived reads everything after the forgotten brace as part of that block, so keywords there are reported as unknown or silently given to the wrong block; we end the block where the next outermost block begins. Close the block where it ends.";
+            "A `{` has no `}` before the end of the configuration, or before a block that cannot stand in it. As in Keepalived, the following lines count for the open block, and blocks among them are lost. Close the block where it ends, on all nodes at once: lines that were lost then begin to count.";
         ExtraBrace = "SF0102" "extra-brace":
             "A `}` stands where no block is open. Keepalived reports it and reads on, so usually some earlier block was closed too soon and its last lines were read at the wrong level.";
         UnexpectedBrace = "SF0103" "unexpected-brace":
-            "A `{` stands where no keyword opens a block. It and its `}` are ignored, and the lines between them are read as if they stood outside.";
+            "A `{` stands where no keyword opens a block. As in Keepalived, it is ignored, and its `}` ends the block around it: the lines behind that are lost.";
         MissingBrace = "SF0104" "missing-brace":
-            "A keyword that opens a block is not followed by `{`. The lines after it, up to the next `}`, are taken as the block.";
+            "A keyword that opens a block is not followed by `{`. The lines after it, up to the next `}`, are read as the block, as in Keepalived. Words behind the keyword do not count.";
         UnclosedQuote = "SF0105" "unclosed-quote":
             "A double quote has no partner on its line. Everything up to the end of the line, comment signs included, belongs to the quoted text. Quotes never reach over several lines.";
         NotUtf8 = "SF0106" "not-utf8":

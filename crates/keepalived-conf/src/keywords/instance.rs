@@ -318,7 +318,7 @@ const ROUTER: &[Keyword] = &[
         "fast_takeover",
         Bool,
         "vrrp_fast_takeover",
-        "Have the master watched by BFD, and take over a fifth of a second after its death. Needs Standfast on both nodes.",
+        "Have the master watched by BFD, and take over a fifth of a second after its death. Any gap that long then moves the address. Needs Standfast, and this line, on both nodes.",
     )
     .instance(|i| &mut i.fast_takeover)
     .ours(),

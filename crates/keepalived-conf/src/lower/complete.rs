@@ -61,9 +61,6 @@ impl Context<'_> {
         self.preemption(i);
         self.addresses(i);
         self.own_tracks(i);
-        if let Some(script) = i.notify.of_takeover() {
-            i.wait_for_adverts(script);
-        }
         Some(instance)
     }
 

@@ -137,9 +137,6 @@ impl Context<'_> {
                 if member.origin("notify_priority_changes").written_at().is_none() {
                     member.notify_priority_changes = group.notify_priority_changes;
                 }
-                if let Some(script) = group.notify.of_takeover() {
-                    member.wait_for_adverts(script);
-                }
             }
             settled.push(group);
         }

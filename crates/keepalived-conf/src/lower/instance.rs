@@ -325,7 +325,8 @@ impl Context<'_> {
                     None => self.missing_value(word),
                 },
                 "netlink_notify_msg" if !ipvlan => Language::NoEffect
-                    .advice("`netlink_notify_msg` has no effect")
+                    .warning("`netlink_notify_msg` has no effect")
+                    .unnoticed()
                     .at(word.span, "nobody is told that the interface below is promiscuous")
                     .report_to(self),
                 "bridge" if ipvlan => device.mode = IpvlanMode::Bridge,

@@ -53,7 +53,8 @@ impl Context<'_> {
     pub(crate) fn unhandled(&mut self, keyword: &Keyword, item: &Item) {
         debug_assert!(false, "keyword {} is declared and not read", keyword.name);
         Language::NoEffect
-            .advice(format!("`{}` is not read", keyword.name))
+            .warning(format!("`{}` is not read", keyword.name))
+            .unnoticed()
             .at(item.keyword.span, "")
             .report_to(self);
     }

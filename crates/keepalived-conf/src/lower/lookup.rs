@@ -5,7 +5,6 @@ use findings::invisible::is_odd_space;
 use findings::source::Span;
 
 use super::context::Context;
-use crate::arguments::is_bare_secret;
 use crate::diagnostic::{Class, IntoDiagnostic, Language};
 use crate::keywords::{
     BlockId, Content, Keyword, Standing, Suggestion, Value, block, similar, suggest,
@@ -13,8 +12,7 @@ use crate::keywords::{
 use crate::tree::{Item, Token};
 
 impl Context<'_> {
-    /// The keyword that a line begins with. Reports unknown and deprecated ones, braces that
-    /// should or should not be there, and keywords that nobody acts on.
+    /// The keyword that a line begins with. Reports unknown and deprecated ones, and those without effect.
     pub(crate) fn keyword(&mut self, at: BlockId, item: &Item) -> Option<&'static Keyword> {
         let Some(keyword) = block(at).find(&item.keyword) else {
             self.unknown_keyword(at, item);
@@ -23,25 +21,6 @@ impl Context<'_> {
         self.standing(keyword, item.keyword.span);
         if let Standing::Obsolete(_) = keyword.standing {
             return None;
-        }
-        let opens = keyword.opens_block();
-        if opens && item.block.is_none() {
-            // A server whose check was dropped would be up for ever, and a server needs no lines.
-            let counts = at == BlockId::RealServer || keyword.name == "real_server";
-            Language::BlockExpected
-                .error(format!("`{}` opens a block, and no `{{` follows", keyword.name))
-                .at(item.end(), "expected `{`")
-                .help(if counts { "its defaults are used" } else { "the line is ignored" })
-                .help("Keepalived takes the next lines for it: mend all nodes before one changes")
-                .report_to(self);
-            return counts.then_some(keyword);
-        }
-        if !opens && let Some(block) = &item.block {
-            Language::BlockUnexpected
-                .error(format!("`{}` does not open a block", keyword.name))
-                .at(block.open, "unexpected `{`")
-                .help("what stands between the braces is ignored")
-                .report_to(self);
         }
         if let (Value::Block(id), Some(extra)) = (keyword.value, item.args.first()) {
             self.extra_words(id, item, extra);
@@ -74,7 +53,8 @@ impl Context<'_> {
                 diagnostic.report_to(self);
             }
             Standing::Ignored(why) => Language::NoEffect
-                .advice(format!("`{}` has no effect: {why}", keyword.name))
+                .warning(format!("`{}` has no effect: {why}", keyword.name))
+                .unnoticed()
                 .at(span, "")
                 .report_to(self),
             Standing::Obsolete(advice) => Language::UnknownKeyword
@@ -96,9 +76,7 @@ impl Context<'_> {
             BlockId::Root => "at the top level".to_owned(),
             _ => format!("in `{}`", block(at).title),
         };
-        // As in the masked text, whose errors `plan` compares with these.
-        let shown = if is_bare_secret(word) { "*".repeat(word.len()) } else { word.to_owned() };
-        let message = format!("unknown keyword `{shown}` {place}");
+        let message = format!("unknown keyword `{word}` {place}");
         let mut diagnostic = Language::UnknownKeyword.error(message).at(item.keyword.span, "");
         if word == "}" {
             diagnostic = diagnostic.help("a closing brace too many");
@@ -147,12 +125,6 @@ impl Context<'_> {
         }
         if item.block.is_some() {
             diagnostic = diagnostic.help("the whole block is ignored");
-            if at != BlockId::Root {
-                diagnostic = diagnostic.help(format!(
-                    "Keepalived ends `{}` at its `}}`: the lines behind it count only here",
-                    block(at).title
-                ));
-            }
         }
         diagnostic.report_to(self);
     }

@@ -203,15 +203,6 @@ impl<'a> Lowering<'a> {
         server_group::settle_services(&mut cx, &mut model);
         cx.duplicate_vrids(&mut model.vrrp);
         model.address_vmacs = devices::settle(&mut cx, &mut model.vrrp, &model.global.vrrp);
-        // Its reader can do what `notify_master` does, whoever starts it.
-        let fifo = model.global.notify_fifo.as_ref().or(model.global.vrrp_notify_fifo.as_ref());
-        for instance in &mut model.vrrp {
-            if let Some(fifo) = fifo {
-                instance.wait_for_adverts(fifo.span.0);
-            }
-            instance.bear_interruptions(&model.interface_delays);
-            instance.spare_other_links();
-        }
         model.sync_groups = cx.settle_groups(groups, &mut model.vrrp, &void);
         cx.settle_track_groups(&mut model.track_groups, &model.vrrp, &void);
         for address in &mut model.static_addresses {

@@ -173,7 +173,7 @@ impl Context<'_> {
             "nexthop" => {
                 let hop = self.nexthop(words, route.span)?;
                 route.hops.push(hop);
-                self.tell_if_trailing(words.peek());
+                self.skip_trailing(words);
             }
             "or" => {
                 let mut hop = NextHop { weight: 1, ..NextHop::default() };
@@ -385,12 +385,13 @@ impl Context<'_> {
         (!wrong).then_some(hop)
     }
 
-    /// A `table` behind a hop has never counted: the machine may depend on having that route in its main table.
-    fn tell_if_trailing(&mut self, next: Option<&Token>) {
-        let Some(word) = next.filter(|it| it.as_str() != "nexthop") else { return };
+    /// As in Keepalived, nothing but further hops counts behind a hop.
+    fn skip_trailing(&mut self, words: &mut Words<'_>) {
+        let Some(word) = words.peek().filter(|it| it.as_str() != "nexthop") else { return };
+        words.for_each(drop);
         Language::ExtraWords
-            .warning("Keepalived reads no options of a route behind a `nexthop`")
-            .at(word.span, "it ignores the rest of the line; here that counts")
+            .warning("no options of a route are read behind a `nexthop`")
+            .at(word.span, "the rest of the line is ignored, as in Keepalived")
             .help("remove them, or write them before the first `nexthop`")
             .unnoticed()
             .report_to(self);

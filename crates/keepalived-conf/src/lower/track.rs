@@ -178,16 +178,14 @@ impl Context<'_> {
         };
         if let Some(extra) = item.args.get(1) {
             let last = item.args.last().unwrap_or(extra);
-            let label = if kind == Kind::Instance {
-                "ignored; Keepalived passes over the whole instance, here it runs"
-            } else {
-                "ignored"
-            };
-            Language::ExtraWords
-                .warning(format!("`{}` takes one name", keyword.name))
-                .at(extra.span.to(last.span), label)
-                .unnoticed()
-                .report_to(self);
+            let (message, words) =
+                (format!("`{}` takes one name", keyword.name), extra.span.to(last.span));
+            if kind == Kind::Instance {
+                let label = "the instance is not used, as in Keepalived";
+                Language::ExtraWords.error(message).at(words, label).report_to(self);
+                return None;
+            }
+            Language::ExtraWords.warning(message).at(words, "ignored").unnoticed().report_to(self);
         }
         if let Some(first) = self.names.defined(kind, token).map(|first| first.span) {
             self.duplicate_name(kind.keyword(), token, first);

@@ -30,10 +30,15 @@ impl Command {
         self.words.get(1..).unwrap_or_default()
     }
 
-    /// Its words as others may see them: without passwords.
-    pub fn shown(&self) -> Vec<String> {
-        crate::arguments::masked_words(&self.words)
+    /// What is published of it: see [`program_name`].
+    pub fn name(&self) -> &str {
+        program_name(self.program())
     }
+}
+
+/// The first word of a command as it is published. What follows a space or `=` in it is an argument or a value.
+pub fn program_name(word: &str) -> &str {
+    word.split(|c: char| c == '=' || c.is_whitespace()).next().unwrap_or_default()
 }
 
 /// The place does not count.

@@ -36,7 +36,7 @@ pub use ::vrrp::Secret;
 pub use announcement::Announcement;
 pub use balancer::{Host, Ssl, VirtualServer, VirtualServerGroup};
 pub use bfd::BfdInstance;
-pub use command::{Command, ScriptUser};
+pub use command::{Command, ScriptUser, program_name};
 pub use global::Global;
 pub use held::{Address, AddressVmac, Line, Route, Rule};
 pub use interfaces::{GarpGroup, InterfaceDelay, Linkbeat};
@@ -91,6 +91,8 @@ pub struct Model {
     pub virtual_servers: Vec<VirtualServer>,
     /// A `virtual_server` is not among them, mostly because it has no real server.
     pub has_unused_virtual_server: bool,
+    /// Only in the failover role's share, which leaves the virtual servers out: there are some.
+    pub needs_ipvs: bool,
     /// What the machine says about all of that; empty until it was asked.
     #[serde(skip)]
     pub outside: Outside,
@@ -169,10 +171,8 @@ impl Model {
         for group in &self.sync_groups {
             names.extend(group.tracks.interfaces.iter().map(|t| &*t.name));
         }
-        // A rule can be set without its interface: that counts only where an instance tracks it.
-        let grouped = self.static_rules.iter().filter(|rule| rule.track_group.is_some());
-        let rules = self.vrrp.iter().flat_map(|instance| &instance.rules).chain(grouped);
-        names.extend(rules.filter(|rule| !rule.no_track).flat_map(Rule::interfaces));
+        let rules = self.vrrp.iter().flat_map(|instance| &instance.rules);
+        names.extend(rules.chain(&self.static_rules).flat_map(Rule::interfaces));
         names.sort_unstable();
         names.dedup();
         names

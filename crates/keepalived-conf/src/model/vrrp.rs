@@ -146,46 +146,6 @@ impl Instance {
         self
     }
 
-    /// The script at `span` runs when it becomes MASTER. With unicast that is how a cloud is told where the
-    /// address is. A master that has only stood still would not run its own script again, and the cloud would go
-    /// on leading to the backup: so that waits for three adverts, unless `fast_takeover` is written.
-    pub(crate) fn wait_for_adverts(&mut self, span: Span) {
-        if self.transport.is_unicast() {
-            self.slow_down(span);
-        }
-    }
-
-    /// Who raises `down_timer_adverts`, or lets its interface be down for a while, wants a short interruption to
-    /// move nothing.
-    pub(crate) fn bear_interruptions(&mut self, delays: &[super::InterfaceDelay]) {
-        if self.down_timer_adverts > 3 {
-            self.slow_down(self.place("down_timer_adverts"));
-        }
-        let delay = delays.iter().rfind(|it| self.interface.as_deref() == Some(&*it.interface));
-        if let Some(delay) = delay.filter(|it| !it.down.is_zero()) {
-            self.slow_down(delay.interface.span);
-        }
-    }
-
-    /// A backup whose cable is pulled misses the master before its driver misses the carrier. It would announce an address
-    /// on another link, and enter FAULT. The master hears nothing of either, and its clients would not come back.
-    pub(crate) fn spare_other_links(&mut self) {
-        let Some(own) = self.interface.as_deref() else { return };
-        let device = self.own_device.as_ref().map(OwnDevice::name);
-        let is_other = |name: &str| name != own && name != "lo" && Some(name) != device;
-        let other = self.all_addresses().find(|it| it.interface.as_deref().is_some_and(is_other));
-        if let Some(span) = other.map(|address| address.span) {
-            self.slow_down(span);
-        }
-    }
-
-    /// No fast takeover because of what is written at `span`, unless `fast_takeover` is written too.
-    fn slow_down(&mut self, span: Span) {
-        if self.origin("fast_takeover").is_default() {
-            self.force("fast_takeover", span).fast_takeover = false;
-        }
-    }
-
     /// VIPs and excluded addresses.
     pub fn all_addresses(&self) -> impl Iterator<Item = &Address> {
         self.vips.iter().chain(&self.excluded)
@@ -319,23 +279,6 @@ pub struct NotifyScripts {
     pub deleted: Option<Command>,
     /// `notify_master_rx_lower_pri`.
     pub master_rx_lower_pri: Option<Command>,
-}
-
-impl NotifyScripts {
-    /// Whether `notify_stop` may release what the next master's script takes, such as a disk or the address of a cloud.
-    /// One command for both can tell them apart only by the addresses, so it must not run before these are gone.
-    pub fn release_at_stop(&self) -> bool {
-        let takeover = self.master.as_ref().or(self.any.as_ref());
-        self.stop
-            .as_ref()
-            .zip(takeover)
-            .is_some_and(|(stop, takeover)| stop.words != takeover.words)
-    }
-
-    /// Where a script is written that runs at a change to MASTER.
-    pub(crate) fn of_takeover(&self) -> Option<Span> {
-        self.master.as_ref().or(self.any.as_ref()).map(|command| command.span)
-    }
 }
 
 impl NotifyScripts {

@@ -32,7 +32,6 @@ use std::sync::Arc;
 pub(crate) use comment::{is_space, is_space_byte};
 pub(crate) use line::Line;
 pub(crate) use read::{Is, Plain};
-pub(crate) use repeat::listed;
 
 use crate::Options;
 use crate::diagnostic::{Class, Code, Diagnostic, IntoDiagnostic, Keepalived, Preprocess};

@@ -146,26 +146,6 @@ fn list(
     Ok(Repeat { variables, values: Values::List { rounds }, uneven })
 }
 
-/// The values of all lists in a line as it is written, each with its variable; also of lists that are wrong.
-pub(crate) fn listed(line: &str) -> Vec<(&str, Range<usize>)> {
-    let mut found = Vec::new();
-    let mut end = 0;
-    for part in line.split_inclusive(')') {
-        let start = end;
-        end += part.len();
-        let Some((before, _)) = part.split_once('(').filter(|it| it.0.contains("~LST")) else {
-            continue;
-        };
-        let fields = split(line, start + before.len() + 1..end - usize::from(part.ends_with(')')));
-        let variables = members(line, &fields[0]);
-        for entry in &fields[1..] {
-            let names = variables.iter().map(|name| &line[name.clone()]);
-            found.extend(names.zip(members(line, entry)));
-        }
-    }
-    found
-}
-
 fn names_a_tuple(text: &str, field: &Range<usize>) -> bool {
     text[field.clone()].starts_with('{')
 }

@@ -83,8 +83,16 @@ pub(super) fn diagnose(
         let may_guess = index * definitions.len() < MOST_COMPARISONS;
         let near = late.or_else(|| may_guess.then(|| nearest(name, definitions))?);
         // `$1` and `$HOME` in a script belong to the shell; Keepalived says nothing either.
-        let ours = near.is_some() || !*quoted;
+        let is_variable = *braces && &**name == "_ENV";
+        let ours = near.is_some() || !*quoted || is_variable;
         if !ours || (name.starts_with('_') && !*braces) {
+            continue;
+        }
+        if is_variable {
+            // As a password, the text itself would be known to everybody.
+            let variable = sources.text(*span).trim_start_matches("${_ENV").trim_end_matches('}');
+            let message = format!("the environment has no variable {}", variable.trim());
+            said.push(Preprocess::UndefinedName.error(message).at(*span, "stays as it is"));
             continue;
         }
         let shown = if *braces { format!("${{{name}}}") } else { format!("${name}") };
@@ -92,7 +100,7 @@ pub(super) fn diagnose(
         let mut diagnostic = if *braces && !*quoted {
             Preprocess::UndefinedName
                 .error(message)
-                .at(*span, "stays as it is, and Keepalived takes the braces for a block")
+                .at(*span, "stays as it is: its `}` ends the block, as in Keepalived")
         } else {
             Preprocess::UndefinedName
                 .warning(message)
@@ -113,11 +121,6 @@ pub(super) fn diagnose(
                     .help(format!("did you mean `{}`?", shown.replace(&**name, other)))
                     .suggest(*span, shown.replace(&**name, other))
                     .unsure();
-            }
-            (None, None) if &**name == "_ENV" => {
-                let whole = sources.text(*span);
-                diagnostic =
-                    diagnostic.help(format!("the environment has no such variable: {whole}"));
             }
             (None, None) => {
                 diagnostic = diagnostic.help(format!("define it on a line above: `${name}=VALUE`"));

@@ -280,12 +280,6 @@ fn expressions_are_quoted_as_commands_are() {
 }
 
 #[test]
-fn a_check_without_its_block_is_not_lost() {
-    let (vs, said) = service("", "TCP_CHECK");
-    assert_eq!((vs.real_servers[0].checkers.len(), said), (1, vec![Language::BlockExpected]));
-}
-
-#[test]
 fn a_check_whose_connect_ip_is_no_address_takes_no_server_out() {
     let checks = |lines: &str, check: &str| {
         let (vs, _) = service(lines, &format!("{check} {{\n connect_ip localhost\n}}"));

@@ -89,7 +89,6 @@ fn beside(at: BlockId, name: &str) -> &'static str {
     match name {
         "preempt" => "nopreempt",
         "accept" => "no_accept",
-        "fast_takeover" | "vrrp_fast_takeover" => "fast_takeover off",
         "startup_script_timeout" => "startup_script /bin/true",
         "shutdown_script_timeout" => "shutdown_script /bin/true",
         "notify_fifo_script" => "notify_fifo /tmp/fifo",

@@ -47,9 +47,6 @@ fn what_is_glued_to_a_number_is_read_over() {
 }
 
 #[test]
-fn a_list_without_braces_is_told_to_make_nodes_differ() {
-    let loaded = load_text(&router("track_script s\n priority 150"), &Options::default());
-    let lowered = lower(&loaded.tree, &BuiltinNames);
-    let mut helps = lowered.diagnostics.iter().flat_map(|it| &it.help);
-    assert!(helps.any(|help| help.contains("mend all nodes")));
+fn an_instance_with_several_names_is_not_used() {
+    reads_as("%", &router("").replace("instance V", "instance V W"), "");
 }

@@ -48,6 +48,11 @@ impl Conf {
         Self { version: 2, advert: 1.0, ..Self::v3() }
     }
 
+    /// As [`Self::v2`], with `fast_takeover on` where Standfast reads it.
+    pub(crate) fn fast() -> Self {
+        Self::v2().with("@standfast fast_takeover on")
+    }
+
     pub(crate) fn priority(mut self, priority: u8) -> Self {
         self.priority = priority;
         self

@@ -14,7 +14,7 @@ pub(crate) enum Difference {
     SurvivesKill,
     /// A planned stop keeps the address until the successor has it. Keepalived removes it first.
     MakesBeforeBreak,
-    /// A master whose adverts are a second apart is watched by BFD, if both nodes do this.
+    /// With `fast_takeover on` a master is watched by BFD, if both nodes do this.
     WatchesByBfd,
 }
 

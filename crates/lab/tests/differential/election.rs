@@ -99,7 +99,7 @@ fn life(stage: &mut Stage, conf: impl Fn(usize) -> Conf) {
     let stopping = stage.stop(1);
     let (farewell, _) = stage.advert(1, stopping, s(0.0), "priority 0", |it| it.priority == 0);
     let second = stage.gets(2, vip, stopping, low.skew());
-    stage.took_over(second - farewell, low.skew());
+    took(second - farewell, low.skew());
     stage.holds(1, vip, false);
 
     // The old master comes back and preempts, because its priority is higher.
@@ -168,7 +168,7 @@ fn adopted_interval(stage: &mut Stage) {
     let cut = stage.lab.mute(1, 0).expect("cut off");
     let last = stage.last_advert(1, cut);
     let down = master.interval() * 3 + backup.skew().mul_f64(0.5 / 0.2);
-    stage.took_over(stage.gets(2, VIP, cut, down) - last, down);
+    took(stage.gets(2, VIP, cut, down) - last, down);
 }
 
 /// Both are master while they cannot hear each other; then the higher address stays.

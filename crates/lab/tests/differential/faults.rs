@@ -21,6 +21,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("cable_pulled_and_back", |stage| cable(stage, &Conf::v3(), VIP)),
     Scenario::new("cable_pulled_and_back_ipv6", |stage| cable(stage, &Conf::v3_ipv6(), VIP6)),
     Scenario::new("cable_pulled_with_the_usual_file", usual_file),
+    Scenario::new("cable_pulled_with_fast_takeover", fast_takeover),
     Scenario::new("firewalld_reloads_on_the_master", |stage| {
         filter_closes(stage, 1, BOTH, ESTABLISHED);
     }),
@@ -115,7 +116,7 @@ fn filter_closes(stage: &mut Stage, node: usize, hooks: &[&str], passes: &str) {
         )
     };
     nft(stage, &table("usual", "accept", ESTABLISHED));
-    let (high, _) = pair(stage, &Conf::v2(), VIP);
+    let (high, _) = pair(stage, &Conf::fast(), VIP);
     await_watch(stage);
     let closed = stage.lab.now();
     nft(stage, &table("closed", "drop", passes));
@@ -127,7 +128,7 @@ fn filter_closes(stage: &mut Stage, node: usize, hooks: &[&str], passes: &str) {
 
 /// The backup stands still, and runs again a moment before its network does. Nobody takes over.
 fn backup_moved(stage: &mut Stage) {
-    let (high, _) = pair(stage, &Conf::v2(), VIP);
+    let (high, _) = pair(stage, &Conf::fast(), VIP);
     await_watch(stage);
     let (role, stopped) = (role(stage, 2), stage.lab.now());
     kill(role, Signal::SIGSTOP).expect("stop");
@@ -143,7 +144,7 @@ fn backup_moved(stage: &mut Stage) {
 /// The master is cut off for a moment, in which the backup draws the clients to itself and enters FAULT. The master
 /// hears no advert of that, and calls them back all the same.
 fn fails_unheard(stage: &mut Stage, has_session: bool) {
-    let conf = Conf::v2().with("garp_master_delay 0").with("track_interface {\n eth1\n }");
+    let conf = Conf::fast().with("garp_master_delay 0").with("track_interface {\n eth1\n }");
     let towards = |node: u8| {
         let timers = "min_rx 100\n min_tx 100";
         let session = format!("bfd_instance P {{\n neighbor_ip 198.51.100.{node}\n {timers}\n}}");
@@ -169,10 +170,10 @@ fn fails_unheard(stage: &mut Stage, has_session: bool) {
 /// A network manager takes the master's own address and sets it again. Nobody takes over: the master would not hear
 /// of it, and the clients would stay with the backup.
 fn source_away(stage: &mut Stage) {
-    let high = Conf::v2().unicast(1, &[1, 2]).priority(150);
+    let high = Conf::fast().unicast(1, &[1, 2]).priority(150);
     let started = stage.start(1, &high);
     stage.gets(1, VIP, started, high.down());
-    stage.start(2, &Conf::v2().unicast(2, &[1, 2]));
+    stage.start(2, &Conf::fast().unicast(2, &[1, 2]));
     await_watch(stage);
     let removed = stage.lab.now();
     stage.lab.node(1).command("ip address del 198.51.100.1/24 dev eth0").expect("ip");
@@ -229,9 +230,25 @@ fn strict_filter(stage: &mut Stage) {
     assert!(wait_until(s(5.0), is_so).is_some(), "rp_filter is not {expected}");
 }
 
-/// An advertisement a second, and not a word about BFD.
+/// An advertisement a second, and not a word about BFD: a short gap moves nothing, and a loss takes three adverts.
 fn usual_file(stage: &mut Stage) {
-    let (_, low) = pair(stage, &Conf::v2(), VIP);
+    let (high, low) = pair(stage, &Conf::v2(), VIP);
+    let cut = stage.lab.mute(1, 0).expect("cut off");
+    std::thread::sleep(s(0.5));
+    stage.lab.unmute(1, 0).expect("reconnect");
+    stage.pass(1, 1, high.interval());
+    stage.quiet(2, VIP, cut);
+    for node in [1, 2] {
+        let sockets = stage.lab.node(node).command("ss -Huan").expect("ss");
+        assert_eq!(sockets.trim(), "", "UDP sockets of n{node}");
+    }
+    let pulled = stage.lab.pull(1, 0).expect("pull");
+    let last = stage.last_advert(1, pulled);
+    took(stage.gets(2, VIP, pulled, low.down()) - last, low.down());
+}
+
+fn fast_takeover(stage: &mut Stage) {
+    let (_, low) = pair(stage, &Conf::fast(), VIP);
     await_watch(stage);
     let pulled = stage.lab.pull(1, 0).expect("pull");
     let last = stage.last_advert(1, pulled);
@@ -320,7 +337,7 @@ fn parent_killed(stage: &mut Stage) {
 
 /// The kernel of n1 goes on answering for the address, and may keep the clients, until the next daemon removes it.
 fn killed_and_started(stage: &mut Stage) {
-    let conf = Conf::v2().with("nopreempt").with("garp_master_delay 60");
+    let conf = Conf::fast().with("nopreempt").with("garp_master_delay 60");
     let (high, low) = pair(stage, &conf, VIP);
     await_watch(stage);
     let killed = stage.lab.now();

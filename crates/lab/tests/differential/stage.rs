@@ -36,15 +36,9 @@ impl Stage {
         if node == 2 { self.second.clone() } else { self.first.clone() }
     }
 
-    /// Whether backups watch their masters by BFD: both programs must know that.
+    /// Whether `fast_takeover on` works: both programs must know that.
     pub(crate) fn watches(&self) -> bool {
         [&self.first, &self.second].iter().all(|it| shows(it, Difference::WatchesByBfd))
-    }
-
-    /// The backup took over: as [`took`], but who watches its master needs less than the protocol says.
-    #[track_caller]
-    pub(crate) fn took_over(&self, actual: Duration, ideal: Duration) {
-        took(if self.watches() { actual.max(ideal) } else { actual }, ideal);
     }
 
     /// Starts the machine's program; returns when.

@@ -21,6 +21,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("interface_without_weight_causes_fault", interface_fault).links(2),
     Scenario::new("polled_interface_causes_fault", polled_interface).links(2),
     Scenario::new("interface_with_weight", interface_weight).links(2),
+    Scenario::new("unfit_master_gives_way_to_nopreempt", unfit).beside_keepalived(),
     Scenario::new("file_with_weight", file_weight),
     Scenario::new("file_without_weight_causes_fault", file_fault),
     Scenario::new("weight_ends_at_the_limits", limits).alone(),
@@ -59,6 +60,26 @@ fn mend_it(stage: &Stage) -> Duration {
     let at = stage.lab.now();
     std::fs::remove_file(stage.lab.node(1).outside("/tmp/bad")).expect("remove");
     at
+}
+
+/// An interface goes that only a static rule names.
+fn unfit(stage: &mut Stage) {
+    let high =
+        Conf::v3().priority(150).after("static_rules {\n iif side table 5 priority 500\n}\n");
+    let low = Conf::v3().priority(120).with("nopreempt");
+    stage.lab.node(1).command("ip link add side type veth peer name other").expect("ip");
+    let started = stage.start(1, &high);
+    stage.gets(1, VIP, started, high.down());
+    let listening = stage.start(2, &low);
+    stage.ready(2, listening);
+    stage.pass(1, 2, high.interval());
+    let gone = stage.lab.now();
+    stage.lab.node(1).command("ip link del side").expect("ip");
+    let taken = stage.gets(2, VIP, gone, low.down());
+    stage.loses(1, VIP, gone, low.down());
+    stage.pass(2, 5, low.interval());
+    stage.quiet(2, VIP, taken + low.interval());
+    stage.holds(1, VIP, false);
 }
 
 fn script_fault(stage: &mut Stage) {

@@ -15,6 +15,20 @@ local function noted(func)
     end
 end
 
+local EAGAIN, has_warned = 11, false
+
+-- As in HAProxy, files and `core.register_init` may start programs without the keyword.
+local function forking(func)
+    return function(...)
+        if inner.may_fork or not inner.is_initialized then return func(...) end
+        local why = "Lua cannot start a program without 'insecure-fork-wanted' in 'global'"
+        if not has_warned then inner.call("log", 4, why) end
+        has_warned = true
+        return nil, why, EAGAIN
+    end
+end
+
+os.execute, io.popen = forking(os.execute), forking(io.popen)
 for _, name in ipairs { "execute", "remove", "rename", "tmpname" } do os[name] = noted(os[name]) end
 for _, name in ipairs { "popen", "output", "tmpfile" } do io[name] = noted(io[name]) end
 package.searchpath = noted(package.searchpath)

@@ -13,7 +13,6 @@ local LONG = 256 << 10
 
 local function fail(...) error(format(...), 0) end
 
--- With these words an action that fails lets no request pass: in HAProxy it would have worked.
 local function unsupported(what)
     error("'" .. what .. "' " .. inner.only_in_c .. ", and it is not built in", 3)
 end
@@ -108,7 +107,7 @@ local function decode(text, dialect)
         end
     end
     local function refuse(...)
-        fail("%s at character %d%s", format(...), from, dialect.hint and dialect.hint(text, from) or "")
+        fail("%s at character %d%s", format(...), from, dialect.hint or "")
     end
     local function expect(is_there, what)
         if not is_there then refuse("Expected %s but found %s", what, kind) end
@@ -266,7 +265,7 @@ local function cjson(failed)
             local ok, result = pcall(func, ..., settings)
             inner.nest(-nesting)
             if inner.expired() then
-                -- In C it would have been in time: who sends a long text must not get it past a guard.
+                -- The message names the cause: in C it might have been in time.
                 inner.was_slower = true
                 error("execution timeout", 0)
             end
@@ -288,19 +287,13 @@ inner.built_in["json.decode"] = function()
     local function mark(array, count)
         if #util.InitArray(array) ~= count then array.n = count end
     end
-    -- lua-json may take an object or an array that is no JSON, and so may a server: a guard must not miss it.
-    -- Other texts, and those that are only cut off, let an action fail as they do in HAProxy.
-    local function hint(text, flaw)
-        local is_cut_off = match(text, "^[%w.+\\-]*()", flaw) > #text
-        local is_doubtful = not is_cut_off and find(text, "^[{[/]", match(text, "^[%s\128-\255]*()"))
-        return " (what lua-json takes beyond JSON " .. (is_doubtful and inner.only_in_c or "is not supported") .. ")"
-    end
     function module.decode(text, options)
         if options and (options ~= module.simple or next(options)) then unsupported("json.decode with options") end
         if type(text) == "number" then text = text .. "" end
         if not find(text, "%S") then return nil end
         return decode(text, {
-            null = not options and util.null or nil, number = exact_number, mark = mark, hint = hint, deepest = DEEPEST,
+            null = not options and util.null or nil, number = exact_number, mark = mark, hint = " (what lua-json takes beyond JSON is not supported)",
+            deepest = DEEPEST,
         })
     end
     return setmetatable(module, {

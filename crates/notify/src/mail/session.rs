@@ -85,8 +85,8 @@ impl Session {
             lines
                 .push(String::from_utf8_lossy(line.get(4..).unwrap_or_default()).trim().to_owned());
             reader.take(&line);
-            if let Some(reply) = reader.reply().map_err(|why| Fault::Broken(why.to_string()))? {
-                break reply.code;
+            if let Some(code) = reader.reply().map_err(|why| Fault::Broken(why.to_string()))? {
+                break code;
             }
         };
         self.wants_more = (300..400).contains(&code);

@@ -98,14 +98,14 @@ impl Answers {
     /// they run. And a command may signal more than its user: by our ambient `CAP_KILL`, or by the rights of its file.
     pub(crate) fn run(&self, may_signal: impl Fn(Option<u32>, u32) -> bool) -> Option<Run> {
         let process = &self.check.process;
-        let (status, last_line) = if self.succeeds(may_signal) {
+        let (status, reason) = if self.succeeds(may_signal) {
             (0, format!("{process} runs"))
         } else if self.matching.is_empty() && self.check.program != Program::Pidof {
             (1, format!("no process {process} runs"))
         } else {
             return None;
         };
-        Some(Run { outcome: Outcome::Exited(status), took: None, last_line })
+        Some(Run { outcome: Outcome::Exited(status), took: None, reason })
     }
 }
 

@@ -22,8 +22,12 @@ const SPREAD_FROM: usize = 8;
 /// Maximum number of scripts started per turn.
 const MAX_PER_TURN: usize = 32;
 
-/// So long a script's file may be open for writing, or be replaced, before that counts as a failure.
-const REPLACEMENT: Duration = Duration::from_secs(10);
+/// How long a script that has run may fail to start before it counts as unrunnable: its file may be being replaced.
+const REPLACEMENT: Duration = Duration::from_secs(3);
+/// The same while its file is open for writing, as during `scp`.
+const UPLOAD: Duration = Duration::from_secs(10);
+/// Maximum time until a script that failed to start is tried again.
+const RETRY: Duration = Duration::from_secs(1);
 
 /// How long no check starts after an interruption.
 const INTERRUPTION: Duration = CHECK_ENDS_WITHIN.saturating_add(Duration::from_millis(300));
@@ -37,8 +41,6 @@ const RESTART: Duration = Duration::from_millis(500);
 pub(crate) struct ScriptTracker {
     config: ScriptTrackerConfig,
     up: Option<bool>,
-    /// Until it has a state: what it had under its former name.
-    presumed: Option<bool>,
     /// The last result and its number of consecutive occurrences.
     last: Option<bool>,
     in_a_row: u32,
@@ -51,6 +53,8 @@ pub(crate) struct ScriptTracker {
     /// Position of the second run within the interval, 0 < share ≤ 1.
     share: f64,
     running: bool,
+    /// The last reported line of output.
+    output: String,
     /// Since when it cannot be started, while that may be a replacement of its file.
     unstartable_since: Option<Instant>,
 }
@@ -74,7 +78,6 @@ impl ScriptTracker {
         Self {
             config,
             up: None,
-            presumed: None,
             last: None,
             in_a_row: 0,
             one_is_enough,
@@ -83,6 +86,7 @@ impl ScriptTracker {
             next_start: now,
             share,
             running: false,
+            output: String::new(),
             unstartable_since: None,
         }
     }
@@ -158,9 +162,7 @@ impl ScriptTracker {
 
     /// Processes a result: at the end of the run, or after a timeout.
     pub(crate) fn result(&mut self, run: Run) -> Option<TrackerReport> {
-        if !matches!(run.outcome, Outcome::NotStarted(_)) {
-            self.unstartable_since = None;
-        }
+        self.unstartable_since = None;
         let success = run.outcome.is_success();
         self.in_a_row =
             if self.last == Some(success) { self.in_a_row.saturating_add(1) } else { 1 };
@@ -178,41 +180,30 @@ impl ScriptTracker {
         Some(self.report(TrackerDetail::ScriptRun { run, in_a_row: self.in_a_row }))
     }
 
-    /// The program could not be started. A lack of processes or memory is the machine's, and says nothing of
-    /// what the script checks: on all nodes at once it would take the addresses away. Nor does the moment in which
-    /// `cp` or `scp` writes a new version, or in which a script that has just succeeded cannot be started.
-    /// Nor does `chmod -x`, `chmod 700` or `rm`, however long it lasts: in Keepalived that switches a check off.
+    /// The program could not be started, which says nothing of what it checks. Unless the machine is short of processes
+    /// or memory, the script loses its result: it is absent until a run has another one.
     fn not_started(&mut self, error: NotStarted, now: Instant) -> Option<TrackerReport> {
-        if error.obstacle == Obstacle::Shortage {
+        self.next_start = self.next_start.min(now + RETRY);
+        let grace = match error.obstacle {
+            Obstacle::Shortage => return None,
+            Obstacle::BeingWritten => UPLOAD,
+            _ => REPLACEMENT,
+        };
+        let has_run = self.last.is_some() || self.up == Some(true);
+        if has_run && now < *self.unstartable_since.get_or_insert(now) + grace {
             return None;
         }
-        let up = self.up.or(self.presumed);
-        let is_off = error.obstacle == Obstacle::Unrunnable && up == Some(true);
-        // Before its first run it is what an earlier process or definition has found.
-        let may_pass =
-            is_off || error.obstacle == Obstacle::BeingWritten || self.last.or(up) == Some(true);
-        if may_pass && self.unstartable_since.is_none() {
-            log::warn!("check {} has no result and stays as it is: {error}", self.config.name);
-        }
-        if is_off {
-            self.unstartable_since = Some(now);
-        }
-        if may_pass && now < *self.unstartable_since.get_or_insert(now) + REPLACEMENT {
-            return None;
-        }
-        let (outcome, took) = (Outcome::NotStarted(error.reason), Some(Duration::ZERO));
-        self.result(Run { outcome, took, last_line: String::new() })
+        (self.up, self.last, self.one_is_enough) = (None, None, true);
+        let detail = TrackerDetail::Unrunnable(error.reason);
+        (self.decided.as_ref() != Some(&detail)).then(|| self.report(detail))
     }
 
-    /// Whether it still fails, but for another reason than the reported one. Numbers are ignored,
-    /// because many scripts print how long they waited.
+    /// Whether it still fails, but for another reason than the reported one.
     fn is_another_reason(&mut self, run: &Run) -> bool {
-        let words = |last_line: &str| last_line.replace(|c: char| c.is_ascii_digit(), "");
         match &self.decided {
             _ if run.outcome.is_success() => false,
             Some(TrackerDetail::ScriptRun { run: told, .. }) => {
-                told.outcome != run.outcome
-                    || !run.last_line.is_empty() && words(&told.last_line) != words(&run.last_line)
+                (&told.outcome, &told.reason) != (&run.outcome, &run.reason)
             }
             Some(_) => true,
             // An earlier process has reported it.
@@ -229,7 +220,11 @@ impl ScriptTracker {
         self.decided = Some(detail.clone());
         TrackerReport {
             id: TrackerId { kind: TrackKind::Script, name: self.config.name.clone() },
-            state: if self.up == Some(true) { TrackerState::Up } else { TrackerState::Down },
+            state: match self.up {
+                Some(true) => TrackerState::Up,
+                Some(false) => TrackerState::Down,
+                None => TrackerState::Absent,
+            },
             first,
             detail,
         }
@@ -255,8 +250,6 @@ struct Slot {
     job: Option<JobId>,
     /// The result of this run is already processed, because it timed out.
     judged: bool,
-    /// The role was told that it cannot be run.
-    unrunnable: bool,
 }
 
 impl Slot {
@@ -266,15 +259,6 @@ impl Slot {
         let is_new = self.tracker.last.is_none();
         let awaited = cancelled.awaited_until(&config.name, &config.command.program, is_new);
         Some(awaited.map_or(due, |until| due.max(until)))
-    }
-
-    /// Tells when it begins or ceases to be unrunnable. `error`: why its last start has failed.
-    fn tell_if_unrunnable(&mut self, error: Option<&NotStarted>, outbox: &mut Outbox) {
-        let error = error.filter(|it| it.obstacle == Obstacle::Unrunnable);
-        if std::mem::replace(&mut self.unrunnable, error.is_some()) != error.is_some() {
-            let name = self.tracker.config.name.clone();
-            outbox.put(Report::CheckUnrunnable { name, reason: error.map(ToString::to_string) });
-        }
     }
 }
 
@@ -302,7 +286,6 @@ impl ScriptTrackers {
                     let mut tracker = ScriptTracker::new(config.clone(), now, index, configs.len());
                     // `init_fail` is for the start: later it would take the addresses from a healthy MASTER.
                     tracker.one_is_enough |= worker.occasion != Occasion::Start;
-                    tracker.presumed = worker.succeeded.contains(&config.name).then_some(true);
                     if let Some(state) = known_of(earlier, TrackKind::Script, &config.name) {
                         tracker.recall(state == TrackerState::Up);
                     }
@@ -311,10 +294,10 @@ impl ScriptTrackers {
                     if let Some(report) = carried.or_else(|| tracker.initial_report()) {
                         outbox.put(Report::Tracker(report));
                     }
-                    let unrunnable = known.as_ref().is_some_and(|old| old.unrunnable);
+                    tracker.output = known.iter().map(|old| &*old.tracker.output).collect();
                     old.extend(known);
                     self.next_serial += 1;
-                    Slot { serial: self.next_serial, tracker, job: None, judged: false, unrunnable }
+                    Slot { serial: self.next_serial, tracker, job: None, judged: false }
                 }
             };
             self.slots.push(slot);
@@ -347,7 +330,6 @@ impl ScriptTrackers {
             if slot.tracker.config.liveness.is_some()
                 && let Some(run) = trackers.answer(&slot.tracker.config.name, outbox, now)
             {
-                slot.tell_if_unrunnable(None, outbox);
                 slot.tracker.started(now);
                 slot.tracker.ended(now);
                 if let Some(report) = slot.tracker.result(run) {
@@ -368,7 +350,6 @@ impl ScriptTrackers {
             let started = jobs.start(&config.command, terms, purpose, now);
             slot.tracker.started(now);
             slot.judged = false;
-            slot.tell_if_unrunnable(started.as_ref().err(), outbox);
             match started {
                 Ok(job) => {
                     slot.job = Some(job);
@@ -397,6 +378,15 @@ impl ScriptTrackers {
         }
     }
 
+    /// Reports the last line of a failed run if it has changed. It travels apart from the result, which is logged.
+    pub(crate) fn output(&mut self, serial: u64, run: &Run, line: String, outbox: &mut Outbox) {
+        let Some(slot) = self.slots.iter_mut().find(|slot| slot.serial == serial) else { return };
+        if !run.outcome.is_success() && !slot.judged && slot.tracker.output != line {
+            slot.tracker.output.clone_from(&line);
+            outbox.put(Report::CheckOutput { name: slot.tracker.config.name.clone(), line });
+        }
+    }
+
     /// Processes the result of a run that may not have ended yet.
     pub(crate) fn result(
         &mut self,
@@ -409,7 +399,7 @@ impl ScriptTrackers {
         if run.outcome == Outcome::Exited(1)
             && let Some(reason) = trackers.processes.refusal(&slot.tracker.config.name)
         {
-            run.last_line = reason;
+            run.reason = reason;
         }
         if !std::mem::replace(&mut slot.judged, true)
             && let Some(report) = slot.tracker.result(run)
@@ -476,7 +466,7 @@ mod tests {
     fn feed(tracker: &mut ScriptTracker, results: &str) -> String {
         let told = results.chars().map(|result| {
             let outcome = Outcome::Exited(i32::from(result == '-'));
-            match tracker.result(Run { outcome, took: Some(SECOND), last_line: String::new() }) {
+            match tracker.result(Run { outcome, took: Some(SECOND), reason: String::new() }) {
                 None => '.',
                 Some(report) if report.state == TrackerState::Up => 'U',
                 Some(_) => 'D',
@@ -506,71 +496,49 @@ mod tests {
     #[test]
     fn a_script_that_fails_for_another_reason_says_so() {
         let mut tracker = ScriptTracker::new(config(1, 1, false), Instant::now(), 0, 1);
-        let mut told = |status, last_line: &str| {
-            let run = Run {
-                outcome: Outcome::Exited(status),
-                took: Some(SECOND),
-                last_line: last_line.into(),
-            };
-            tracker.result(run).is_some()
+        let mut reported = |status, reason: &str| {
+            let outcome = Outcome::Exited(status);
+            tracker.result(Run { outcome, took: Some(SECOND), reason: reason.into() }).is_some()
         };
-        assert!(told(1, "Operation not permitted"));
-        assert!(!told(1, "Operation not permitted"));
-        assert!(!told(1, ""), "what is not heard is no news");
-        assert!(told(1, "no answer after 1001 ms"));
-        assert!(!told(1, "no answer after 998 ms"));
-        assert!(told(2, "no answer after 998 ms"));
-        assert!(told(0, "fine"));
-        assert!(!told(0, "very well"));
+        assert!(reported(1, ""));
+        assert!(!reported(1, ""));
+        assert!(reported(1, "no process nginx runs"));
+        assert!(reported(2, "no process nginx runs"));
+        assert!(reported(0, ""));
+        assert!(!reported(0, "nginx runs"));
     }
 
     #[test]
-    fn a_lack_of_processes_is_no_result() {
-        let mut tracker = ScriptTracker::new(config(1, 1, false), Instant::now(), 0, 1);
-        feed(&mut tracker, "+");
-        let error = |obstacle| NotStarted { reason: "no".to_owned(), obstacle };
+    fn a_script_that_cannot_be_started_for_a_while_loses_its_result() {
         let now = Instant::now();
-        assert_eq!(tracker.not_started(error(Obstacle::Shortage), now), None);
-        assert_eq!(
-            tracker.not_started(error(Obstacle::Other), now),
-            None,
-            "it may be being replaced"
-        );
-        let later = now + REPLACEMENT;
-        assert_eq!(tracker.not_started(error(Obstacle::Shortage), later), None);
-        assert_eq!(
-            tracker.not_started(error(Obstacle::Other), later).unwrap().state,
-            TrackerState::Down
-        );
-    }
-
-    #[test]
-    fn a_script_may_be_written_for_a_while_each_time() {
-        let now = Instant::now();
-        let mut tracker = ScriptTracker::new(config(1, 1, false), now, 0, 1);
-        let busy = NotStarted { reason: String::new(), obstacle: Obstacle::BeingWritten };
-        for at in [now, now + REPLACEMENT] {
-            feed(&mut tracker, "+");
-            assert_eq!(tracker.not_started(busy.clone(), at), None);
-        }
-        assert_eq!(
-            tracker.not_started(busy, now + 2 * REPLACEMENT).unwrap().state,
-            TrackerState::Down
-        );
-    }
-
-    #[test]
-    fn a_script_that_is_switched_off_stays_as_it_is() {
-        let now = Instant::now();
-        let off = NotStarted { reason: String::new(), obstacle: Obstacle::Unrunnable };
-        for (results, up) in [("+", true), ("+-", true), ("+--", false)] {
-            let mut tracker = ScriptTracker::new(config(1, 2, false), now, 0, 1);
+        for (obstacle, results, expected) in [
+            (Obstacle::Unrunnable, "", Some(0)),
+            (Obstacle::Unrunnable, "+", Some(3)),
+            (Obstacle::Other, "-", Some(3)),
+            (Obstacle::BeingWritten, "+", Some(10)),
+            (Obstacle::Shortage, "+", None),
+        ] {
+            let mut tracker = ScriptTracker::new(config(2, 2, false), now, 0, 1);
             feed(&mut tracker, results);
-            for round in 0..4 {
-                tracker.not_started(off.clone(), now + round * REPLACEMENT);
-            }
-            assert_eq!(tracker.up, Some(up), "{results}");
+            let error = NotStarted { reason: "no".to_owned(), obstacle };
+            let reports = (0..20).filter_map(|second| {
+                Some((second, tracker.not_started(error.clone(), now + second * SECOND)?.state))
+            });
+            let absent = expected.map(|second| (second, TrackerState::Absent));
+            assert_eq!(reports.collect::<Vec<_>>(), Vec::from_iter(absent), "{obstacle:?}");
+            assert_eq!(feed(&mut tracker, "+"), if absent.is_some() { "U" } else { "." });
         }
+    }
+
+    #[test]
+    fn a_script_that_cannot_be_started_is_soon_tried_again() {
+        let now = Instant::now();
+        let config = ScriptTrackerConfig { interval: 60 * SECOND, ..config(1, 1, false) };
+        let mut tracker = ScriptTracker::new(config, now, 0, 1);
+        tracker.started(now);
+        tracker.ended(now);
+        tracker.not_started(NotStarted { reason: String::new(), obstacle: Obstacle::Other }, now);
+        assert_eq!(tracker.next_start(), Some(now + SECOND));
     }
 
     #[test]

@@ -95,4 +95,11 @@ mod tests {
         assert_eq!(progress.least(), Some(3));
         assert!(!std::fs::read_to_string(path).unwrap().contains("token"));
     }
+
+    #[test]
+    fn format_1_is_read() {
+        let state = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/format-1/state");
+        let progress = Progress::open(format!("{state}/proxy.webhooks").into());
+        assert_eq!(progress.of(&Url::parse("http://127.0.0.1:9000/events").unwrap()), 6);
+    }
 }

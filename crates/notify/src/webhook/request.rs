@@ -4,7 +4,6 @@ use std::fmt::Write as _;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::time::Duration;
 
-use keepalived_conf::arguments::file_of_secret;
 use keepalived_conf::model::webhook::{Url, Webhooks};
 use probe::{Target, tls};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -96,9 +95,8 @@ fn request(settings: &Webhooks, url: &Url, post: &Post) -> Result<Vec<u8>, Failu
         post.id,
     );
     if let Some(path) = &settings.secret {
-        let named = |why: &dyn std::fmt::Display| {
-            later(format!("webhook_secret {}: {why}", file_of_secret(path)))
-        };
+        let named =
+            |why: &dyn std::fmt::Display| later(format!("the file of webhook_secret: {why}"));
         let secret = sys::fsafe::open(path)
             .and_then(std::io::read_to_string)
             .map_err(|error| named(&error))?;

@@ -435,7 +435,7 @@ fn a_table_that_stores_more_after_a_reload_overwrites_nothing() {
     active.set(&key(1), Data::Gpc0, 0, 1, at(0));
     talk(&mut session(&active), &mut session(&old), at(0), 100);
     let new = Arc::new(Table::new(active.settings().clone()));
-    new.inherit(&old, |_| true, at(0));
+    new.inherit(&old, at(0));
     new.set(&key(2), Data::Gpc0, 0, 2, at(0));
     new.share(std::task::Waker::noop());
     talk(&mut session(&active), &mut session(&new), at(0), 100);

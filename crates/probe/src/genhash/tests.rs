@@ -149,7 +149,7 @@ fn failures_say_what_came() {
     let (status, out, err) = run(&format!("-s 127.0.0.1 -p {port} -u /x"));
     server.join().expect("the server");
     assert_eq!((status, &*out), (1, ""));
-    assert!(err.starts_with("not HTTP: \"SSH-2.0-OpenSSH_9.2\\r\\n\", from 127.0.0.1:"), "{err}");
+    assert!(err.starts_with("not HTTP, from 127.0.0.1:"), "{err}");
 
     let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a socket");
     let port = listener.local_addr().expect("an address").port();

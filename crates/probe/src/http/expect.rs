@@ -64,26 +64,20 @@ pub enum HttpFailure {
         wanted: [u8; 16],
     },
     /// The expression does not match.
-    #[error("no match for /{pattern}/ in {}", SearchedBytes(*.bytes))]
+    #[error("no match for the regex in {}", SearchedBytes(*.bytes))]
     NoMatch {
-        /// The expression.
-        pattern: Box<str>,
         /// Bytes of the body.
         bytes: u64,
     },
     /// The expression matches and must not.
-    #[error("a match for /{pattern}/, wanted none, in {}", SearchedBytes(*.bytes))]
+    #[error("a match for the regex, wanted none, in {}", SearchedBytes(*.bytes))]
     Match {
-        /// The expression.
-        pattern: Box<str>,
         /// Bytes of the body.
         bytes: u64,
     },
     /// The search did not run.
-    #[error("/{pattern}/ could not be tried: {reason}")]
+    #[error("the regex could not be tried: {reason}")]
     Search {
-        /// The expression.
-        pattern: Box<str>,
         /// Why.
         reason: SearchFailure,
     },
@@ -256,19 +250,16 @@ impl<'a> Judge<'a> {
         found: Result<Option<usize>, SearchFailure>,
         end: End,
     ) -> Result<(), HttpFailure> {
-        let Some(regex) = &self.page.regex else { return Ok(()) };
-        let pattern = || regex.text.as_str().into();
+        if self.page.regex.is_none() {
+            return Ok(());
+        }
         match (found, self.page.negate, end) {
-            (Err(reason), ..) => Err(HttpFailure::Search { pattern: pattern(), reason }),
+            (Err(reason), ..) => Err(HttpFailure::Search { reason }),
             (Ok(Some(_)), false, _) => Ok(()),
-            (Ok(Some(_)), true, _) => {
-                Err(HttpFailure::Match { pattern: pattern(), bytes: self.bytes })
-            }
+            (Ok(Some(_)), true, _) => Err(HttpFailure::Match { bytes: self.bytes }),
             (Ok(None), _, End::Cut { came, of }) => Err(HttpFailure::Cut { came, of }),
             (Ok(None), true, End::Complete) => Ok(()),
-            (Ok(None), false, End::Complete) => {
-                Err(HttpFailure::NoMatch { pattern: pattern(), bytes: self.bytes })
-            }
+            (Ok(None), false, End::Complete) => Err(HttpFailure::NoMatch { bytes: self.bytes }),
         }
     }
 

@@ -10,14 +10,12 @@
 //! The body is not stored; headers are stored until they are complete, up to [`MAX_HEAD`] bytes.
 //! The result does not depend on how the input is split.
 
-use std::fmt;
-
 use super::Version;
 
 /// Maximum size of the headers in bytes, informational responses included.
 pub const MAX_HEAD: usize = 64 * 1024;
-/// Maximum length of a quotation in error messages, in bytes.
-pub const EXCERPT: usize = 40;
+/// Bytes within which a response must show that it is HTTP.
+const UNDECIDED: usize = 40;
 /// Maximum length of a chunk header, in bytes.
 const MAX_CHUNK_LINE: usize = 4096;
 /// Maximum size of the trailer section, in bytes.
@@ -109,31 +107,14 @@ pub enum Malformed {
     #[error("connection closed within the headers, after {0} bytes")]
     CutHead(u64),
     /// It does not start like HTTP.
-    #[error("not HTTP: {0}")]
-    NotHttp(Excerpt),
+    #[error("not HTTP")]
+    NotHttp,
     /// The headers do not end.
     #[error("headers of more than {MAX_HEAD} bytes")]
     HeadTooLong,
     /// The chunk framing is invalid.
-    #[error("a badly framed chunk: {0}")]
-    BadChunk(Excerpt),
-}
-
-/// The start of the received data, printable.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Excerpt(Box<[u8]>);
-
-impl Excerpt {
-    /// Quotes at most [`EXCERPT`] bytes.
-    pub fn of(bytes: &[u8]) -> Self {
-        Self(bytes.get(..EXCERPT).unwrap_or(bytes).into())
-    }
-}
-
-impl fmt::Display for Excerpt {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "\"{}\"", self.0.escape_ascii())
-    }
+    #[error("a badly framed chunk")]
+    BadChunk,
 }
 
 impl Default for Response {
@@ -257,7 +238,7 @@ impl Response {
             State::Head if self.taken == 0 => Err(Malformed::Nothing),
             State::Head => match self.begins_as_response() {
                 true => Err(Malformed::CutHead(self.taken)),
-                false => Err(Malformed::NotHttp(Excerpt::of(&self.head))),
+                false => Err(Malformed::NotHttp),
             },
             State::Length { left, of } => Ok(End::Cut { came: of - left, of: Some(*of) }),
             State::Chunk(_) => Ok(End::Cut { came: self.body, of: None }),
@@ -271,8 +252,8 @@ impl Response {
 
     fn head_byte(&mut self, byte: u8, each: &mut dyn FnMut(Piece<'_>)) -> Result<(), Malformed> {
         // What has no status code so far is another protocol: its first line may never end.
-        if self.head.len() == EXCERPT && self.line == 0 && !self.begins_as_response() {
-            return Err(Malformed::NotHttp(Excerpt::of(&self.head)));
+        if self.head.len() == UNDECIDED && self.line == 0 && !self.begins_as_response() {
+            return Err(Malformed::NotHttp);
         }
         if self.skipped + self.head.len() > MAX_HEAD {
             return Err(Malformed::HeadTooLong);
@@ -284,8 +265,7 @@ impl Response {
         let first = self.line == 0;
         let empty = line.is_empty();
         if first {
-            let not_http = || Malformed::NotHttp(Excerpt::of(&self.head));
-            self.status = Some(status_code(line).ok_or_else(not_http)?);
+            self.status = Some(status_code(line).ok_or(Malformed::NotHttp)?);
         }
         self.line = self.head.len();
         if first || !empty {
@@ -376,17 +356,16 @@ fn continues_size(line: &[u8], byte: u8) -> bool {
 
 /// Parses a byte of the chunk framing. Returns the next state if it changes.
 fn framing_byte(chunk: &mut Chunk, byte: u8) -> Result<Option<State>, Malformed> {
-    let bad = |bytes: &[u8]| Malformed::BadChunk(Excerpt::of(bytes));
     match chunk {
         Chunk::Size(line) if byte == b'\n' => {
             let size = line.split(|byte| *byte == b';').next().unwrap_or_default();
-            let size = hexadecimal(size.trim_ascii()).ok_or_else(|| bad(line))?;
+            let size = hexadecimal(size.trim_ascii()).ok_or(Malformed::BadChunk)?;
             Ok(Some(State::Chunk(match size {
                 0 => Chunk::Trailer { bytes: 0, empty: true },
                 size => Chunk::Data(size),
             })))
         }
-        Chunk::Size(line) if line.len() >= MAX_CHUNK_LINE => Err(bad(line)),
+        Chunk::Size(line) if line.len() >= MAX_CHUNK_LINE => Err(Malformed::BadChunk),
         Chunk::Size(line) => {
             line.push(byte);
             Ok(None)
@@ -397,7 +376,7 @@ fn framing_byte(chunk: &mut Chunk, byte: u8) -> Result<Option<State>, Malformed>
                 Ok(None)
             }
             b'\n' => Ok(Some(State::Chunk(Chunk::Size(Vec::new())))),
-            _ => Err(bad(&[byte])),
+            _ => Err(Malformed::BadChunk),
         },
         Chunk::Trailer { bytes, empty } => {
             *bytes += 1;
@@ -407,7 +386,7 @@ fn framing_byte(chunk: &mut Chunk, byte: u8) -> Result<Option<State>, Malformed>
                 b'\r' => {}
                 _ => *empty = false,
             }
-            if *bytes > MAX_TRAILER { Err(bad(b"trailers without an end")) } else { Ok(None) }
+            if *bytes > MAX_TRAILER { Err(Malformed::BadChunk) } else { Ok(None) }
         }
         // The caller handles data in blocks.
         Chunk::Data(_) => Ok(None),

@@ -135,11 +135,9 @@ fn status_lines() {
         let read = whole(format!("{line}\r\n\r\n").as_bytes());
         match status {
             Some(_) => assert_eq!(read.status, status, "{line}"),
-            None => assert!(
-                matches!(read.end, Some(Err(Malformed::NotHttp(_)))),
-                "{line}: {:?}",
-                read.end
-            ),
+            None => {
+                assert_eq!(read.end, Some(Err(Malformed::NotHttp)), "{line}");
+            }
         }
     }
 }
@@ -158,10 +156,7 @@ fn a_cut_answer_says_how_much_came() {
         cut(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n"),
         Ok(End::Cut { came: 5, of: None })
     );
-    assert_eq!(
-        cut(b"junk").map_err(|error| error.to_string()),
-        Err("not HTTP: \"junk\"".to_owned())
-    );
+    assert_eq!(cut(b"junk").map_err(|error| error.to_string()), Err("not HTTP".to_owned()));
 }
 
 /// As Keepalived, which does not look at it.
@@ -181,10 +176,10 @@ fn bad_framing_is_told() {
         read.end.expect("an end").expect_err("a fault").to_string()
     };
     let chunk = |text: &str| bad(&format!("Transfer-Encoding: chunked\r\n\r\n{text}"));
-    assert_eq!(chunk("-5\r\n"), "a badly framed chunk: \"-5\\r\"");
-    assert_eq!(chunk("\r\n"), "a badly framed chunk: \"\\r\"");
-    assert_eq!(chunk("2\r\nhello"), "a badly framed chunk: \"l\"");
-    assert_eq!(chunk("10000000000000000\r\n"), "a badly framed chunk: \"10000000000000000\\r\"");
+    assert_eq!(chunk("-5\r\n"), "a badly framed chunk");
+    assert_eq!(chunk("\r\n"), "a badly framed chunk");
+    assert_eq!(chunk("2\r\nhello"), "a badly framed chunk");
+    assert_eq!(chunk("10000000000000000\r\n"), "a badly framed chunk");
     assert_eq!(
         whole(b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\ncontent-length: 5\r\n\r\nhello").body,
         b"hello"
@@ -203,10 +198,10 @@ fn headers_and_framing_are_bounded() {
         text.extend(rest);
         whole(&text).end
     };
-    assert!(matches!(chunked(vec![b'0'; 5000]), Some(Err(Malformed::BadChunk(_)))));
+    assert!(matches!(chunked(vec![b'0'; 5000]), Some(Err(Malformed::BadChunk))));
     let mut trailer = b"0\r\n".to_vec();
     trailer.extend(b"X: 1\r\n".repeat(4000));
-    assert!(matches!(chunked(trailer), Some(Err(Malformed::BadChunk(_)))));
+    assert!(matches!(chunked(trailer), Some(Err(Malformed::BadChunk))));
 }
 
 fn regex(pattern: &str) -> Option<Box<Pattern>> {
@@ -285,12 +280,12 @@ fn text_in_the_answer() {
     let body = b"HTTP/1.0 200 OK\r\nX-Mood: good\r\n\r\nstatus: fine\n";
     let looking = |pattern: &str| Page { regex: regex(pattern), ..Page::default() };
     assert_eq!(says(&looking("^status: (fine|well)$"), body), "HTTP 200, 13 bytes");
-    assert_eq!(says(&looking("bad"), body), "no match for /bad/ in 13 bytes");
+    assert_eq!(says(&looking("bad"), body), "no match for the regex in 13 bytes");
     // Keepalived finds what is in the headers, if they come together with the body.
     assert_eq!(says(&looking("X-Mood: good"), body), "HTTP 200, 13 bytes");
     let mut avoiding = looking("fine");
     avoiding.negate = true;
-    assert_eq!(says(&avoiding, body), "a match for /fine/, wanted none, in 13 bytes");
+    assert_eq!(says(&avoiding, body), "a match for the regex, wanted none, in 13 bytes");
     assert_eq!(says(&avoiding, b"HTTP/1.0 200 OK\r\n\r\nbad"), "HTTP 200, 3 bytes");
     // Half an answer proves nothing.
     let half = b"HTTP/1.0 200 OK\r\nContent-Length: 20\r\n\r\nstatus:";
@@ -307,7 +302,10 @@ fn what_is_searched_is_bounded() {
     text.extend(vec![b'x'; 3 * 1024 * 1024]);
     text.extend(b"end");
     let url = Page { regex: regex("end"), ..Page::default() };
-    assert_eq!(says(&url, &text), "no match for /end/ in the first 1,048,576 of 3,145,731 bytes");
+    assert_eq!(
+        says(&url, &text),
+        "no match for the regex in the first 1,048,576 of 3,145,731 bytes"
+    );
 }
 
 /// Asks, with 3 s for each step, a server that does this, in a time that passes only when everybody

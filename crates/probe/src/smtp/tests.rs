@@ -9,7 +9,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-fn replies(portions: &[&[u8]]) -> (Vec<Reply>, Option<Malformed>) {
+fn replies(portions: &[&[u8]]) -> (Vec<u16>, Option<Malformed>) {
     let (mut reader, mut read) = (ReplyReader::new(), Vec::new());
     for portion in portions {
         reader.take(portion);
@@ -24,14 +24,10 @@ fn replies(portions: &[&[u8]]) -> (Vec<Reply>, Option<Malformed>) {
     (read, None)
 }
 
-fn reply(code: u16, text: &str) -> Reply {
-    Reply { code, text: text.into() }
-}
-
 #[test]
 fn one_line_several_lines_and_several_replies() {
     let text = b"220 hi there\r\n250-a\r\n250-b\r\n250 c\r\n221\n354\r\n";
-    let read = [reply(220, "hi there"), reply(250, "a"), reply(221, ""), reply(354, "")];
+    let read = [220, 250, 221, 354];
     assert_eq!(replies(&[text]), (read.to_vec(), None));
 }
 
@@ -42,7 +38,7 @@ fn what_is_no_reply() {
     {
         let (read, malformed) = replies(&[text.as_bytes()]);
         assert_eq!(read, [], "{text}");
-        assert!(matches!(malformed, Some(Malformed::Line(_))), "{text}: {malformed:?}");
+        assert!(matches!(malformed, Some(Malformed::Line)), "{text}: {malformed:?}");
     }
     assert_eq!(replies(&[&[b'2'; 5000]]).1, Some(Malformed::TooLong));
     assert_eq!(replies(&[&b"220-x\r\n".repeat(300)]).1, Some(Malformed::TooLong));
@@ -113,17 +109,17 @@ fn a_mail_server_that_is_well() {
     let both = "HELO check.example\r\nQUIT\r\n".to_owned();
     assert_eq!(
         meeting(&["220-hi\r\n220 there\r\n", "250-a\r\n250 b\r\n", "221 bye\r\n"]),
-        ("SMTP 250 \"a\"".to_owned(), both.clone())
+        ("SMTP 250".to_owned(), both.clone())
     );
     // As for Keepalived, QUIT may be answered by anything, or nothing.
-    assert_eq!(meeting(&["220 hi\n", "250 ok\n", "500 no\n"]).0, "SMTP 250 \"ok\"");
-    assert_eq!(meeting(&["220 hi\r\n", "250 ok\r\n"]), ("SMTP 250 \"ok\"".to_owned(), both));
+    assert_eq!(meeting(&["220 hi\n", "250 ok\n", "500 no\n"]).0, "SMTP 250");
+    assert_eq!(meeting(&["220 hi\r\n", "250 ok\r\n"]), ("SMTP 250".to_owned(), both));
 }
 
 #[test]
 fn what_comes_with_the_greeting_does_not_answer_helo() {
-    assert_eq!(meeting(&["220 hi\r\n\r\n", "250 ok\r\n"]).0, "SMTP 250 \"ok\"");
-    assert_eq!(meeting(&["220 hi\r\n220 no spam\r\n", "250 ok\r\n"]).0, "SMTP 250 \"ok\"");
+    assert_eq!(meeting(&["220 hi\r\n\r\n", "250 ok\r\n"]).0, "SMTP 250");
+    assert_eq!(meeting(&["220 hi\r\n220 no spam\r\n", "250 ok\r\n"]).0, "SMTP 250");
 }
 
 #[test]
@@ -131,16 +127,13 @@ fn a_mail_server_that_is_not() {
     let helo = "HELO check.example\r\n".to_owned();
     assert_eq!(
         meeting(&["554 no\r\n"]),
-        ("SMTP 554 \"no\" as greeting, wanted 220".to_owned(), String::new())
+        ("SMTP 554 as greeting, wanted 220".to_owned(), String::new())
     );
     assert_eq!(
         meeting(&["220 hi\r\n", "502 what?\r\n"]),
-        ("SMTP 502 \"what?\" to HELO, wanted 250".to_owned(), helo.clone())
+        ("SMTP 502 to HELO, wanted 250".to_owned(), helo.clone())
     );
-    assert_eq!(
-        meeting(&["HTTP/1.0 400 Bad\r\n"]).0,
-        "not SMTP: \"HTTP/1.0 400 Bad\" as greeting, wanted 220"
-    );
+    assert_eq!(meeting(&["HTTP/1.0 400 Bad\r\n"]).0, "not SMTP as greeting, wanted 220");
     assert_eq!(meeting(&[""]).0, "connection closed instead of 220 as greeting");
     assert_eq!(meeting(&["220 hi\r\n", "250-half"]).0, "connection closed instead of 250 to HELO");
 }
@@ -161,6 +154,6 @@ fn all_hosts_must_be_well() {
     let place = ill.to;
     let failure = check(vec![well, ill]).expect_err("one is ill");
     assert_eq!(failure.from, Some(place));
-    assert_eq!(failure.cause.to_string(), "SMTP 421 \"busy\" as greeting, wanted 220");
+    assert_eq!(failure.cause.to_string(), "SMTP 421 as greeting, wanted 220");
     one.join().and(two.join()).expect("the servers");
 }

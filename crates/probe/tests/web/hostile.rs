@@ -117,7 +117,7 @@ fn another_protocol_is_quoted() {
         stream.write_all(b"220 mail.example ESMTP\r\n").expect("sent");
         linger(stream);
     });
-    assert_eq!(get(to, "/").says(), "not HTTP: \"220 mail.example ESMTP\\r\\n\"");
+    assert_eq!(get(to, "/").says(), "not HTTP");
     server.join().expect("the server");
 }
 
@@ -139,6 +139,9 @@ fn an_expression_that_cannot_be_used_is_our_own_fault() {
     });
     let failure = get(to, "/").regex("(?R)").run().expect_err("it cannot be tried");
     assert!(failure.cause.is_ours());
-    assert_eq!(failure.cause.to_string(), "/(?R)/ could not be tried: recursion is not supported");
+    assert_eq!(
+        failure.cause.to_string(),
+        "the regex could not be tried: recursion is not supported"
+    );
     server.join().expect("the server");
 }

@@ -138,7 +138,7 @@ fn plain() {
         let get = |path: &str| get(to, path).version(version);
         assert_eq!(get("/page").says(), "HTTP 200, 26 bytes");
         assert_eq!(get("/page").regex("status: (fine|well)<").says(), "HTTP 200, 26 bytes");
-        assert_eq!(get("/page").regex("ill").says(), "no match for /ill/ in 26 bytes");
+        assert_eq!(get("/page").regex("ill").says(), "no match for the regex in 26 bytes");
         assert_eq!(get("/big").regex("x$").says(), "HTTP 200, 300,000 bytes");
         assert_eq!(get("/empty").says(), "HTTP 204, 0 bytes");
         assert_eq!(get("/broken").says(), "HTTP 503, wanted 200-299");

@@ -125,7 +125,7 @@ fn headers_in_a_record_of_their_own_are_not_searched() {
     let certificates = Certificates::new();
     let apart = "HTTP/1.0 200 OK\r\nCache-Control: stale-if-error=5\r\n\r\n|busy";
     for (answer, regex, negate, says) in [
-        (apart, "OK", false, "no match for /OK/ in 4 bytes"),
+        (apart, "OK", false, "no match for the regex in 4 bytes"),
         (apart, "error", true, "HTTP 200, 4 bytes"),
         (apart, "^busy$", false, "HTTP 200, 4 bytes"),
         ("HTTP/1.0 200 OK\r\n|\r\nbu|sy", "OK", false, "HTTP 200, 4 bytes"),

@@ -6,7 +6,6 @@ use balance::health::Order;
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::Level;
 
-use super::origin::Origin;
 use super::talk::{Session, Severity};
 use super::{
     Running, acme, backend, cookie, crt_list, dynamic, limit, ocsp, pattern, peers, pem_files,
@@ -29,15 +28,6 @@ impl Call<'_> {
     /// The word at a place, or an empty one.
     pub(super) fn word(&self, at: usize) -> &str {
         self.words.get(at).map_or("", String::as_str)
-    }
-
-    /// Lets an operator's command wait for a reload that is under way, and begin anew after it.
-    pub(super) fn await_reload(&self) -> Result<(), String> {
-        let may_wait = self.session.origin == Origin::Operator;
-        match may_wait && self.proxy.settled().loaded != self.world.loaded {
-            true => Err(OVERTAKEN.to_owned()),
-            false => Ok(()),
-        }
     }
 
     /// Goes over to a configuration that was made from [`Self::world`].
@@ -251,6 +241,10 @@ pub(super) fn run(
     } else {
         loop {
             let world = proxy.world();
+            // A script from before a reload belongs to the old generation.
+            if session.script.is_some_and(|loaded| loaded != world.loaded) {
+                break Ok(String::new());
+            }
             let mut call = Call { words: &words[own..], payload, session, proxy, world };
             match (command.run)(&mut call) {
                 Err(why) if why == OVERTAKEN => {}

@@ -190,9 +190,11 @@ fn read_line(
         return Err(text.to_owned());
     }
     let runs_program = matches!(backend.checks.kind, CheckKind::External { .. });
-    if runs_program && server.check.enabled && !global.external_check {
-        let text = "'option external-check' needs 'external-check' in the global section.\n";
-        return Err(text.to_owned());
+    if runs_program
+        && server.check.enabled
+        && let Some(keyword) = global.missing_for_external_checks()
+    {
+        return Err(format!("'option external-check' needs '{keyword}' in the global section.\n"));
     }
     let has = |wanted: &str| words.iter().any(|word| word == wanted);
     if let Some(tls) = &mut server.tls {

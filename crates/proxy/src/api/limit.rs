@@ -7,7 +7,6 @@ use std::time::Duration;
 use haproxy_cfg::model::bind::Level;
 
 use super::command::{Answer, Call, DENIED};
-use super::origin::Subject;
 use crate::accept;
 use crate::state::{Counters, NOBODY, ProxyState};
 
@@ -31,16 +30,12 @@ fn frontend(call: &Call<'_>) -> Result<Arc<ProxyState>, String> {
 /// `disable frontend` and `enable frontend`
 pub(super) fn pause(call: &Call<'_>, paused: bool) -> Answer {
     let listeners = call.proxy.listeners();
-    let switch = |front: &ProxyState| {
-        let act = || accept::pause(front, &call.world, &listeners, paused);
-        front.origins.give(Subject::State, call.session.origin, act) == Some(true)
-    };
     match frontend(call) {
         Ok(frontend) if frontend.config.binds.is_empty() => {
             let order = if paused { "disable" } else { "enable" };
             Err(format!("Frontend was previously shut down, cannot {order}.\n"))
         }
-        Ok(frontend) if !switch(&frontend) => {
+        Ok(frontend) if !accept::pause(&frontend, &call.world, &listeners, paused) => {
             let state = if paused { "disabled" } else { "enabled" };
             Ok(format!("All sockets are already {state}.\n"))
         }

@@ -2,7 +2,6 @@
 
 use balance::health::{Event, Order as HealthOrder};
 
-use super::origin::{Origin, Subject};
 use crate::state::{ProxyState, ServerState, World, lock};
 
 /// An order.
@@ -54,18 +53,10 @@ impl Order {
 }
 
 /// Carries out an order for a server of a proxy.
-pub(crate) fn carry_out(
-    world: &World,
-    proxy: &ProxyState,
-    server: &ServerState,
-    order: Order,
-    origin: Origin,
-) {
+pub(crate) fn carry_out(world: &World, proxy: &ProxyState, server: &ServerState, order: Order) {
     match order {
         Order::Health(order) => {
-            server.checks.origins.give(Subject::of(order), origin, || {
-                crate::health::tell(world, proxy, server, Event::Order(order), None);
-            });
+            crate::health::tell(world, proxy, server, Event::Order(order), None);
         }
         Order::Shutdown => world.process.clients.cut_with(server, b'K'),
     }

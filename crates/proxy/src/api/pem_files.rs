@@ -20,7 +20,7 @@ use crate::state::lock;
 
 /// What a file is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     /// `crt`
     Certificate,
     /// `ca-file`
@@ -78,6 +78,11 @@ struct Words {
 }
 
 impl Kind {
+    /// `certificate`, `CA file` or `CRL file`
+    pub(crate) fn name(self) -> &'static str {
+        self.words().plain
+    }
+
     fn words(self) -> Words {
         let words = |command, plain, transaction| Words { command, plain, transaction };
         match self {
@@ -151,7 +156,7 @@ fn of_peers(section: &Peers, kind: Kind, found: &mut impl FnMut(&str, &Arc<[u8]>
 }
 
 /// Files that the configuration uses.
-pub(super) fn used(config: &Config, kind: Kind) -> BTreeMap<String, Arc<[u8]>> {
+pub(crate) fn used(config: &Config, kind: Kind) -> BTreeMap<String, Arc<[u8]>> {
     let mut all = BTreeMap::new();
     let mut found = |path: &str, pem: &Arc<[u8]>| {
         all.insert(path.to_owned(), Arc::clone(pem));
@@ -188,7 +193,7 @@ pub fn revocation_lists(config: &Config) -> Vec<LoadedList> {
     all
 }
 
-const KINDS: [Kind; 3] = [Kind::Certificate, Kind::Authorities, Kind::Revocations];
+pub(crate) const KINDS: [Kind; 3] = [Kind::Certificate, Kind::Authorities, Kind::Revocations];
 
 /// A place to read a line of a client in: it finds the files that are known here, and no others.
 pub(super) fn library(config: &Config, shelves: &mut Shelves) -> Memory {

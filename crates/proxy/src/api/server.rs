@@ -9,7 +9,6 @@ use haproxy_cfg::model::server::{Host, Port, Server};
 use super::command::{Answer, Call};
 use super::limit::is_named;
 use super::order::{self, Order};
-use super::origin::Subject;
 use crate::state::{ProxyState, ServerState, Servers, World, lock};
 
 /// A server that was named.
@@ -47,24 +46,11 @@ impl Named {
     fn obey(&self, call: &Call<'_>, order: HealthOrder) -> Answer {
         let world = &call.world;
         let leaves = matches!(order, HealthOrder::Maintain);
-        order::carry_out(
-            world,
-            &self.proxy,
-            &self.server,
-            Order::Health(order),
-            call.session.origin,
-        );
+        order::carry_out(world, &self.proxy, &self.server, Order::Health(order));
         if leaves {
             self.server.idle.empty();
         }
         Ok(String::new())
-    }
-
-    /// Where a change is to be repeated: see [`ProxyState::successor`]. Not for [`Self::change`].
-    fn successor(&self) -> Option<Self> {
-        let (proxy, place) = self.proxy.successor(&self.server)?;
-        let server = Arc::clone(&proxy.servers[place]);
-        Some(Self { at: self.at, proxy, place, server })
     }
 
     /// Looks at the server in the pool, or changes it there.
@@ -74,20 +60,6 @@ impl Named {
         Some(act(&mut pool, place))
     }
 
-    /// The same for an order.
-    fn set_in_pool<T>(
-        &self,
-        call: &Call<'_>,
-        subject: Subject,
-        act: impl FnOnce(&mut Servers, usize) -> T,
-    ) -> Option<T> {
-        self.server
-            .checks
-            .origins
-            .give(subject, call.session.origin, || self.in_pool(act))
-            .flatten()
-    }
-
     fn weigh(&self, call: &Call<'_>, text: &str) -> Answer {
         if text.is_empty() {
             return Err("Require <weight> or <weight%>.\n".to_owned());
@@ -95,7 +67,7 @@ impl Named {
         let weight = parse_weight(text, self.server.config.weight)?;
         let usual = self.server.config.weight;
         let mut is_news = false;
-        let done = self.set_in_pool(call, Subject::Weight, |pool, place| {
+        let done = self.in_pool(|pool, place| {
             let possible = pool.takes_weight(weight, usual);
             if possible {
                 let before = pool.usable();
@@ -114,17 +86,7 @@ impl Named {
         if is_news {
             crate::health::align_backend(&call.world, &self.proxy, true);
         }
-        self.successor().map_or_else(|| Ok(String::new()), |next| next.weigh(call, text))
-    }
-
-    fn limit(&self, call: &Call<'_>, most: u32) {
-        self.set_in_pool(call, Subject::MaxConnections, |pool, place| {
-            pool.set_maxconn(place, most);
-        });
-        self.proxy.serve_queue();
-        if let Some(next) = self.successor() {
-            next.limit(call, most);
-        }
+        Ok(String::new())
     }
 
     /// Gives the server other settings, which take the place of those in the file.
@@ -158,7 +120,8 @@ pub(super) fn set_maxconn(call: &mut Call<'_>) -> Answer {
     let Ok(maxconn) = call.word(1).parse() else {
         return Err("maxconn string empty or preceded by garbage\n".to_owned());
     };
-    it.limit(call, maxconn);
+    it.in_pool(|pool, place| pool.set_maxconn(place, maxconn));
+    it.proxy.serve_queue();
     Ok(String::new())
 }
 
@@ -188,7 +151,7 @@ pub(super) fn enable_agent(call: &mut Call<'_>) -> Answer {
 /// `shutdown sessions server`
 pub(super) fn shutdown(call: &mut Call<'_>) -> Answer {
     let it = find(call)?;
-    order::carry_out(&call.world, &it.proxy, &it.server, Order::Shutdown, call.session.origin);
+    order::carry_out(&call.world, &it.proxy, &it.server, Order::Shutdown);
     Ok(String::new())
 }
 
@@ -340,13 +303,6 @@ fn move_to(call: &Call<'_>, it: &Named, wanted: &str, word: &str, port: &str) ->
     let Ok(ip) = address(wanted) else {
         return Ok(format!("Invalid addr '{wanted}' by 'stats socket command'\n"));
     };
-    // A reload ends ordered addresses: it would keep only the `state ready` that follows.
-    call.await_reload()?;
-    Ok(relocate(&call.world, it, ip, word, port))
-}
-
-/// Carries out [`move_to`], and returns its answer.
-fn relocate(world: &World, it: &Named, ip: IpAddr, word: &str, port: &str) -> String {
     let old_port = it.server.port();
     let mut now = it.server.address.write().unwrap_or_else(PoisonError::into_inner);
     let old_ip = now.map(|now| now.ip());
@@ -372,21 +328,12 @@ fn relocate(world: &World, it: &Named, ip: IpAddr, word: &str, port: &str) -> St
             Err(_) => said += &format!(", problem converting port '{port}' to an int"),
         }
     }
-    let new = Some(SocketAddr::new(ip, new_port));
-    if std::mem::replace(&mut *now, new) != new {
-        crate::afresh::note_move(&it.server);
-    }
+    *now = Some(SocketAddr::new(ip, new_port));
     let mut overruled = lock(&it.server.overruled);
     *overruled = overruled.or(old_ip).filter(|before| *before != ip);
     drop((overruled, now));
     it.server.idle.empty();
     it.proxy.follow_address(&it.server);
-    crate::health::tell(world, &it.proxy, &it.server, Event::Resolved(true), None);
-    // Another address in the new file has the last word.
-    if let Some(next) = it.successor()
-        && next.server.config.address == it.server.config.address
-    {
-        relocate(world, &next, ip, word, port);
-    }
-    format!("{said} by 'stats socket command'\n")
+    crate::health::tell(&call.world, &it.proxy, &it.server, Event::Resolved(true), None);
+    Ok(format!("{said} by 'stats socket command'\n"))
 }

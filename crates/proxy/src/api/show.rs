@@ -250,7 +250,7 @@ pub(super) fn state(call: &mut Call<'_>) -> Answer {
 /// What a process knows of its servers, for the next one: see [`crate::restore`].
 pub(crate) fn states(world: &World) -> String {
     let mut out = format!(
-        "1\n{STATE_HEADER} configured own configured_port ordered_ssl backup checks host scripted\n"
+        "1\n{STATE_HEADER} configured own configured_port ordered_ssl backup checks host\n"
     );
     for proxy in &world.proxies {
         out.extend(haproxy_cfg::publication_line(&proxy.config));
@@ -262,7 +262,6 @@ pub(crate) fn states(world: &World) -> String {
             state_line(&mut out, proxy, server, at, seat.user_weight, Time::default());
             out.pop();
             let own = lock(&server.health).own_bits();
-            let scripted = server.checks.origins.bits();
             let port = first_port(&server.config);
             let tls = u8::from(server.config.is_tls_ordered);
             let backup = u8::from(server.config.backup);
@@ -270,8 +269,7 @@ pub(crate) fn states(world: &World) -> String {
             let checks = server.config.check.moved_from.map(|_| configured_checks(&server.config));
             let (checks, address) = (checks.as_deref().unwrap_or("-"), configured(&server.config));
             // Writing to a string cannot fail.
-            let _ =
-                writeln!(out, " {address} {own} {port} {tls} {backup} {checks} {host} {scripted}");
+            let _ = writeln!(out, " {address} {own} {port} {tls} {backup} {checks} {host}");
         }
     }
     out

@@ -11,7 +11,6 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::mpsc;
 
-use super::origin::Origin;
 use super::wait::Wait;
 use super::{Running, command, handover, show};
 use crate::accept::Awaited;
@@ -35,7 +34,8 @@ pub(super) enum Client {
 #[derive(Debug)]
 pub(super) struct Session {
     pub(super) level: Level,
-    pub(super) origin: Origin,
+    /// For a script, the `World::loaded` of its files.
+    pub(super) script: Option<u64>,
     /// `prompt`: the connection stays open.
     pub(super) interactive: bool,
     /// `> ` follows each answer, but after `prompt i`.
@@ -61,7 +61,7 @@ impl Session {
     pub(super) fn new(level: Level, timeout: Duration) -> Self {
         Self {
             level,
-            origin: Origin::Operator,
+            script: None,
             interactive: false,
             prompt: false,
             wait: None,

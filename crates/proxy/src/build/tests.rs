@@ -7,6 +7,7 @@ use balance::select::{Answer, Wish};
 use haproxy_cfg::{Memory, Options};
 
 use super::*;
+use crate::state::Resolution;
 
 fn world(text: &str, before: Option<&World>) -> World {
     world_of(Memory::new().with("h.cfg", text), before)
@@ -25,102 +26,38 @@ fn parts(world: &World) -> (&ProxyState, &ProxyState, &ServerState) {
 }
 
 #[test]
-fn a_server_that_dns_has_lost_is_back_when_dns_is_not_asked_any_more() {
-    let text = "resolvers r\n nameserver n 192.0.2.9:53\nbackend x\n server s x.example:80 init-addr 192.0.2.5";
-    let before = world(&format!("{text} resolvers r\n"), None);
-    let old = &before.proxies[0].servers[0];
-    *old.address.write().unwrap() = None;
-    lock(&old.health).handle(health::Event::Resolved(false), time());
-    for (now, expected) in [(" resolvers r weight 2\n", None), ("\n", Some("192.0.2.5:80"))] {
-        let after = world(&format!("{text}{now}"), Some(&before));
-        let address = after.proxies[0].servers[0].address();
-        assert_eq!(address, expected.map(|it| it.parse().unwrap()), "{now}");
-        let usable = lock(&after.proxies[0].pool).usable().0;
-        assert_eq!(usable, usize::from(expected.is_some()), "{now}");
-    }
-}
-
-/// `init-addr last` finds another address at each reload after `show servers state > file`.
-#[test]
-fn a_server_with_a_name_keeps_its_port_when_the_state_file_has_its_address() {
+fn a_state_file_gives_servers_with_names_their_address_and_port() {
     let text = "global\n server-state-file state\nresolvers r\n nameserver n 192.0.2.9:53\n\
             backend x\n load-server-state-from-file global\n\
              server s _http._tcp.example resolvers r\n server t t.invalid:80 init-addr last,192.0.2.3\n";
-    let state = |last: u8| {
-        format!(
-            "1\n1 x 1 s 192.0.2.{last} 2 0 1 1 9 1 0 2 0 0 0 0 - 8080 _http._tcp.example 0 0 - - 0\n\
-                 1 x 2 t 192.0.2.{last} 2 0 1 1 9 1 0 2 0 0 0 0 t.invalid 81 - 0 0 - - 0\n"
-        )
-    };
-    let with = |state: String, before: Option<&World>| {
-        world_of(Memory::new().with("h.cfg", text).with("state", state), before)
-    };
-    let addresses = |world: &World| {
-        let address = |it: &Arc<ServerState>| it.address().map(|at| at.to_string());
-        world.proxies[0].servers.iter().map(address).collect::<Vec<_>>()
-    };
-    let at = |text: &str| Some(text.to_owned());
-
-    let mut before = with(String::new(), None);
-    assert_eq!(addresses(&before), [None, at("192.0.2.3:80")]);
-    for (server, now) in before.proxies[0].servers.iter().zip(["192.0.2.5:8080", "192.0.2.5:81"]) {
-        *server.address.write().unwrap() = Some(now.parse().unwrap());
-    }
-    for _ in 0..2 {
-        before = with(state(5), Some(&before));
-        assert_eq!(addresses(&before), [at("192.0.2.5:8080"), at("192.0.2.5:81")]);
-    }
-    // DNS knows better where a service is than the file.
-    assert_eq!(addresses(&with(state(6), Some(&before)))[0], at("192.0.2.5:8080"));
-
-    let started = with(state(7), None);
-    assert_eq!(lock(&started.proxies[0].pool).usable().0, 1);
+    let state = "1\n1 x 1 s 192.0.2.7 2 0 1 1 9 1 0 2 0 0 0 0 - 8080 _http._tcp.example 0 0 - - 0\n\
+                 1 x 2 t 192.0.2.7 2 0 1 1 9 1 0 2 0 0 0 0 t.invalid 81 - 0 0 - - 0\n";
+    let started = world_of(Memory::new().with("h.cfg", text).with("state", state), None);
     crate::restore::restore(&started, None);
-    assert_eq!(addresses(&started), [at("192.0.2.7:8080"), at("192.0.2.7:81")]);
-    assert_eq!(lock(&started.proxies[0].pool).usable().0, 2);
+    let reloaded = started.next((*started.config).clone(), Cause::Reload, None);
+    for world in [started, reloaded] {
+        let addresses: Vec<_> = world.servers().map(|it| it.address()).collect();
+        assert_eq!(addresses, ["192.0.2.7:8080", "192.0.2.7:81"].map(|it| it.parse().ok()));
+        assert_eq!(lock(&world.proxies[0].pool).usable().0, 2);
+    }
+}
+
+/// The text of the released version, with its column `scripted` and the bits that are unused now.
+#[test]
+fn states_of_an_earlier_version_are_read() {
+    let world = world("backend x\n server s 192.0.2.1:80 agent-check agent-port 9\n", None);
+    let states = "1\n1 x 1 s 192.0.2.4 0 8 0 1 0 1 0 0 0 22 0 0 - 84 - 0 0 - - 9 \
+                  192.0.2.1:80 122 80 0 0 - - 3\n";
+    crate::restore::restore(&world, Some(states));
+    let (proxy, server) = (&world.proxies[0], &world.proxies[0].servers[0]);
+    assert_eq!(server.address(), "192.0.2.4:84".parse().ok());
+    assert_eq!(lock(&proxy.pool).member(0).unwrap().weight, 0);
+    let health = lock(&server.health);
+    assert_eq!((health.status().as_str(), health.is_drained()), ("DOWN (agent)", true));
 }
 
 #[test]
-fn slots_of_a_backend_that_has_only_backups_outlast_a_reload() {
-    let text = "backend x\n server s 192.0.2.2:80 backup maxconn 1\n";
-    let before = world(text, None);
-    let after = before.next((*world(text, None).config).clone(), Cause::Reload, None);
-    assert!(Arc::ptr_eq(&after.proxies[0].pool, &before.proxies[0].pool));
-}
-
-#[test]
-fn a_server_that_fails_during_a_reload_ends_no_maintenance() {
-    let text = "backend x\n server s 192.0.2.2:80\n server t 192.0.2.3:80\n";
-    let order = |world: &World, place: usize, order| {
-        let (proxy, event) = (&world.proxies[0], health::Event::Order(order));
-        crate::health::tell(world, proxy, &proxy.servers[place], event, None);
-    };
-    let old = world(text, None);
-    order(&old, 1, health::Order::Maintain);
-    let before = crate::afresh::Before::of(&old);
-    order(&old, 0, health::Order::Down);
-    let new = old.next((*world(text, None).config).clone(), Cause::Reload, None);
-    before.give_way_to(&new);
-    assert!(lock(&new.proxies[0].servers[1].health).is_maintained());
-}
-
-#[test]
-fn others_are_back_before_news_take_the_last_server() {
-    let world = world("backend x\n server s 192.0.2.2:80\n server t 192.0.2.3:80\n", None);
-    let proxy = &world.proxies[0];
-    let obey = |server: &crate::state::ServerState, order: &health::Order| {
-        crate::health::tell(&world, proxy, server, health::Event::Order(*order), None);
-        assert_eq!(lock(&proxy.pool).usable(), (1, 0));
-    };
-    obey(&proxy.servers[1], &health::Order::Maintain);
-    let news = [(&*proxy.servers[0], health::Order::Maintain)];
-    let states = haproxy_cfg::States::default();
-    crate::afresh::make_up_for(&world, &states, proxy, &news, |_, _| true, obey);
-    assert!(lock(&proxy.servers[0].health).is_maintained());
-}
-
-#[test]
-fn a_reload_tells_a_frontend_from_the_backend_of_its_name() {
+fn a_frontend_is_not_taken_for_the_backend_of_its_name() {
     let front = " mode http\n bind 192.0.2.1:80\n";
     let back = " stick-table type ip size 9\n server s 192.0.2.2:80\n";
     let two = format!("frontend x\n{front} default_backend x\nbackend x\n mode http\n{back}");
@@ -149,7 +86,6 @@ fn a_reload_empties_a_spare_line_that_an_order_has_filled() {
     let after = before.next((*world(text, None).config).clone(), Cause::Reload, None);
     let new = &after.proxies[0].servers;
     assert_eq!(new[0].address(), None);
-    assert!(!new[0].is(&old[0]) && new[1].is(&old[1]));
 }
 
 #[test]
@@ -158,22 +94,6 @@ fn the_index_of_backends_is_shared_as_long_as_it_is_true() {
     let same = world("backend x\n server s 192.0.2.2:80\nbackend y\n", Some(&before));
     assert!(Arc::ptr_eq(&same.backends, &before.backends));
     assert_eq!(world("backend y\nbackend x\n", Some(&before)).backends["x"], 1);
-}
-
-/// As when a request of the old configuration finds an error, or a check ends during the reload.
-#[test]
-fn a_new_pool_hears_what_the_old_one_is_told() {
-    let text =
-        |last| format!("backend x\n server b 192.0.2.9:80 backup\n server s 192.0.2.{last}:80\n");
-    let before = world(&text(1), None);
-    let config = (*world(&text(2), None).config).clone();
-    let after = Arc::new(before.next(config, Cause::Reload, None));
-    let (old, new) = (&before.proxies[0], &after.proxies[0]);
-    assert!(!Arc::ptr_eq(&old.pool, &new.pool));
-    before.process.put_in_force(&after);
-    let maintain = health::Event::Order(health::Order::Maintain);
-    crate::health::tell(&before, old, &old.servers[0], maintain, None);
-    assert_eq!(lock(&new.pool).usable(), (1, 0));
 }
 
 /// The C library finds any of a name's addresses first.
@@ -185,44 +105,15 @@ fn servers_that_share_a_name_keep_their_machines() {
     let places = ["192.0.2.1:80", "192.0.2.2:80", "-"].map(|it| it.parse().ok());
     for (server, at) in before.servers().zip(places) {
         *server.address.write().unwrap() = at;
+        let resolution = at.map_or(Resolution::Nowhere, |at| Resolution::At(at, None));
+        *lock(&server.resolution) = Some(resolution);
     }
-    let after = world(&format!("{text} 192.0.2.2\n"), Some(&before));
+    let config = (*world(&format!("{text} 192.0.2.2\n"), None).config).clone();
+    let after = before.next(config, Cause::Reload, None);
     assert_eq!(after.servers().map(|it| it.address()).collect::<Vec<_>>(), places);
     let upgraded = world(&format!("{text} 192.0.2.3\n"), None);
     crate::restore::restore(&upgraded, Some(&crate::api::states(&after)));
     assert_eq!(upgraded.servers().take(2).map(|it| it.address()).collect::<Vec<_>>(), places[..2]);
-}
-
-#[test]
-fn a_server_that_dns_has_lost_is_back_when_its_section_changes() {
-    let text = "backend x\n server s x.example:80 resolvers r init-addr 192.0.2.5\n\
-                resolvers r\n nameserver n 192.0.2.9:53\n";
-    let before = world(text, None);
-    *before.proxies[0].servers[0].address.write().unwrap() = None;
-    let after = world(&format!("{text} hold timeout 1d\n"), Some(&before));
-    assert_eq!(after.proxies[0].servers[0].address(), "192.0.2.5:80".parse().ok());
-}
-
-#[test]
-fn the_weight_of_an_srv_record_ends_when_it_is_to_be_ignored() {
-    let text = "resolvers r\n nameserver n 192.0.2.9:53\nbackend x\n server s _http._tcp.example resolvers r";
-    let before = world(&format!("{text}\n"), None);
-    lock(&before.proxies[0].pool).set_weight(0, 0);
-    for (more, weight) in [("", 0), ("resolve-opts ignore-weight", 1)] {
-        let after = world(&format!("{text} {more}\n"), Some(&before));
-        assert_eq!(lock(&after.proxies[0].pool).weight(0), weight);
-    }
-}
-
-#[test]
-fn a_pool_that_turns_static_keeps_only_a_weight_of_0() {
-    let text = "backend x\n server s 192.0.2.1:80 weight 10\n";
-    for (ordered, weight) in [(3, 10), (0, 0)] {
-        let before = world(text, None);
-        lock(&before.proxies[0].pool).set_weight(0, ordered);
-        let after = world(&format!("{text} balance source\n"), Some(&before));
-        assert_eq!(lock(&after.proxies[0].pool).member(0).unwrap().weight, weight);
-    }
 }
 
 #[test]
@@ -238,7 +129,7 @@ fn the_bytes_of_a_removed_frontend_stay_in_the_total() {
 }
 
 #[test]
-fn rules_of_a_request_that_outlasts_a_reload_see_the_server_that_they_name() {
+fn rules_of_a_request_that_outlasts_a_deleted_server_see_the_server_that_they_name() {
     let stays = " server b 192.0.2.2:80 weight 7\n";
     let before = world(&format!("backend x\n server a 192.0.2.1:80\n{stays}"), None);
     let _after = world(&format!("backend x\n{stays}"), Some(&before));
@@ -276,26 +167,6 @@ fn only_a_reload_lets_one_check_bring_a_server_up() {
         let after = before.next((*world(text, None).config).clone(), cause, None);
         assert_eq!(lock(&after.proxies[0].servers[0].health).has_chance(), expected, "{cause:?}");
     }
-}
-
-#[test]
-fn a_check_that_fails_during_a_reload_does_not_count_as_the_first_after_it() {
-    let text = "backend x\n server s 192.0.2.1:80 check rise 5\n";
-    let has_chance_after_failure = |world: &World| {
-        let (proxy, failed) = (&world.proxies[0], health::Event::Check(health::Outcome::Failed));
-        crate::health::tell(world, proxy, &proxy.servers[0], failed, None);
-        lock(&proxy.servers[0].health).has_chance()
-    };
-    let before = world(text, None);
-    assert!(!has_chance_after_failure(&before));
-    let reload = crate::afresh::Before::of(&before);
-    let after = before.next((*world(text, None).config).clone(), Cause::Reload, None);
-    assert!(has_chance_after_failure(&before));
-    reload.give_way_to(&after);
-    let after = Arc::new(after);
-    after.process.put_in_force(&after);
-    assert!(has_chance_after_failure(&before));
-    assert!(!has_chance_after_failure(&after));
 }
 
 #[test]
@@ -349,14 +220,9 @@ fn a_new_server_gets_no_client_before_all_is_known_of_it() {
         (" server light 192.0.2.2:80", false),
     ] {
         let before = with("");
-        let ask = || lock(&before.proxies[0].pool).ask(&Wish::default(), time());
-        let is_chosen = || (0..4).any(|_| ask() == Answer::Server(1));
         let after = before.next((*with(line).config).clone(), Cause::Reload, None);
-        assert!(!is_chosen(), "{line}");
-        pools::prepare_new(&after, &before);
-        assert!(!is_chosen(), "{line}");
-        pools::admit_new(&after);
-        assert_eq!(is_chosen(), serves, "{line}");
+        let ask = || lock(&after.proxies[0].pool).ask(&Wish::default(), time());
+        assert_eq!((0..4).any(|_| ask() == Answer::Server(1)), serves, "{line}");
     }
 }
 
@@ -369,39 +235,7 @@ fn a_backend_that_is_enabled_has_the_weights_of_the_state_file() {
         world_of(Memory::new().with("h.cfg", format!("{text}{more}")).with("state", state), None)
     });
     let after = before.next((*new.config).clone(), Cause::Reload, None);
-    pools::prepare_new(&after, &before);
-    pools::admit_new(&after);
     for _ in 0..4 {
         assert_eq!(lock(&after.proxies[0].pool).ask(&Wish::default(), time()), Answer::Server(1));
-    }
-}
-
-#[test]
-fn what_an_agent_tells_during_a_reload_reaches_a_new_pool() {
-    let text = "backend x\n server s 192.0.2.1:80 weight 10 agent-check agent-port 81\n";
-    let before = world(&format!("{text} use-server t if FALSE\n server t 192.0.2.2:80\n"), None);
-    let after = before.next((*world(text, None).config).clone(), Cause::Reload, None);
-    let (old, new) = (&before.proxies[0], &after.proxies[0]);
-    assert!(!Arc::ptr_eq(&old.pool, &new.pool));
-    let report = health::Report::parse(b"70% maxconn:8\n", 10).unwrap();
-    crate::health::tell(&before, old, &old.servers[0], health::Event::Agent(report), None);
-    let told = *lock(&new.pool).member(0).unwrap();
-    assert_eq!((told.weight, told.maxconn), (7, 8));
-}
-
-#[test]
-fn a_percentage_of_the_former_weight_does_not_undo_that_of_a_new_file() {
-    let text = |weight: u32, more: &str| {
-        let agent = "agent-check agent-port 81";
-        format!("backend x\n server s 192.0.2.1:80 weight {weight} {agent}\n{more}")
-    };
-    // With the same pool, and with a new one.
-    for more in ["", " use-server t if FALSE\n server t 192.0.2.2:80\n"] {
-        let before = world(&text(10, more), None);
-        let after = before.next((*world(&text(1, ""), None).config).clone(), Cause::Reload, None);
-        let (old, new) = (&before.proxies[0], &after.proxies[0]);
-        let report = health::Report::parse(b"100%\n", 10).unwrap();
-        crate::health::tell(&before, old, &old.servers[0], health::Event::Agent(report), None);
-        assert_eq!(lock(&new.pool).member(0).unwrap().weight, 1, "{more}");
     }
 }

@@ -496,6 +496,8 @@ impl Stream {
                 Poll::Ready(Ok(()))
             }
             Read::Reset => Poll::Ready(Err(ErrorKind::ConnectionReset.into())),
+            // A server that closes its connection before the end of the stream has cut the response off.
+            Read::Gone if self.asked.is_some() => Poll::Ready(Err(ErrorKind::UnexpectedEof.into())),
             Read::Gone => Poll::Ready(Ok(())),
             Read::End if self.reads == Form::Tunnel || shared.connection.is_silent() => {
                 Poll::Ready(Ok(()))

@@ -57,10 +57,11 @@ fn verdict(answer: &[u8], report: &Report) -> Verdict {
             let mut words = text.split(|it: char| !it.is_ascii_alphanumeric());
             let word = words.find(|word| matches!(*word, "down" | "fail" | "stopped"));
             let word = word.unwrap_or("down");
-            Verdict::new(Status::L7Status).info(match report.reason.as_str() {
-                "" => format!("via agent : {word}"),
-                reason => format!("via agent : {word} ({reason})"),
-            })
+            let verdict = Verdict::new(Status::L7Status).info(format!("via agent : {word}"));
+            match report.reason.as_str() {
+                "" => verdict,
+                reason => verdict.quote(&format!(" ({reason})")),
+            }
         }
     }
 }

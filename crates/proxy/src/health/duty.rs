@@ -7,22 +7,22 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use balance::health::{Event, Health, Settings};
+use balance::health::{Event, Health, Settings, View};
 use haproxy_cfg::model::section::Resolvers;
 use haproxy_cfg::model::server::{Host, Server};
 use tokio::sync::Notify;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep_until};
 
-use super::effect::{Why, align_outages, align_pool, happen};
+use super::effect::{Why, align_outages, happen};
 use super::external::ChildReaper;
 use super::names::{self, Group};
-use super::subject::{Subject, has_same_agent};
+use super::subject::Subject;
 use super::{follow_agent, follow_server, schedule, wait_for_check, warm_up};
 use crate::state::{ServerState, World, lock};
 use crate::transaction::time;
 
-/// Servers that are down are checked within this time after a reload, which may have corrected their check or agent.
+/// After a reload all checks and agent queries start within this time, or one each millisecond if there are more.
 const SOON: Duration = Duration::from_millis(250);
 /// A shorter `fastinter` or `downinter` brings the first checks no closer together: there may be thousands.
 const LEAST_SPREAD: Duration = Duration::from_secs(1);
@@ -62,14 +62,12 @@ impl By {
         match (self, other) {
             (Self::Check(one), Self::Check(other)) => {
                 let is_busy = one.checks.checking.load(Ordering::Relaxed);
-                Arc::ptr_eq(&one.config, &other.config)
-                    || one.is(other) && is_busy && one.checks.outlasts_reloads()
+                Arc::ptr_eq(one, other)
+                    || Arc::ptr_eq(&one.checks, &other.checks)
+                        && is_busy
+                        && one.checks.outlasts_reloads()
             }
-            (Self::Agent(one), Self::Agent(other)) => {
-                let is_busy = one.checks.asking.load(Ordering::Relaxed);
-                let outlasts = is_busy && one.checks.question_outlasts_reloads();
-                Arc::ptr_eq(&one.config, &other.config) || outlasts && has_same_agent(one, other)
-            }
+            (Self::Agent(one), Self::Agent(other)) => Arc::ptr_eq(one, other),
             (Self::Resolvers(one), Self::Resolvers(other)) => one == other,
             (Self::Nothing, Self::Nothing) => true,
             _ => false,
@@ -84,6 +82,8 @@ pub(super) struct Duties {
     /// Rings for the tasks of names, which go on over a change and may have got other servers.
     changed: Rc<Notify>,
     lookups: Rc<names::Lookups>,
+    /// [`World::loaded`] of the last configuration.
+    loaded: Option<u64>,
 }
 
 impl Duties {
@@ -93,13 +93,13 @@ impl Duties {
             tasks: HashMap::new(),
             changed: Rc::default(),
             lookups: Rc::default(),
+            loaded: None,
         }
     }
 
     /// Goes over to a configuration.
     pub(super) fn arrange(&mut self, world: &Arc<World>) {
-        release_unfollowed(world);
-        follow_tracked(world, |_| true);
+        follow_tracked(world);
         let mut kept = HashMap::with_capacity(self.tasks.len());
         let mut old = std::mem::take(&mut self.tasks);
         let mut begun: Vec<(About, Subject)> = Vec::new();
@@ -119,7 +119,6 @@ impl Duties {
             is_new
         };
         for proxy in world.proxies.iter().filter(|proxy| !proxy.config.disabled) {
-            align_pool(proxy);
             align_outages(world, proxy);
             for server in &proxy.servers {
                 let config = &server.config;
@@ -163,7 +162,7 @@ impl Duties {
         self.begin(world, begun);
     }
 
-    /// Begins checks, spread out; those that ran before a reload go on when they would have.
+    /// Begins checks, spread out; after a reload at once.
     fn begin(&mut self, world: &World, begun: Vec<(About, Subject)>) {
         let interval = |(about, subject): &(About, Subject)| match about {
             About::Agent(..) => subject.server.config.check.agent.as_ref().map(|it| it.interval),
@@ -176,17 +175,19 @@ impl Duties {
         let intervals: Vec<_> = begun.iter().map(|it| interval(it).unwrap_or_default()).collect();
         let waits = schedule::first(&intervals, world.config.global.max_spread_checks);
         let now = Instant::now();
-        let times = waits.into_iter().zip(schedule::first(&intervals, Some(SOON))).zip(intervals);
+        let is_reload = self.loaded.replace(world.loaded).is_some_and(|it| it != world.loaded);
+        let soon = SOON.max(Duration::from_millis(intervals.len() as u64));
+        let soon = world.config.global.max_spread_checks.map_or(soon, |most| most.min(soon));
+        let times = waits.into_iter().zip(schedule::first(&intervals, Some(soon))).zip(intervals);
         for ((about, subject), ((wait, soon), interval)) in begun.into_iter().zip(times) {
             let checks = &subject.server.checks;
             let (next, soon, longest) = match about {
                 About::Agent(..) => {
-                    let soon = lock(&subject.server.health).awaits_agent().then(|| now + soon);
-                    (&checks.next_question, soon, interval)
+                    (&checks.next_question, is_reload.then(|| now + soon), interval)
                 }
                 _ => {
                     let health = lock(&subject.server.health);
-                    let soon = health.has_chance().then(|| now + soon);
+                    let soon = (is_reload || health.has_chance()).then(|| now + soon);
                     (&checks.next_check, soon, health.interval())
                 }
             };
@@ -213,42 +214,27 @@ impl Duties {
     }
 }
 
-/// Ends `MAINT (resolution)` of servers whose names are no longer resolved. The old configuration's look-ups run until
-/// a reload is over, and may have set it meanwhile.
-fn release_unfollowed(world: &World) {
-    for proxy in &world.proxies {
-        for server in &proxy.servers {
-            let is_unresolved = lock(&server.health).is_unresolved();
-            let has_name = matches!(server.config.address.host, Host::Name(..));
-            if is_unresolved
-                && (!has_name || server.config.resolvers.is_none() && server.address().is_some())
-            {
-                let why = Why { spares: Some(world.generation), by_reload: true, ..Why::default() };
-                happen(world, proxy, server, Event::Resolved(true), &why);
-            }
-        }
-    }
-}
-
-/// Servers that track others are as these are, if it `is_due` for them.
-pub(crate) fn follow_tracked(world: &World, is_due: impl Fn(&ServerState) -> bool) {
+/// Gives servers that track others the state of these.
+pub(crate) fn follow_tracked(world: &World) {
     for &(proxy, server) in &world.followers {
         let proxy = &world.proxies[proxy];
         let server = &proxy.servers[server];
-        let Some((backend, tracked)) = world.tracked_by(server).filter(|_| is_due(server)) else {
-            continue;
-        };
-        // Nobody checks the servers of a backend that is `disabled`: only their own `disabled` takes them out.
-        let unchecked = Settings { disabled: tracked.config.disabled, ..Settings::default() };
-        let view = match backend.config.disabled {
-            true => Health::new(unchecked, time()).view(),
-            false => lock(&tracked.health).view(),
-        };
+        let Some(view) = tracked_view(world, server) else { continue };
         // Only the file can have made a difference. Like `disabled` itself, maintenance that follows from it raises no alert.
-        let why =
-            Why { silent: view.is_maintained(), spares: Some(world.generation), ..Why::default() };
+        let why = Why { silent: view.is_maintained(), ..Why::default() };
         happen(world, proxy, server, Event::Tracked(view), &why);
     }
+}
+
+/// What a server sees of the one that it tracks.
+pub(crate) fn tracked_view(world: &World, server: &ServerState) -> Option<View> {
+    let (backend, tracked) = world.tracked_by(server)?;
+    // Nobody checks the servers of a backend that is `disabled`: only their own `disabled` takes them out.
+    let unchecked = Settings { disabled: tracked.config.disabled, ..Settings::default() };
+    Some(match backend.config.disabled {
+        true => Health::new(unchecked, time()).view(),
+        false => lock(&tracked.health).view(),
+    })
 }
 
 /// Whether a server's name is followed by this section.

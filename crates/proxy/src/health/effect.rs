@@ -28,23 +28,8 @@ pub fn tell(
     happen(world, proxy, server, event, &Why { reason, ..Why::default() });
 }
 
-/// An order that the reload to this configuration gives. It cuts no sessions from before.
-pub(crate) fn order_by_reload(
-    world: &World,
-    proxy: &ProxyState,
-    server: &ServerState,
-    order: Order,
-) {
-    let why = Why { spares: Some(world.generation), by_reload: true, ..Why::default() };
-    happen(world, proxy, server, Event::Order(order), &why);
-}
-
 /// `observe`: a request went well, or ended with this error, such as `L4 unsuccessful connection`.
 pub fn observed(world: &World, proxy: &ProxyState, server: &ServerState, error: Option<&str>) {
-    // A reload may have corrected the rule or the time-out by which it has failed.
-    if world.process.newer(world).is_some_and(|now| now.loaded != world.loaded) {
-        return;
-    }
     let verdict = error.map(|error| {
         let count = server.config.error_limit;
         Verdict::new(Status::Traffic)
@@ -136,11 +121,6 @@ pub(super) struct Why<'a> {
     pub(super) silent: bool,
     pub(super) reason: Option<&'a str>,
     pub(super) check: Option<Check<'a>>,
-    /// `shutdown-sessions` leaves those of configurations before this one; with `by_reload`, so does
-    /// `shutdown-backup-sessions`.
-    pub(super) spares: Option<u64>,
-    /// It follows from a reload, and begins no slow start.
-    pub(super) by_reload: bool,
 }
 
 /// A check that ended.
@@ -179,28 +159,25 @@ pub(super) fn happen(
     event: Event,
     why: &Why<'_>,
 ) -> Vec<Change> {
-    let asked_by = world.generation;
     let newer = world.process.newer(world);
+    if let Some(newer) = &newer {
+        // A reload has left this server to the requests of the old generation: it stays as they found it.
+        let now = newer.backend(&proxy.config.name).and_then(|it| it.server(&server.config.name));
+        if now.is_none_or(|it| !Arc::ptr_eq(&it.health, &server.health)) {
+            return Vec::new();
+        }
+    }
     let world = newer.as_deref().unwrap_or(world);
     // Who was waited for by an order is checked soon.
     let ordered = matches!(event, Event::Order(Order::Check(true)));
     let now = Time::from_millis(clock::tick());
-    let (changes, view, was_leaving, by_reload) = {
+    let (changes, view, was_leaving) = {
         let (mut health, event) = lock_for(world, server, event);
         let was_leaving = health.state() == State::Stopping || health.is_drained();
-        let is_afresh = health.is_heard_afresh(&event);
-        // That first hearing belongs to the new settings, which may correct these.
-        if is_afresh && server.checks.is_outdated(asked_by) {
-            return Vec::new();
-        }
-        let by_reload = why.by_reload || is_afresh;
         let changes = health.handle(event, now);
-        if by_reload {
-            health.skip_slow_start(now);
-        }
         let down = health.state() == State::Stopped || health.is_maintained();
         server.checks.outages.set(down, now);
-        (changes, health.view(), was_leaving, by_reload)
+        (changes, health.view(), was_leaving)
     };
     // So is who comes out of maintenance: it gets clients, and its check may wait for `downinter`.
     if ordered || changes.iter().any(|change| matches!(change, Change::Released { .. })) {
@@ -220,16 +197,9 @@ pub(super) fn happen(
         log_check();
         return changes;
     }
-    // A reload may have given the backend another pool, while those who wait keep this one.
-    if let Some(latest) = world.process.newer(world).or_else(|| newer.clone())
-        && let Some(next) = latest.backend(&proxy.config.name)
-        && !Arc::ptr_eq(&next.pool, &proxy.pool)
-    {
-        align_pool(next);
-    }
-    let usual = server.config.weight;
-    let Some(pool) = follow(world, proxy, server, &changes, usual, now) else { return changes };
+    let Some(pool) = follow(world, proxy, server, &changes, now) else { return changes };
     proxy.serve_queue();
+    let since = || with_tracked(world, server).map(|it| it.checks.since).max().unwrap_or(0);
     // What an agent orders is done before its answer counts as a check.
     let first = changes.iter().position(|change| !change.is_administrative());
     let first = first.unwrap_or(changes.len());
@@ -239,7 +209,7 @@ pub(super) fn happen(
         }
         match change {
             Change::Down(_) | Change::Maintained { .. } if server.config.shut_when_down => {
-                world.process.clients.cut_since(server, b'D', why.spares);
+                world.process.clients.cut_since(server, b'D', since());
             }
             // Only when its clients find a server that is no backup.
             Change::Up(_) | Change::Released { state: State::Running | State::Starting, .. }
@@ -247,9 +217,8 @@ pub(super) fn happen(
                     && !server.config.backup
                     && pool.active > 0 =>
             {
-                let spares = why.spares.filter(|_| why.by_reload);
                 for backup in proxy.servers.iter().filter(|other| other.config.backup) {
-                    world.process.clients.cut_since(backup, b'U', spares);
+                    world.process.clients.cut_since(backup, b'U', since());
                 }
             }
             Change::CheckSoon => server.checks.soon.notify_one(),
@@ -262,7 +231,9 @@ pub(super) fn happen(
                 Tail::Left | Tail::Online | Tail::None => level::NOTICE,
             };
             let told = why.check.is_some() && proxy.config.options.log_checks;
-            world.process.events.tell_server(proxy, server, change, why.reason);
+            let published = why.check.as_ref().map(|it| it.verdict.published().to_string());
+            let reason = published.as_deref().or(why.reason);
+            world.process.events.tell_server(proxy, server, change, reason);
             let reason = why.reason.filter(|_| !told);
             let text = pool.line(proxy, server, change, reason);
             say(world, proxy, level, &text);
@@ -294,7 +265,7 @@ pub(super) fn happen(
         if tracked.is_some_and(|(backend, name)| {
             *backend == proxy.config.name && *name == server.config.name
         }) {
-            let why = Why { silent: why.silent, spares: why.spares, by_reload, ..Why::default() };
+            let why = Why { silent: why.silent, ..Why::default() };
             happen(world, other, follower, Event::Tracked(view), &why);
         }
     }
@@ -345,23 +316,19 @@ struct Now {
 }
 
 /// Makes the choice of servers follow. `None`: the server is not in it any more.
-/// `usual`: the weight of which an agent has told a percentage.
 fn follow(
     world: &World,
     proxy: &ProxyState,
     server: &ServerState,
     changes: &[Change],
-    usual: u32,
     now: Time,
 ) -> Option<Now> {
     let mut pool = lock(&proxy.pool);
     let place = proxy.place(&pool, server)?;
     let waited = pool.queued_at(place);
-    // Another weight in a new file has the last word.
-    let is_current = pool.who(place).is_some_and(|it| it.config.weight == usual);
     for change in changes {
         match change {
-            Change::Weight(weight) if is_current && pool.takes_weight(*weight, usual) => {
+            Change::Weight(weight) if pool.takes_weight(*weight, server.config.weight) => {
                 pool.set_weight(place, *weight);
             }
             Change::MaxConnections(most) => pool.set_maxconn(place, *most),
@@ -382,31 +349,23 @@ fn follow(
         proxy.refuse(&pool.evacuate(place));
     }
     let (active, backups) = pool.usable();
-    let state = Now {
+    Some(Now {
         active,
         backups,
         sessions: server.counters.sessions.load(Ordering::Relaxed),
         requeued: waited.saturating_sub(pool.queued_at(place)),
         queued: pool.queued(),
-    };
-    drop(pool);
-    if changes.iter().any(|it| matches!(it, Change::Weight(_) | Change::MaxConnections(_)))
-        && let Some((next, place)) = proxy.successor(server)
-    {
-        follow(world, &next, &next.servers[place], changes, usual, now);
-        next.serve_queue();
-    }
-    Some(state)
+    })
 }
 
-/// Gives a pool the health of its servers. A new one misses what happens to them until its configuration is in force.
-pub(super) fn align_pool(proxy: &ProxyState) {
+/// Gives a pool the health of its servers.
+pub(crate) fn align_pool(proxy: &ProxyState) {
     let mut pool = lock(&proxy.pool);
     for place in 0..proxy.servers.len() {
         let Some(usable) = pool.who(place).map(|it| lock(&it.health).usable()) else { break };
         proxy.refuse(&pool.set_usable(place, usable));
     }
-    crate::afresh::pools::follow_slow_starts(&mut pool);
+    crate::slot::follow_slow_starts(&mut pool);
     drop(pool);
     proxy.serve_queue();
 }

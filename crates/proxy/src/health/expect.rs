@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use balance::health::{Status, Verdict};
 use haproxy_cfg::model::check::{Expect, Expected, Step, StepAction, Wanted};
 use sample::inputs::Bytes;
-use sample::pattern::{Patterns, Regex};
+use sample::pattern::{Patterns, Regex, TooManySteps};
 
 use super::script::{Run, is_hex, unhex};
 
@@ -35,7 +35,7 @@ fn contains(bytes: &[u8], wanted: &[u8]) -> bool {
     wanted.is_empty() || bytes.windows(wanted.len()).any(|part| part == wanted)
 }
 
-fn matches(regex: &Regex, over_hex: bool, bytes: &[u8]) -> bool {
+fn matches(regex: &Regex, over_hex: bool, bytes: &[u8]) -> Result<bool, TooManySteps> {
     if !over_hex {
         return regex.is_match(bytes);
     }
@@ -43,15 +43,17 @@ fn matches(regex: &Regex, over_hex: bool, bytes: &[u8]) -> bool {
     regex.is_match(hex.as_bytes())
 }
 
-/// Whether content is found, for the expectations that look for some.
-fn found(run: &Run<'_>, what: &Expected, bytes: &[u8]) -> bool {
-    match what {
+/// Whether content is found, for the expectations that look for some. A search that gives up fails the expectation.
+fn found(run: &Run<'_>, expect: &Expect, bytes: &[u8]) -> bool {
+    match &expect.what {
         Expected::Contains(wanted) => contains(bytes, wanted),
         Expected::ContainsFormat(format, hex) => {
             let wanted = run.render(format);
             contains(bytes, &if *hex { unhex(&wanted) } else { wanted })
         }
-        Expected::Regex(regex, over_hex) => matches(regex, *over_hex, bytes),
+        Expected::Regex(regex, over_hex) => {
+            matches(regex, *over_hex, bytes).unwrap_or(expect.negated)
+        }
         Expected::Status(_) | Expected::StatusRegex(_) | Expected::Header { .. } => false,
     }
 }
@@ -59,7 +61,7 @@ fn found(run: &Run<'_>, what: &Expected, bytes: &[u8]) -> bool {
 /// The failure of a rule whose format gives no text, as with a variable that is not set: that would be found anywhere.
 /// Likewise if `binary-lf` gives something else than pairs of hexadecimal digits.
 fn without_pattern(run: &Run<'_>, expect: &Expect, comment: Option<&str>) -> Option<Verdict> {
-    let failure = |text: &str| bad(run, expect, (Status::L7Response, 0), text.to_owned(), comment);
+    let failure = |text: &str| bad(run, expect, mismatch(0, text), comment);
     let is_empty = match &expect.what {
         Expected::ContainsFormat(format, hex) => {
             let text = run.render(format);
@@ -108,7 +110,7 @@ pub(super) fn tcp(
     if let Some(failure) = without_pattern(run, expect, comment) {
         return Some(Err(failure));
     }
-    let found = found(run, &expect.what, input);
+    let found = found(run, expect, input);
     // With `min-recv` what is there decides.
     if !found && !ended && expect.least.is_none() {
         return None;
@@ -127,10 +129,11 @@ pub(super) fn tcp(
         _ => "(regex)".to_owned(),
     };
     let text = match expect.negated {
-        true => format!("TCPCHK matched unwanted content {what} at step {number}"),
-        false => format!("TCPCHK did not match content {what} at step {number}"),
+        true => "TCPCHK matched unwanted content",
+        false => "TCPCHK did not match content",
     };
-    Some(Err(bad(run, expect, (Status::L7Response, 0), text, comment)))
+    let verdict = mismatch(0, text).quote(&format!(" {what} at step {number}"));
+    Some(Err(bad(run, expect, verdict, comment)))
 }
 
 /// The patterns of a part of a header. Text that cannot be one matches nothing.
@@ -159,7 +162,9 @@ pub(super) fn http(run: &Run<'_>, expect: &Expect, comment: Option<&str>) -> Jud
         Expected::Status(ranges) => {
             ranges.iter().any(|(first, last)| (*first..=*last).contains(&status))
         }
-        Expected::StatusRegex(regex) => regex.is_match(status.to_string().as_bytes()),
+        Expected::StatusRegex(regex) => {
+            regex.is_match(status.to_string().as_bytes()).unwrap_or(expect.negated)
+        }
         Expected::Header { name, value, full } => {
             if let Some(failure) = without_pattern(run, expect, comment) {
                 return Some(Err(failure));
@@ -167,7 +172,9 @@ pub(super) fn http(run: &Run<'_>, expect: &Expect, comment: Option<&str>) -> Jud
             let (name, value) = (wanted(run, name), value.as_ref().map(|it| wanted(run, it)));
             head.fields().any(|(field, content)| {
                 let is = |wanted: &Option<Cow<'_, Patterns>>, text: &[u8]| {
-                    wanted.as_ref().is_some_and(|wanted| wanted.matches_text(text))
+                    wanted
+                        .as_ref()
+                        .is_some_and(|wanted| wanted.matches_text(text).unwrap_or(expect.negated))
                 };
                 is(&name, field)
                     && value.as_ref().is_none_or(|value| match full {
@@ -178,22 +185,21 @@ pub(super) fn http(run: &Run<'_>, expect: &Expect, comment: Option<&str>) -> Jud
                     })
             })
         }
-        what => {
+        _ => {
             let body = searched(run, expect, run.body());
             if body.data.is_empty() && !body.complete {
                 return None;
             }
             if body.data.is_empty() {
                 // Not even what must not be there is missing in nothing.
-                let text = "HTTP content check could not find a response body".to_owned();
-                let otherwise = (Status::L7Response, status.into());
-                return Some(Err(bad(run, expect, otherwise, text, comment)));
+                let text = "HTTP content check could not find a response body";
+                return Some(Err(bad(run, expect, mismatch(status, text), comment)));
             }
             if let Some(failure) = without_pattern(run, expect, comment) {
                 return Some(Err(failure));
             }
             let enough = expect.least.is_some_and(|least| body.data.len() >= least);
-            let found = found(run, what, body.data);
+            let found = found(run, expect, body.data);
             if !found && !body.complete && !enough {
                 return None;
             }
@@ -202,8 +208,7 @@ pub(super) fn http(run: &Run<'_>, expect: &Expect, comment: Option<&str>) -> Jud
                     true => "HTTP check matched unwanted content",
                     false => "HTTP content check did not match",
                 };
-                let otherwise = (Status::L7Response, status.into());
-                return Some(Err(bad(run, expect, otherwise, text.to_owned(), comment)));
+                return Some(Err(bad(run, expect, mismatch(status, text), comment)));
             }
             true
         }
@@ -215,32 +220,34 @@ pub(super) fn http(run: &Run<'_>, expect: &Expect, comment: Option<&str>) -> Jud
     if is_content || is_expected != expect.negated {
         return Some(Ok(good(run, expect, status.into(), "")));
     }
-    let reason = String::from_utf8_lossy(head.reason()).into_owned();
-    Some(Err(bad(run, expect, (Status::L7Status, status.into()), reason, comment)))
+    let reason = String::from_utf8_lossy(head.reason());
+    let verdict = Verdict::new(Status::L7Status).code(status.into()).quote(&reason);
+    Some(Err(bad(run, expect, verdict, comment)))
 }
 
 fn good(run: &Run<'_>, expect: &Expect, code: i64, text: &str) -> Verdict {
     let status = expect.statuses.0.as_deref().and_then(Status::named).unwrap_or(Status::L7Ok);
     let code = expect.code.as_ref().and_then(|code| run.number(code)).unwrap_or(code);
-    let own = expect.texts.0.as_ref().map(|format| first_line(&run.render(format)));
-    Verdict::new(status).code(code).info(own.unwrap_or_else(|| text.to_owned()))
+    let verdict = Verdict::new(status).code(code);
+    match &expect.texts.0 {
+        Some(format) => verdict.quote(&first_line(&run.render(format))),
+        None => verdict.info(text),
+    }
 }
 
-fn bad(
-    run: &Run<'_>,
-    expect: &Expect,
-    (status, code): (Status, i64),
-    text: String,
-    comment: Option<&str>,
-) -> Verdict {
-    let status = expect.statuses.1.as_deref().and_then(Status::named).unwrap_or(status);
-    let code = expect.code.as_ref().and_then(|code| run.number(code)).unwrap_or(code);
-    let info = match (&expect.texts.1, comment) {
-        (Some(format), _) => first_line(&run.render(format)),
-        (None, Some(comment)) => format!("{text} comment: {comment}"),
-        (None, None) => text,
-    };
-    Verdict::new(status).code(code).info(info)
+fn mismatch(code: u16, text: &str) -> Verdict {
+    Verdict::new(Status::L7Response).code(code.into()).info(text)
+}
+
+/// A failure, as the options of its rule change it.
+fn bad(run: &Run<'_>, expect: &Expect, mut verdict: Verdict, comment: Option<&str>) -> Verdict {
+    verdict.status = expect.statuses.1.as_deref().and_then(Status::named).unwrap_or(verdict.status);
+    verdict.code = expect.code.as_ref().and_then(|code| run.number(code)).unwrap_or(verdict.code);
+    match (&expect.texts.1, comment) {
+        (Some(format), _) => verdict.info("").quote(&first_line(&run.render(format))),
+        (None, Some(comment)) => verdict.quote(&format!(" comment: {comment}")),
+        (None, None) => verdict,
+    }
 }
 
 fn first_line(bytes: &[u8]) -> String {

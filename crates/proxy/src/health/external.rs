@@ -66,7 +66,8 @@ pub(super) async fn run(
         Outcome::Exited(status) => Verdict::new(Status::ProcessError).code(status.into()),
         Outcome::Signalled(_) => Verdict::new(Status::ProcessError).code(-1),
         Outcome::TimedOut => Verdict::new(Status::ProcessTimeout),
-        Outcome::NotStarted(reason) => Verdict::new(Status::SocketError).info(reason),
+        // All servers of the backend have this command, so a failure would empty it.
+        Outcome::NotStarted(reason) => put_off(reason),
     }
 }
 

@@ -45,7 +45,7 @@ use super::effect::{align_backend, tell};
 use crate::build::is_service;
 use crate::clock::{self, Millis};
 use crate::log::level;
-use crate::state::{ProxyState, ServerState, World, lock};
+use crate::state::{ProxyState, Resolution, ServerState, World, lock};
 
 /// Targets of SRV records that are looked up at the same time. An answer has room for about 3,000.
 const TARGETS_AT_ONCE: usize = 32;
@@ -328,7 +328,9 @@ impl Group {
                 {
                     // `hold obsolete` must not bring them back with the next answer.
                     self.seen.clear();
-                    servers.iter().for_each(|server| self.lose(server, trouble.text()));
+                    servers
+                        .iter()
+                        .for_each(|server| self.lose(server, trouble.text(), trouble.is_denial()));
                 }
                 Err(_) => {}
             }
@@ -377,14 +379,14 @@ impl Group {
                 .iter()
                 .map(|(port, host)| Wish::for_record(host.as_deref(), *port))
                 .collect(),
-            false => servers.iter().map(|server| Wish::take(server, both)).collect(),
+            false => servers.iter().map(|server| Wish::of(server, both)).collect(),
         };
         for (at, (server, answer)) in servers.iter().zip(share(&now, &wishes, answers)).enumerate()
         {
             match answer {
                 Some(answer) if at < staying => self.move_to(server, answer, Event::Resolved(true)),
                 Some(answer) => self.move_to(server, answer, Event::Replaced),
-                None => self.lose(server, "No IP for server"),
+                None => self.lose(server, "No IP for server", true),
             }
         }
         // Weights alone may have begun or ended an outage.
@@ -395,6 +397,8 @@ impl Group {
 
     fn move_to(&self, server: &ServerState, answer: &Answer, event: Event) {
         let port = answer.service.map_or_else(|| server.port(), |(port, _)| port);
+        let weight = answer.service.map(|(_, weight)| weight);
+        *lock(&server.resolution) = Some(Resolution::At(SocketAddr::new(answer.ip, port), weight));
         lock(&server.target).clone_from(&answer.host);
         let mut address = server.address.write().unwrap_or_else(PoisonError::into_inner);
         let mut overruled = lock(&server.overruled);
@@ -405,11 +409,10 @@ impl Group {
         let old = address.replace(new);
         drop((overruled, address));
         if old != Some(new) {
-            crate::afresh::note_move(server);
             server.idle.empty();
             self.proxy.follow_address(server);
         }
-        if let Some((_, weight)) = answer.service.filter(|_| !server.config.ignores_weight) {
+        if let Some(weight) = weight.filter(|_| !server.config.ignores_weight) {
             let mut pool = lock(&self.proxy.pool);
             if let Some(place) = self.proxy.place(&pool, server) {
                 let usual = server.config.weight;
@@ -425,10 +428,8 @@ impl Group {
             drop(pool);
             self.proxy.serve_queue();
         }
-        // Also where it had an address: a reload may have copied that just before the name was lost.
         let release = || tell(&self.world, &self.proxy, server, event, None);
-        let is_first = !server.checks.is_outdated(self.world.generation)
-            && server.checks.awaits_name.swap(false, Ordering::Relaxed);
+        let is_first = server.awaits_name.swap(false, Ordering::Relaxed);
         if old == Some(new) {
             return release();
         }
@@ -453,7 +454,9 @@ impl Group {
         }
     }
 
-    fn lose(&self, server: &ServerState, reason: &str) {
+    /// `is_answer`: name servers have said that there is no address; else they have failed.
+    fn lose(&self, server: &ServerState, reason: &str, is_answer: bool) {
+        *lock(&server.resolution) = is_answer.then_some(Resolution::Nowhere);
         server.last_port.store(server.port(), Ordering::Relaxed);
         *server.address.write().unwrap_or_else(PoisonError::into_inner) = None;
         *lock(&server.overruled) = None;

@@ -1,7 +1,7 @@
 //! What checks leave for the statistics: the last verdicts, failures, and how long something was down.
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use balance::Time;
@@ -9,15 +9,14 @@ use balance::health::Verdict;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::api::origin::Origins;
+use crate::state::lock;
 
 /// Of one server.
 #[derive(Debug, Default)]
 pub struct Record {
-    /// How often it has left an address.
-    pub(crate) moves: AtomicU32,
-    /// Its sessions from before the last of these that have not ended.
-    pub(crate) left_sessions: AtomicU32,
+    /// The generation since which the server has this address and check; 0: from the start. Its results say nothing of
+    /// earlier sessions, so `on-marked-down` and `on-marked-up` spare these.
+    pub(super) since: u64,
     /// The last check (`check_status`, `check_code`, `check_duration`, `last_chk`, `check_desc`);
     /// `None`: `INI`, there was none yet.
     pub check: Mutex<Option<Verdict>>,
@@ -36,48 +35,42 @@ pub struct Record {
     /// A handshake for traffic may have failed since the last check began, here or at a server that tracks this one.
     pub(super) doubts_sessions: AtomicBool,
     /// When it was down.
-    pub outages: Outages,
-    /// The number of the configuration of the last reload, until a check has passed since; else 0.
-    pub(crate) untried: AtomicU64,
-    /// The last reload has given it a chance, and no name server has told its address since.
-    pub(crate) awaits_name: AtomicBool,
+    pub outages: Arc<Outages>,
     /// Its SRV record had the weight 0 in the last answer.
     pub(super) is_emptied_by_record: AtomicBool,
     /// `World::loaded` of the latest scripts that have read the server's state, plus one; else 0.
     pub(crate) read_by_scripts: AtomicU64,
-    /// Who has given its orders.
-    pub(crate) origins: Origins,
     /// The last check could not be made, and that has been told.
     pub(super) put_off: AtomicBool,
     /// The next check is to come early: there were errors in traffic.
     pub(super) soon: Notify,
     /// Checks that were begun since the last one came to its end.
     pub(super) attempts: AtomicU32,
-    /// Likewise, questions to the agent.
-    pub(super) questions: AtomicU32,
     /// The inner lock is held while its `external-check` runs.
-    pub(super) command: Mutex<std::sync::Arc<tokio::sync::Mutex<()>>>,
-    /// When the next check is due, so that a reload changes nothing of it.
+    pub(super) command: Mutex<Arc<tokio::sync::Mutex<()>>>,
+    /// When the next check is due, so that frequent reloads cannot put it off.
     pub(super) next_check: Mutex<Option<Instant>>,
     /// Likewise, the next question to the agent.
     pub(super) next_question: Mutex<Option<Instant>>,
 }
 
 impl Record {
-    /// A reload breaks off the check that is under way, since it may have corrected that check. The third attempt
+    /// For a server that has another address or check from this generation on: only the counters are kept.
+    pub(crate) fn for_other_check(&self, since: u64) -> Self {
+        Self {
+            since,
+            failures: self.failures.load(Ordering::Relaxed).into(),
+            traffic_failures: self.traffic_failures.load(Ordering::Relaxed).into(),
+            outages: Arc::clone(&self.outages),
+            command: Mutex::new(Arc::clone(&lock(&self.command))),
+            ..Self::default()
+        }
+    }
+
+    /// A reload breaks off the check that is under way, to check again at once. The third attempt
     /// outlasts reloads: they may follow each other faster than a server answers, or than its time runs out.
     pub(super) fn outlasts_reloads(&self) -> bool {
         self.attempts.load(Ordering::Relaxed) >= 3
-    }
-
-    /// Likewise, a question to an agent whose settings stay.
-    pub(super) fn question_outlasts_reloads(&self) -> bool {
-        self.questions.load(Ordering::Relaxed) >= 3
-    }
-
-    /// Whether a reload is replacing the configuration with this number.
-    pub(super) fn is_outdated(&self, generation: u64) -> bool {
-        self.untried.load(Ordering::Relaxed) > generation
     }
 }
 

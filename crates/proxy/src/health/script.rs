@@ -324,8 +324,8 @@ fn place(http: bool, step: &Step, number: usize, verdict: Verdict) -> Verdict {
     };
     let comment = step.comment.as_ref().map(|text| format!(" comment: '{text}'"));
     let comment = comment.unwrap_or_default();
-    let info = format!("{} at step {number} of tcp-check ({what}){comment}", verdict.info);
-    verdict.info(info)
+    let info = format!("{} at step {number} of tcp-check", verdict.info);
+    verdict.info(info).quote(&format!(" ({what}){comment}"))
 }
 
 /// Whether a text has only pairs of hexadecimal digits.

@@ -27,13 +27,6 @@ pub(super) struct Subject {
     client: OnceCell<Result<Arc<Connector>, String>>,
 }
 
-/// Whether both are the same server, with the same settings for its agent. The weight is one: `75%` is a share of it.
-pub(super) fn has_same_agent(old: &ServerState, new: &ServerState) -> bool {
-    new.is(old)
-        && new.config.check.agent == old.config.check.agent
-        && new.config.weight == old.config.weight
-}
-
 impl Subject {
     pub(super) fn new(
         world: &Arc<World>,
@@ -51,19 +44,13 @@ impl Subject {
     /// Goes over to the configuration in force. `false`: the server is gone or has other settings, so
     /// that another task checks it.
     pub(super) fn renew(&mut self) -> bool {
-        self.go_over(|old, new| Arc::ptr_eq(&old.config, &new.config))
+        self.go_over(|old, new| std::ptr::eq(old, new))
     }
 
-    /// The same, for a task that goes on with the server's new settings.
+    /// The same, for a task that continues while address and check are the same.
     pub(super) fn follow_reloads(&mut self) -> bool {
         self.client.take();
-        self.go_over(|old, new| new.is(old) && new.config.check.enabled)
-    }
-
-    /// The same, for a task that asks the agent.
-    pub(super) fn keep_agent(&mut self) -> bool {
-        self.client.take();
-        self.go_over(has_same_agent)
+        self.go_over(|old, new| Arc::ptr_eq(&old.checks, &new.checks))
     }
 
     fn go_over(&mut self, is_same: fn(&ServerState, &ServerState) -> bool) -> bool {

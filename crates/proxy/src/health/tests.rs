@@ -41,16 +41,6 @@ fn checks_go_by_the_configuration_in_force_whichever_was_told_last() {
 }
 
 #[test]
-fn a_name_that_is_lost_during_a_reload_does_not_keep_out_a_server_without_resolvers() {
-    let old = world("");
-    let new = Arc::new(old.next(config(""), Cause::Reload, None));
-    tell(&old, &old.proxies[0], &old.proxies[0].servers[0], Event::Resolved(false), None);
-    let is_out = || lock(&new.proxies[0].servers[0].health).is_maintained();
-    assert!(is_out());
-    follow_until(&new, || !is_out());
-}
-
-#[test]
 fn no_outage_stays_on_record_that_another_thread_has_ended() {
     // It takes a while to log.
     let reason = "x".repeat(1 << 20);
@@ -68,7 +58,7 @@ fn no_outage_stays_on_record_that_another_thread_has_ended() {
 }
 
 #[test]
-fn a_pool_learns_of_a_slow_start_that_has_ended_during_a_reload() {
+fn a_pool_learns_of_a_slow_start_that_has_ended() {
     let world = world("maxconn 100 slowstart 1s");
     let web = &world.proxies[0];
     lock(&web.pool).set_throttle(0, 50);

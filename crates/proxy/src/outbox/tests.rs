@@ -15,7 +15,7 @@ async fn pair() -> (Tcp, std::net::TcpStream) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut peer = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
     peer.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
-    let mut ours = Tcp::from(listener.accept().await.unwrap().0);
+    let mut ours = Tcp::new(listener.accept().await.unwrap().0.into_std().unwrap()).unwrap();
     peer.write_all(b"?").unwrap();
     assert_eq!(read(&mut ours).await.unwrap(), 1);
     tokio::task::yield_now().await;
@@ -189,8 +189,9 @@ fn a_reset_is_not_taken_for_the_proper_end() {
             SockRef::from(&peer).set_linger(Some(Duration::ZERO)).unwrap();
             drop(peer);
             if is_known {
-                ours.shared.stream.ready(Interest::ERROR).await.unwrap();
+                ours.shared.stream.ready(Interest::ERROR).await.unwrap().retain_ready();
                 assert!(write(&mut ours, b"a").await.is_err());
+                assert!(read(&mut ours).await.is_err());
                 return;
             }
             write(&mut ours, b"a").await.unwrap();
@@ -199,4 +200,17 @@ fn a_reset_is_not_taken_for_the_proper_end() {
             assert!(write(&mut ours, b"b").await.is_err());
         });
     }
+}
+
+#[test]
+fn data_behind_an_urgent_byte_is_read_without_another_packet() {
+    with_pair(async |mut ours, mut peer| {
+        SockRef::from(&peer).set_tcp_cork(true).unwrap();
+        peer.write_all(b"a").unwrap();
+        SockRef::from(&peer).send_out_of_band(b"!").unwrap();
+        peer.write_all(b"b").unwrap();
+        SockRef::from(&peer).set_tcp_cork(false).unwrap();
+        assert_eq!(read(&mut ours).await.unwrap(), 1);
+        assert_eq!(read(&mut ours).await.unwrap(), 1);
+    });
 }

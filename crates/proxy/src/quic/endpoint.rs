@@ -1,6 +1,6 @@
 //! The socket of an address: it takes datagrams for all connections, and begins new ones.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::HashMap;
 use std::io::{self, IoSliceMut};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
@@ -32,8 +32,7 @@ use crate::accept::{
     ListenerContext, SharedContext, admission, admit, current, free_places, is_privileged, refuse,
     tell_limit,
 };
-use crate::datagrams;
-use crate::listen::persist;
+use crate::listen::{dedicated, persist};
 use crate::stream::Secured;
 use crate::tls::quic::{Crypto, VERSION};
 
@@ -51,9 +50,6 @@ thread_local! {
     static ROOM: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
-/// A process that has changed its user since it began to listen cannot bind the address once more: so long it reads
-/// what is for all, that short requests may end, and takes new clients' datagrams from who listens now.
-const SHARED: Duration = Duration::from_secs(1);
 /// So long a new socket tells nobody that his connection is gone: it may be that of a process that is about to go.
 const OVERLAP: Duration = Duration::from_secs(3);
 
@@ -292,14 +288,8 @@ impl Socket {
         told: &mut mpsc::UnboundedReceiver<Told>,
         closing: &Notify,
     ) {
-        let (gate, open) = (Arc::clone(&self.gate), Cell::new(true));
-        let mut end = pin!(async {
-            closing.notified().await;
-            open.set(false);
-            if !datagrams::may_part(&gate.socket) {
-                tokio::time::sleep(SHARED).await;
-            }
-        });
+        let gate = Arc::clone(&self.gate);
+        let mut end = pin!(closing.notified());
         loop {
             tokio::select! {
                 _ = waiting.readable() => {}
@@ -315,7 +305,7 @@ impl Socket {
             // After a failover the first datagrams are of connections that are gone.
             self.renew();
             for _ in 0..8 {
-                if !read(waiting, &gate, |meta, bytes| self.take(meta, bytes, open.get())) {
+                if !read(waiting, &gate, |meta, bytes| self.take(meta, bytes)) {
                     break;
                 }
             }
@@ -323,22 +313,16 @@ impl Socket {
         }
     }
 
-    /// Takes datagrams that came together from one client; `open`: it may be a new one.
-    fn take(&mut self, meta: &RecvMeta, bytes: &[u8], open: bool) {
-        if !open {
-            self.ways.resets_from = None;
-        }
+    /// Takes datagrams that came together from one client.
+    fn take(&mut self, meta: &RecvMeta, bytes: &[u8]) {
         if is_privileged(meta.addr)
             && current(&self.shared).world.config.global.tune.quic.rejects_privileged_ports
         {
             return;
         }
         for datagram in bytes.chunks(meta.stride.max(1)) {
-            match self.ways.take(&self.gate, meta, datagram) {
-                Some(incoming) if open => self.begin(incoming),
-                // It asks again, and may find who has taken our place.
-                Some(incoming) => self.ways.endpoint.ignore(incoming),
-                None => {}
+            if let Some(incoming) = self.ways.take(&self.gate, meta, datagram) {
+                self.begin(incoming);
             }
         }
     }
@@ -349,21 +333,16 @@ impl Socket {
         // Until it is connected, such a socket gets datagrams of anybody.
         ways.resets_from = None;
         let context = current(&shared);
-        let may_part = datagrams::may_part(&gate.socket);
         let namespace = context.bound.bind_state.bind.network.namespace.as_deref();
         let own = |(client, asked)| {
-            let part = || datagrams::part(&gate.socket, client, asked);
-            let own = Gate::new(sys::netns::within(namespace, part)?)?;
+            let own = Gate::new(dedicated::open(&gate.socket, namespace, client, asked)?)?;
             io::Result::Ok((listen_at(&own)?, Arc::new(own)))
         };
         let ways = Rc::new(RefCell::new(ways));
         ways.borrow_mut().paths.retain(|_, path| {
-            let own = may_part.then(|| own(path.ends)).and_then(|own| {
-                own.inspect_err(|error| {
-                    log::debug!("{} loses its connection: {error}", path.ends.0);
-                })
-                .ok()
-            });
+            let lost =
+                |error: &io::Error| log::debug!("{} loses its connection: {error}", path.ends.0);
+            let own = own(path.ends).inspect_err(lost).ok();
             let gate = own.as_ref().map(|(_, gate)| Arc::clone(gate));
             let _ = path.sender.send(Message::Parted(gate));
             if let Some((waiting, gate)) = own {

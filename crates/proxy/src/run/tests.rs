@@ -74,65 +74,15 @@ fn a_change_that_is_under_way_does_not_undo_a_stop() {
 }
 
 #[test]
-fn an_address_that_is_ordered_during_a_reload_is_set_after_it() {
-    let proxy = start("move");
-    let (mut client, ours) = UnixStream::pair().unwrap();
-    let alone = lock(&proxy.0.changing);
-    proxy.answer(ours);
-    writeln!(client, "set server l/s addr 192.0.2.2").unwrap();
-    let answer = |patience| {
-        client.set_read_timeout(Some(patience)).unwrap();
-        BufReader::new(&client).lines().next().unwrap()
-    };
-    assert!(answer(Duration::from_millis(200)).is_err());
-    let (config, listeners) = ((*proxy.world().config).clone(), lock(&proxy.0.listeners).clone());
-    proxy.0.go_over(config, listeners, Cause::Reload, None).unwrap();
-    drop(alone);
-    assert!(answer(Duration::from_secs(20)).unwrap().contains("IP changed"));
-}
-
-/// A backend that loses these lines gets a new pool.
-const NAMED_SERVER: &str = " use-server x if FALSE\n server x 192.0.2.9:80\n";
-
-#[test]
-fn what_a_script_orders_during_a_reload_reaches_the_next_configuration() {
-    let proxy = start_with(config_of("script", NAMED_SERVER));
-    let _alone = lock(&proxy.0.changing);
-    let old = proxy.world();
-    let new = old.next(config_of("script", ""), Cause::Reload, None);
-    for order in ["set weight l/s 7", "set maxconn server l/s 8", "set server l/s addr 192.0.2.2"] {
-        let words: Vec<_> = order.split(' ').map(str::to_owned).collect();
-        api::say(&words, None, old.loaded, &Handle(Arc::clone(&proxy.0)));
-    }
-    let member = *lock(&new.proxies[0].pool).member(0).unwrap();
-    assert_eq!((member.weight, member.maxconn), (7, 8));
-    assert_eq!(new.proxies[0].servers[0].address().unwrap().to_string(), "192.0.2.2:80");
-}
-
-#[test]
-fn a_weight_or_limit_that_is_ordered_during_a_reload_reaches_a_new_pool() {
-    for (name, order) in [("weight", "set weight"), ("limit", "set maxconn server")] {
-        let (proxy, began) = (start_with(config_of(name, NAMED_SERVER)), Instant::now());
-        let is_set = || {
-            let member = *lock(&proxy.world().proxies[0].pool).member(0).unwrap();
-            member.weight == 7 || member.maxconn == 7
-        };
-        let (mut client, ours) = UnixStream::pair().unwrap();
-        let alone = lock(&proxy.0.changing);
-        let old = proxy.world();
-        let new = old.next(config_of(name, ""), Cause::Reload, None);
-        assert!(!Arc::ptr_eq(&old.proxies[0].pool, &new.proxies[0].pool));
-        proxy.answer(ours);
-        writeln!(client, "{order} l/s 7").unwrap();
-        while !is_set() {
-            assert!(began.elapsed() < Duration::from_secs(20), "it does not happen");
-            std::thread::sleep(Duration::from_millis(1));
-        }
-        *proxy.0.world.write().unwrap() = Arc::new(new);
-        drop(alone);
-        client.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
-        BufReader::new(&client).read_line(&mut String::new()).unwrap();
-        assert!(is_set(), "{order}");
+fn a_script_from_before_a_reload_does_not_change_the_new_generation() {
+    let proxy = start("script");
+    let (old, listeners) = (proxy.world(), lock(&proxy.0.listeners).clone());
+    proxy.reload(config_of("script", ""), listeners, None, Cause::Reload).unwrap();
+    let new = proxy.world();
+    for (loaded, expected) in [(old.loaded, 1), (new.loaded, 7)] {
+        let words = ["set", "weight", "l/s", "7"].map(str::to_owned);
+        api::say(&words, None, loaded, &Handle(Arc::clone(&proxy.0)));
+        assert_eq!(lock(&new.proxies[0].pool).member(0).unwrap().weight, expected);
     }
 }
 

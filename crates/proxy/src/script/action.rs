@@ -8,6 +8,7 @@ use std::pin::pin;
 use haproxy_cfg::model::action::Action;
 use http::Version;
 use lua::{Datum, Driven, Kind, Step};
+use sample::record::RuleError;
 
 use super::host::{About, Stage};
 use super::wait::Waits;
@@ -15,7 +16,7 @@ use super::{complain, keep, kept};
 use crate::answer::{self, Body};
 use crate::buffer::Buffer;
 use crate::clock;
-use crate::rules::{Received, Verdict};
+use crate::rules::{Received, Verdict, refusal};
 use crate::stream::Stream;
 use crate::timer::Timer;
 use crate::transaction::{Opening, Transaction};
@@ -102,12 +103,28 @@ pub(crate) async fn run(
     received: Received<'_>,
     timer: &mut Timer,
     said: &mut Said,
+    inspection: Inspection<'_>,
+) -> Verdict<'static> {
+    let of_response = txn.response.status() != 0;
+    let verdict = verdict(action, txn, received, timer, said, inspection).await;
+    refusal(txn, of_response, None).unwrap_or(verdict)
+}
+
+async fn verdict(
+    action: &Action,
+    txn: &mut Transaction,
+    received: Received<'_>,
+    timer: &mut Timer,
+    said: &mut Said,
     mut inspection: Inspection<'_>,
 ) -> Verdict<'static> {
     let Action::Script { name, arguments, proxy } = action else { return Verdict::Go };
     loop {
         let Some(scripts) = txn.world.config.global.scripts.clone() else { return Verdict::Go };
-        let Some(run) = scripts.begin(Kind::Action, name, here()) else { return Verdict::Go };
+        let Some(run) = scripts.begin(Kind::Action, name, here()) else {
+            failed(txn, name, "it cannot be started");
+            return Verdict::Go;
+        };
         let mut wakes = None;
         let about = (&mut *txn, received);
         let results = (&mut wakes, &mut *said);
@@ -176,6 +193,9 @@ pub(crate) fn run_at_once(
         failed(txn, name, "yield not allowed");
         Ended::Code(0)
     });
+    if let Some(refused) = refusal(txn, false, None) {
+        return refused;
+    }
     let body = match ended {
         Ended::Code(1 | 4) => return Verdict::Pass,
         Ended::Code(3 | 5 | 7) => answer::error(txn, 500),
@@ -212,8 +232,7 @@ impl Ended {
             Step::Wait(what, mut values) if what == "reply" => Self::Reply(values.pop()),
             Step::Failed(why) => {
                 failed(txn, name, &why);
-                // HAProxy would have run it, and it may be a guard: this is `act.ERROR`.
-                Self::Code(if why.contains(lua::ONLY_IN_C) { 3 } else { 0 })
+                Self::Code(0)
             }
             Step::Wait(..) | Step::Yield => return ControlFlow::Continue(step),
         })
@@ -280,8 +299,11 @@ async fn go(
     }
 }
 
-/// Tells the log why an action has come to no result.
+/// Logs why an action has come to no result. Before the server is chosen it may be a guard, so the request is refused.
 fn failed(txn: &Transaction, name: &str, why: &str) {
+    if name.starts_with("http-req") || name.starts_with("tcp-req") {
+        txn.record.rule_error.set(Some(RuleError::Script));
+    }
     // Its place stands before it.
     let name = name.rsplit(' ').next().unwrap_or_default();
     complain(&txn.world, &format!("Lua function '{name}': {why}."));

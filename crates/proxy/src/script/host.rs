@@ -12,7 +12,7 @@ use sample::variables::{Name, Scope};
 use sample::{Compiler, Expression, Files, NoFiles, Value};
 
 use super::action::Said;
-use super::{Private, datum, have_same_scripts, table, value};
+use super::{Private, datum, table, value};
 use crate::rules::Received;
 use crate::state::{World, lock};
 use crate::stats;
@@ -149,7 +149,8 @@ impl Host for Stage<'_> {
             "load map" => self.map(&args).map(|_| Vec::new()),
             "look up" => {
                 let (map, key) = (self.map(&args)?, args.bytes(2)?);
-                Ok(vec![map.look_up(&key).map_or(Datum::Nil, datum)])
+                let found = map.look_up(&key).map_err(|error| error.to_string())?;
+                Ok(vec![found.map_or(Datum::Nil, datum)])
             }
             "name of fetch" => Ok(vec![sample::fetch_called(&args.text(0)?).into()]),
             "name of converter" => Ok(vec![sample::converter_called(&args.text(0)?).into()]),
@@ -287,10 +288,6 @@ impl Stage<'_> {
         let Some(proxy) = self.world.process.orders.0.get() else {
             return Err("the proxy does not run yet".to_owned());
         };
-        // A task from before a reload must not undo what the new ones have set.
-        if matches!(self.about, About::Nothing) && !have_same_scripts(self.world, &proxy.world()) {
-            return Ok(vec![Datum::Nil]);
-        }
         let answer = crate::api::say(&words, payload, self.world.loaded, &**proxy);
         let answer = answer.trim();
         Ok(vec![(!answer.is_empty()).then(|| answer.to_owned()).into()])
@@ -524,19 +521,19 @@ pub(super) fn change(txn: &mut Transaction, name: &str, args: &Args) -> Result<(
             if name == "replace header" {
                 let regex = Regex::new(&args.word(2)?, false)?;
                 let (field, with) = (args.bytes(1)?, args.bytes(3)?);
-                haproxy_cfg::model::action::replace_fields(
+                return haproxy_cfg::model::action::replace_fields(
                     head,
                     &field,
                     &regex,
                     &with,
                     args.flag(4),
-                );
-                return Ok(());
+                )
+                .map_err(|error| error.to_string());
             }
             let field = args.bytes(2)?;
             match &*args.text(1)? {
                 "add" => head.add(&field, &args.bytes(3)?),
-                // Without a value the script fails and the message passes: not with what its sender has put there.
+                // Without a value the script fails, and a response passes: not with what its sender has put there.
                 "set" => match args.bytes(3) {
                     Ok(value) => head.set(&field, &value),
                     Err(why) => {

@@ -66,8 +66,8 @@ impl Entrances {
                 Some(TunnelEnd::Ip(ip, Some(address.port())))
             }
             Endpoint::Abstract(name) => Some(TunnelEnd::Abstract(name.clone())),
-            // No connection to a path outlasts a reload anyway.
-            Endpoint::Unix(_) | Endpoint::Descriptor(_) | Endpoint::Datagram(_) => None,
+            Endpoint::Unix(path) => Some(TunnelEnd::File(path.file_name()?.to_owned())),
+            Endpoint::Descriptor(_) | Endpoint::Datagram(_) => None,
         });
         Self(ends.collect())
     }

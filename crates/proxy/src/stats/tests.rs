@@ -175,7 +175,7 @@ fn averages_count_sessions_that_no_algorithm_has_placed() {
 
 /// A report is written from the configuration with which it began, and shares the pool with the next one.
 #[test]
-fn a_reload_gives_no_server_the_weight_of_another() {
+fn a_new_server_gives_no_server_the_weight_of_another() {
     let world = |servers: &str, old: Option<&World>| {
         let path = PathBuf::from("haproxy.cfg");
         let text = format!("listen a\n bind :80\n{servers} server s 127.0.0.1:80 weight 7\n");

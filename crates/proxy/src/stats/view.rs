@@ -66,6 +66,8 @@ pub(crate) struct CheckView {
     pub(crate) code: Option<u32>,
     pub(crate) duration: Option<u32>,
     pub(crate) text: String,
+    /// See [`Verdict::public`].
+    pub(crate) public: usize,
     pub(crate) description: &'static str,
     pub(crate) rise: u32,
     pub(crate) fall: u32,
@@ -80,6 +82,7 @@ impl CheckView {
             code: None,
             duration: None,
             text: String::new(),
+            public: 0,
             description: "Initializing",
             rise,
             fall,
@@ -90,6 +93,7 @@ impl CheckView {
             view.code = verdict.status.has_code().then(|| u32::try_from(verdict.code).unwrap_or(0));
             view.duration = Some(u32::try_from(verdict.took.as_millis()).unwrap_or(u32::MAX));
             view.text.clone_from(&verdict.info);
+            view.public = verdict.public;
             view.description = verdict.status.text();
         }
         view

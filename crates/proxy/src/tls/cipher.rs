@@ -1,8 +1,8 @@
-//! Ciphers and curves by OpenSSL's names: which of those that the TLS library has an administrator wants,
-//! and what it does not have. It has only what is good today: AES-GCM and ChaCha20 with ephemeral keys.
+//! The TLS library, limited to the versions, ciphers and curves that a line allows.
 
 use std::sync::Arc;
 
+use haproxy_cfg::algorithms::{ciphers, groups, suites};
 use haproxy_cfg::model::bind::Versions;
 use rustls::crypto::{CipherSuiteCommon, CryptoProvider};
 use rustls::{
@@ -12,55 +12,6 @@ use rustls::{
 
 use super::PROVIDER;
 use super::odd_name::Transcript;
-
-/// What `ciphers` may call a suite of TLS 1.2, beside its own names and what is true of all. `RSA` is not among it: that
-/// is the exchange of keys. Nor are `SHA256` and `SHA384`, which mean the suites with CBC.
-const SUITES: &[(CipherSuite, &str, &str)] = &[
-    (
-        CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384,
-        "ECDHE-ECDSA-AES256-GCM-SHA384",
-        "aECDSA ECDSA AES AES256 AESGCM FIPS SUITEB128 SUITEB192",
-    ),
-    (
-        CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
-        "ECDHE-ECDSA-AES128-GCM-SHA256",
-        "aECDSA ECDSA AES AES128 AESGCM FIPS SUITEB128 SUITEB128ONLY",
-    ),
-    (
-        CipherSuite::TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256,
-        "ECDHE-ECDSA-CHACHA20-POLY1305",
-        "aECDSA ECDSA CHACHA20",
-    ),
-    (
-        CipherSuite::TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
-        "ECDHE-RSA-AES256-GCM-SHA384",
-        "aRSA AES AES256 AESGCM FIPS",
-    ),
-    (
-        CipherSuite::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
-        "ECDHE-RSA-AES128-GCM-SHA256",
-        "aRSA AES AES128 AESGCM FIPS",
-    ),
-    (
-        CipherSuite::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
-        "ECDHE-RSA-CHACHA20-POLY1305",
-        "aRSA CHACHA20",
-    ),
-];
-
-/// True of all of them. `PROFILE=SYSTEM` is the policy of Fedora and Red Hat, whose packages write it into haproxy.cfg.
-const ALL: &[&str] = &[
-    "ALL",
-    "DEFAULT",
-    "HIGH",
-    "PROFILE=SYSTEM",
-    "ECDH",
-    "ECDHE",
-    "EECDH",
-    "kECDHE",
-    "kEECDH",
-    "TLSv1.2",
-];
 
 /// So many records are sent on a connection of TLS 1.2, which cannot change its keys. The library would close it
 /// after 2^24, which a busy one has sent in hours; OpenSSL has no limit.
@@ -87,107 +38,6 @@ pub(super) fn provider() -> Arc<CryptoProvider> {
         }
     }
     provider
-}
-
-fn is_called(suite: &(CipherSuite, &str, &str), word: &str) -> bool {
-    suite.1 == word
-        || suite.0.as_str() == Some(word)
-        || ALL.contains(&word)
-        || suite.2.split(' ').any(|other| other == word)
-}
-
-/// The words of `ciphers`. `!` and `@` need no separator before them: `DEFAULT@SECLEVEL=1`.
-fn words(text: &str) -> impl Iterator<Item = &str> {
-    let parts = text.split([':', ',', ';', ' ']).map(str::as_bytes);
-    let words = parts.flat_map(|part| part.chunk_by(|_, next| !b"!@".contains(next)));
-    words.filter_map(|word| std::str::from_utf8(word).ok())
-}
-
-/// `ciphers`: suites in the order of the words, and words that name none. Where that leaves none, `RSA`, `SHA256` and
-/// `SHA384` add the suites with these words in their names: they are no weaker, and clients of TLS 1.2 are served.
-fn ciphers(text: &str) -> (Vec<CipherSuite>, Vec<&str>) {
-    let (chosen, missing) = choose(text, &[]);
-    (if chosen.is_empty() { choose(text, &["RSA", "SHA256", "SHA384"]).0 } else { chosen }, missing)
-}
-
-/// `loose`: words that add each suite that has them in its name.
-fn choose<'a>(text: &'a str, loose: &[&str]) -> (Vec<CipherSuite>, Vec<&'a str>) {
-    let mut chosen: Vec<CipherSuite> = Vec::new();
-    let (mut banned, mut missing) = (Vec::new(), Vec::new());
-    for word in words(text).filter(|word| !word.starts_with('@')) {
-        let name = word.trim_start_matches(['!', '-', '+']);
-        let fits = |suite: &&(CipherSuite, &str, &str)| {
-            let is_near = |part| name == word && loose.contains(&part) && suite.1.contains(part);
-            name.split('+').all(|part| is_called(suite, part) || is_near(part))
-        };
-        let found: Vec<_> = SUITES.iter().filter(fits).map(|(suite, ..)| *suite).collect();
-        match word.as_bytes().first() {
-            Some(b'!') => banned.extend(found),
-            Some(b'-') => chosen.retain(|suite| !found.contains(suite)),
-            // Only the order changes.
-            Some(b'+') => chosen.sort_by_key(|suite| found.contains(suite)),
-            _ => {
-                if found.is_empty() {
-                    missing.push(word);
-                }
-                let new: Vec<_> = found.into_iter().filter(|it| !chosen.contains(it)).collect();
-                chosen.extend(new);
-            }
-        }
-    }
-    chosen.retain(|suite| !banned.contains(suite));
-    (chosen, missing)
-}
-
-/// `ciphersuites`: those of TLS 1.3 by their names.
-fn suites(text: &str) -> (Vec<CipherSuite>, Vec<&str>) {
-    let mut chosen = Vec::new();
-    let mut missing = Vec::new();
-    for word in text.split(':').filter(|word| !word.is_empty()) {
-        match word {
-            "TLS_AES_256_GCM_SHA384" => chosen.push(CipherSuite::TLS13_AES_256_GCM_SHA384),
-            "TLS_AES_128_GCM_SHA256" => chosen.push(CipherSuite::TLS13_AES_128_GCM_SHA256),
-            "TLS_CHACHA20_POLY1305_SHA256" => {
-                chosen.push(CipherSuite::TLS13_CHACHA20_POLY1305_SHA256);
-            }
-            _ => missing.push(word),
-        }
-    }
-    (chosen, missing)
-}
-
-/// `curves` and `ecdhe`.
-fn groups(text: &str) -> (Vec<NamedGroup>, Vec<&str>) {
-    let mut chosen = Vec::new();
-    let mut missing = Vec::new();
-    for word in text.split(':').filter(|word| !word.is_empty()) {
-        match word.trim_start_matches(['?', '*']).to_ascii_lowercase().as_str() {
-            "x25519" => chosen.push(NamedGroup::X25519),
-            "p-256" | "prime256v1" | "secp256r1" => chosen.push(NamedGroup::secp256r1),
-            "p-384" | "secp384r1" => chosen.push(NamedGroup::secp384r1),
-            "p-521" | "secp521r1" => chosen.push(NamedGroup::secp521r1),
-            "x25519mlkem768" => chosen.push(NamedGroup::X25519MLKEM768),
-            _ => missing.push(word),
-        }
-    }
-    (chosen, missing)
-}
-
-/// Words of a line that the library has nothing for.
-pub(crate) fn missing(versions: &Versions) -> Vec<&str> {
-    fn of(text: &Option<String>) -> &str {
-        text.as_deref().unwrap_or_default()
-    }
-    let mut all = ciphers(of(&versions.ciphers)).1;
-    all.extend(suites(of(&versions.suites)).1);
-    all.extend(groups(of(&versions.curves)).1);
-    all
-}
-
-/// A line allows TLS 1.2, and names no cipher for it that the library has.
-pub(crate) fn loses_tls12(versions: &Versions) -> bool {
-    versions.least.is_none_or(|least| least <= 12)
-        && versions.ciphers.as_deref().is_some_and(|text| ciphers(text).0.is_empty())
 }
 
 /// The library with what a line allows, and the versions that can be spoken with it.
@@ -262,23 +112,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn openssls_words_choose_suites_in_their_order() {
-        let chosen = |text| {
-            let (suites, missing) = ciphers(text);
-            let name = |suite| SUITES.iter().find(|it| it.0 == suite).map_or("", |it| it.1);
-            (suites.into_iter().map(name).collect::<Vec<_>>(), missing)
-        };
-        let rsa = ["ECDHE-RSA-AES256-GCM-SHA384", "ECDHE-RSA-AES128-GCM-SHA256"];
-        assert_eq!(
-            chosen("aRSA+AESGCM:DHE-RSA-AES256-SHA"),
-            (rsa.to_vec(), vec!["DHE-RSA-AES256-SHA"])
-        );
-        assert_eq!(chosen("HIGH:!ECDSA:-CHACHA20:@STRENGTH").0, rsa);
-        assert_eq!(chosen("aRSA+AESGCM:+AES256").0, [rsa[1], rsa[0]]);
-        assert_eq!(chosen("kRSA"), (vec![], vec!["kRSA"]));
-    }
-
-    #[test]
     fn busy_connections_of_tls_12_are_not_closed() {
         for suite in &PROVIDER.cipher_suites {
             if let SupportedCipherSuite::Tls12(suite) = suite {
@@ -301,6 +134,6 @@ mod tests {
         wanted.curves = text("P-384:X448");
         let (provider, _) = allowed(&wanted).expect("a curve is left");
         assert_eq!(provider.kx_groups[0].name(), NamedGroup::secp384r1);
-        assert_eq!((provider.kx_groups.len(), missing(&wanted)), (1, vec!["X448"]));
+        assert_eq!(provider.kx_groups.len(), 1);
     }
 }

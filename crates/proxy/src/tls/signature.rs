@@ -2,29 +2,13 @@
 
 use std::sync::Arc;
 
+use haproxy_cfg::algorithms::{SCHEMES, find_scheme, scheme_words};
 use haproxy_cfg::model::bind::Versions;
 use rustls::pki_types::SubjectPublicKeyInfoDer;
 use rustls::sign::{CertifiedKey, Signer, SigningKey};
 use rustls::{Error, PeerMisbehaved, SignatureAlgorithm, SignatureScheme as Scheme};
 
 use super::PROVIDER;
-
-/// Schemes, and what OpenSSL calls them.
-const NAMES: &[(Scheme, &str)] = &[
-    (Scheme::ECDSA_NISTP256_SHA256, "ECDSA+SHA256 ecdsa_secp256r1_sha256"),
-    (Scheme::ECDSA_NISTP384_SHA384, "ECDSA+SHA384 ecdsa_secp384r1_sha384"),
-    (Scheme::ECDSA_NISTP521_SHA512, "ECDSA+SHA512 ecdsa_secp521r1_sha512"),
-    (Scheme::ED25519, "ed25519"),
-    (Scheme::RSA_PSS_SHA256, "RSA-PSS+SHA256 PSS+SHA256 rsa_pss_rsae_sha256"),
-    (Scheme::RSA_PSS_SHA384, "RSA-PSS+SHA384 PSS+SHA384 rsa_pss_rsae_sha384"),
-    (Scheme::RSA_PSS_SHA512, "RSA-PSS+SHA512 PSS+SHA512 rsa_pss_rsae_sha512"),
-    (Scheme::RSA_PKCS1_SHA256, "RSA+SHA256 rsa_pkcs1_sha256"),
-    (Scheme::RSA_PKCS1_SHA384, "RSA+SHA384 rsa_pkcs1_sha384"),
-    (Scheme::RSA_PKCS1_SHA512, "RSA+SHA512 rsa_pkcs1_sha512"),
-    (Scheme::ML_DSA_44, "mldsa44"),
-    (Scheme::ML_DSA_65, "mldsa65"),
-    (Scheme::ML_DSA_87, "mldsa87"),
-];
 
 /// Servers are offered these only where a line names them. In a hello with a ticket they crash the process that keeps
 /// the tickets of Erlang/OTP 25, and its listener then fails for other clients too.
@@ -38,25 +22,6 @@ const UNVERIFIED: &[(Scheme, &str)] = &[
     (Scheme::RSA_PKCS1_SHA1, "RSA+SHA1 rsa_pkcs1_sha1"),
     (Scheme::ECDSA_SHA1_Legacy, "ECDSA+SHA1 ecdsa_sha1"),
 ];
-
-fn words(text: &str) -> impl Iterator<Item = &str> {
-    text.split(':').map(|word| word.trim().trim_start_matches('?')).filter(|word| !word.is_empty())
-}
-
-fn find(names: &[(Scheme, &str)], word: &str) -> Option<Scheme> {
-    // OpenSSL takes key and hash in either order.
-    let turned = word.split_once('+').map(|(hash, key)| format!("{key}+{hash}"));
-    let spellings = [word, turned.as_deref().unwrap_or(word)];
-    let is_word = |name: &str| spellings.iter().any(|it| it.eq_ignore_ascii_case(name));
-    let is_called = |names: &str| names.split(' ').any(is_word);
-    names.iter().find(|(_, names)| is_called(names)).map(|(scheme, _)| *scheme)
-}
-
-/// Words of a line that the library has nothing for.
-pub(crate) fn missing(versions: &Versions) -> Vec<&str> {
-    let lists = [&versions.signatures, &versions.client_signatures].into_iter().flatten();
-    lists.flat_map(|text| words(text)).filter(|word| find(NAMES, word).is_none()).collect()
-}
 
 /// TLS 1.3 lets a key of RSA sign only by PSS, which a list may leave out.
 pub(super) fn signs_in_tls13(key: &dyn SigningKey) -> bool {
@@ -87,8 +52,8 @@ impl Allowed {
     fn new(text: Option<&str>, is_unverified: bool) -> Result<Self, String> {
         let Some(text) = text else { return Ok(Self { named: None, is_unverified }) };
         let others = if is_unverified { UNVERIFIED } else { &[] };
-        let scheme = |word| find(NAMES, word).or_else(|| find(others, word));
-        let named: Vec<_> = words(text).filter_map(scheme).collect();
+        let scheme = |word| find_scheme(SCHEMES, word).or_else(|| find_scheme(others, word));
+        let named: Vec<_> = scheme_words(text).filter_map(scheme).collect();
         if named.is_empty() {
             let has = "Ed25519, and ECDSA, RSA and RSA-PSS with SHA256, SHA384 and SHA512";
             return Err(format!("sigalgs '{text}': the TLS library has none of them, only {has}"));
@@ -129,7 +94,7 @@ impl Allowed {
         let is_ecdsa = |(scheme, names): &(Scheme, &str)| {
             names.starts_with("ECDSA") && schemes.contains(scheme)
         };
-        if whole.key.algorithm() == SignatureAlgorithm::ECDSA && NAMES.iter().any(is_ecdsa) {
+        if whole.key.algorithm() == SignatureAlgorithm::ECDSA && SCHEMES.iter().any(is_ecdsa) {
             return whole;
         }
         let chain = whole.cert.clone();

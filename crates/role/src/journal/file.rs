@@ -184,5 +184,6 @@ pub(super) fn last_event(path: &Path) -> Option<Entry> {
 pub(super) fn events_after(path: &Path, number: u64) -> Vec<Entry> {
     let mut entries = Journal::open(path).map(|journal| journal.entries).unwrap_or_default();
     entries.retain(|entry| entry.event().is_some() && entry.number > number);
+    entries.iter_mut().for_each(Entry::withhold);
     entries
 }

@@ -17,6 +17,7 @@ use crate::condition::Holds;
 use crate::fetch::counters::Counter;
 use crate::fetch::state::variable;
 use crate::inputs::Inputs;
+use crate::pattern::TooManySteps;
 use crate::script;
 use crate::value::{Type, Value};
 
@@ -270,32 +271,35 @@ fn is_no_base64(arg: &Arg) -> bool {
 }
 
 /// Looks a value up in a map.
-pub(crate) fn look_up<'a>(value: Value<'a>, args: &'a [Arg]) -> Option<Value<'a>> {
-    let Some(Arg::Map(patterns, kind)) = args.first() else { return None };
-    match patterns.find(&value, crate::pattern::Entry::value).flatten() {
+pub(crate) fn look_up<'a>(
+    value: Value<'a>,
+    args: &'a [Arg],
+) -> Result<Option<Value<'a>>, TooManySteps> {
+    let Some(Arg::Map(patterns, kind)) = args.first() else { return Ok(None) };
+    Ok(match patterns.find(&value, crate::pattern::Entry::value)?.flatten() {
         Some(found) => mapped(&found, *kind).map(Value::into_owned),
         None => match args.get(1) {
             Some(Arg::Text(default)) => mapped(default, *kind),
             _ => None,
         },
-    }
+    })
 }
 
 /// As [`look_up`], for the pattern that matches.
-fn look_up_key<'a>(value: Value<'a>, args: &'a [Arg]) -> Option<Value<'a>> {
+fn look_up_key<'a>(value: Value<'a>, args: &'a [Arg], inputs: &Inputs<'a>) -> Option<Value<'a>> {
     let Some(Arg::Map(patterns, _)) = args.first() else { return None };
     let found = patterns.find(&value, |entry| crate::raw::show(entry.key.as_bytes()).into_owned());
-    found.map(|key| Value::Text(Cow::Owned(key)))
+    inputs.checked(found)?.map(|key| Value::Text(Cow::Owned(key)))
 }
 
 /// As [`look_up`], with groups of the match in place of `\1` in what the map says.
-fn look_up_groups<'a>(value: Value<'a>, args: &'a [Arg]) -> Option<Value<'a>> {
+fn look_up_groups<'a>(value: Value<'a>, args: &'a [Arg], inputs: &Inputs<'a>) -> Option<Value<'a>> {
     let Some(Arg::Map(patterns, _)) = args.first() else { return None };
     let text = value.bytes();
     let found = patterns.find_regex(&text, |regex, entry| {
         regex.replace_all_of(&text, &entry.value().unwrap_or_default())
     });
-    match found.flatten() {
+    match inputs.checked(found.and_then(Option::transpose))?.flatten() {
         Some(found) => Some(Value::Text(Cow::Owned(found))),
         None => match args.get(1) {
             Some(Arg::Text(default)) => Some(Value::text(default)),

@@ -140,10 +140,11 @@ pub(super) static ROWS: &[Row] = &[
         let end = end.unwrap_or_else(|| value.bytes().len());
         Some(slice(value, 0, end))
     }),
-    Row::new(&["regsub"], Some(Text), Some(Text), |value, args, _| {
+    Row::new(&["regsub"], Some(Text), Some(Text), |value, args, inputs| {
         let Some(Arg::Regex(regex)) = args.first() else { return None };
         let all = args.text(2).contains(&b'g');
-        Some(Value::Text(Cow::Owned(regex.substitute(&value.bytes(), args.text(1), all))))
+        let new = inputs.checked(regex.substitute(&value.bytes(), args.text(1), all))?;
+        Some(Value::Text(Cow::Owned(new)))
     })
     .args(2, &[Kind::Regex, Kind::Text, Kind::Text]),
     Row::new(&["concat"], Some(Text), Some(Text), |value, args, inputs| {
@@ -513,12 +514,10 @@ macro_rules! maps {
             map(&[$($name),+], $input, Text, &[Kind::Map(Method::$method, Text), Kind::Text]),
             map(&[$int], $input, Int, &[Kind::Map(Method::$method, Int), Kind::Text]),
             map(&[$ip], $input, Address, &[Kind::Map(Method::$method, Address), Kind::Text]),
-            Row::new(&[$key], Some($input), Some(Text), |value, args, _| look_up_key(value, args))
+            Row::new(&[$key], Some($input), Some(Text), look_up_key)
                 .args(1, &[Kind::Map(Method::$method, Text)]),
         )+
-            Row::new(&["map_regm"], Some(Text), Some(Text), |value, args, _| {
-                look_up_groups(value, args)
-            })
+            Row::new(&["map_regm"], Some(Text), Some(Text), look_up_groups)
             .args(1, &[Kind::Map(Method::Reg, Text), Kind::Text]),
         ]
     };
@@ -530,7 +529,10 @@ const fn map(
     output: Type,
     args: &'static [Kind],
 ) -> Row {
-    Row::new(names, Some(input), Some(output), |value, args, _| look_up(value, args)).args(1, args)
+    Row::new(names, Some(input), Some(output), |value, args, inputs| {
+        inputs.checked(look_up(value, args))?
+    })
+    .args(1, args)
 }
 
 pub(super) static MAPS: &[Row] = maps![

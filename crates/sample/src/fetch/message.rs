@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use balance::hash::{avalanche, sdbm};
 use http::list::values;
+use http::url::{path, path_and_query};
 use http::{Head, Version, cookie};
 
 use super::{Row, number, owned};
@@ -20,6 +21,7 @@ use crate::value::{Found, Value, whole_address};
 const REQUEST: Needs = Needs::REQUEST;
 const RESPONSE: Needs = Needs::RESPONSE;
 const MESSAGE: Needs = Needs::MESSAGE;
+const PATH: Needs = Needs::REQUEST.union(Needs::PATH);
 /// The name of a field and its place: 1 is the first, −1 the last.
 const FIELD: &[Kind] = &[Kind::Field, Kind::Int];
 const NAME: &[Kind] = &[Kind::Text];
@@ -163,11 +165,13 @@ pub(super) static ROWS: &[Row] = &[
     .needs(MESSAGE),
     // `*` and `host:port` have no path.
     request(&["path"], |inputs, _| {
-        text(inputs.request.map(Head::path).filter(|path| !path.is_empty())).into()
-    }),
+        text(target(inputs).map(path).filter(|path| !path.is_empty())).into()
+    })
+    .needs(PATH),
     request(&["pathq"], |inputs, _| {
-        text(inputs.request.map(Head::path_and_query).filter(|path| !path.is_empty())).into()
-    }),
+        text(target(inputs).map(path_and_query).filter(|path| !path.is_empty())).into()
+    })
+    .needs(PATH),
     request(&["query"], |inputs, args| {
         let query = inputs.request.and_then(Head::query);
         match query.filter(|query| args.int(0).is_some() && !query.is_empty()) {
@@ -176,17 +180,15 @@ pub(super) static ROWS: &[Row] = &[
         }
     })
     .args(0, &[Kind::Word("with_qm")]),
-    request(&["url"], |inputs, _| text(inputs.request.map(Head::target)).into()),
-    request(&["base"], |inputs, _| base(inputs, Head::path).map(owned).into()),
-    request(&["baseq"], |inputs, _| base(inputs, Head::path_and_query).map(owned).into()),
-    Row::new(&["base32"], Int, |inputs, _| base(inputs, Head::path).map(hashed).into())
-        .needs(REQUEST),
-    Row::new(&["url32"], Int, |inputs, _| base(inputs, Head::path_and_query).map(hashed).into())
-        .needs(REQUEST),
-    Row::new(&["base32+src"], Binary, |inputs, _| with_source(inputs, Head::path).into())
-        .needs(REQUEST),
-    Row::new(&["url32+src"], Binary, |inputs, _| with_source(inputs, Head::path_and_query).into())
-        .needs(REQUEST),
+    request(&["url"], |inputs, _| text(target(inputs)).into()).needs(PATH),
+    request(&["base"], |inputs, _| base(inputs, path).map(owned).into()).needs(PATH),
+    request(&["baseq"], |inputs, _| base(inputs, path_and_query).map(owned).into()).needs(PATH),
+    Row::new(&["base32"], Int, |inputs, _| base(inputs, path).map(hashed).into()).needs(PATH),
+    Row::new(&["url32"], Int, |inputs, _| base(inputs, path_and_query).map(hashed).into())
+        .needs(PATH),
+    Row::new(&["base32+src"], Binary, |inputs, _| with_source(inputs, path).into()).needs(PATH),
+    Row::new(&["url32+src"], Binary, |inputs, _| with_source(inputs, path_and_query).into())
+        .needs(PATH),
     Row::new(&["url_ip"], Address, |inputs, _| {
         destination(inputs).map(|(address, _)| Value::Address(address)).into()
     })
@@ -237,9 +239,10 @@ pub(super) static ROWS: &[Row] = &[
     .args(1, &[Kind::Int]),
     Row::new(&["capture.req.method"], Text, |inputs, _| text(start_line(inputs, 0)).into()),
     Row::new(&["capture.req.uri"], Text, |inputs, _| {
-        let path = start_line(inputs, 1).map(http::url::path_and_query);
+        let path = inputs.target.or_else(|| start_line(inputs, 1)).map(path_and_query);
         text(path.filter(|path| path.first() == Some(&b'/'))).into()
-    }),
+    })
+    .needs(Needs::PATH),
     // Of HTTP/2 and later it is 1.1 too.
     Row::new(&["capture.req.ver"], Text, |inputs, _| {
         let version = start_line(inputs, 2).map(|version| match version {
@@ -545,19 +548,24 @@ fn one_cookie<'a>(
     if args.text(0).is_empty() { all.next() } else { all.last() }
 }
 
+/// The request's target, in the form that is being judged.
+fn target<'a>(inputs: &Inputs<'a>) -> Option<&'a [u8]> {
+    inputs.target.or_else(|| inputs.request.map(Head::target))
+}
+
 /// The host that a request asks, and its path.
-fn base(inputs: &Inputs<'_>, path: fn(&Head) -> &[u8]) -> Option<Vec<u8>> {
+fn base(inputs: &Inputs<'_>, path: fn(&[u8]) -> &[u8]) -> Option<Vec<u8>> {
     let head = inputs.request?;
     // Of a list the first, as in HAProxy: a comma must not take a request out of a rule's reach.
     let host = head.get(b"host").and_then(|host| values(host).next());
-    Some([host.unwrap_or_default(), path(head)].concat())
+    Some([host.unwrap_or_default(), path(target(inputs)?)].concat())
 }
 
 fn hashed(text: Vec<u8>) -> Value<'static> {
     number(avalanche(sdbm(&text)))
 }
 
-fn with_source(inputs: &Inputs<'_>, path: fn(&Head) -> &[u8]) -> Option<Value<'static>> {
+fn with_source(inputs: &Inputs<'_>, path: fn(&[u8]) -> &[u8]) -> Option<Value<'static>> {
     let hash = avalanche(sdbm(&base(inputs, path)?)).to_be_bytes();
     let source = Value::Address(inputs.client.source?.ip()).into_binary();
     Some(Value::Binary(Cow::Owned([&hash, &*source].concat())))

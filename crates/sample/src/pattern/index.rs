@@ -2,12 +2,13 @@
 //! for networks; an automaton for parts of texts; lists for all others.
 
 use std::borrow::Borrow;
+use std::collections::HashMap;
 use std::collections::hash_map::Entry as Slot;
-use std::hash::Hash;
+use std::hash::{BuildHasher, Hash, RandomState};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use rustc_hash::FxHashMap;
+use regexes::TooManySteps;
 
 use super::net::embedded;
 use super::parts::Parts;
@@ -32,17 +33,18 @@ impl Hits {
     }
 }
 
-#[derive(Clone, Debug, Default)]
-pub(super) struct Index {
+/// `S` hashes the keys. Only a list whose keys no client can choose may have an unkeyed hash.
+#[derive(Debug, Default)]
+pub(super) struct Index<S = RandomState> {
     /// `str`, `bin`, `beg`, `end`, `dir`, `dom`: by their bytes.
-    exact: FxHashMap<Box<[u8]>, Hits>,
+    exact: HashMap<Box<[u8]>, Hits, S>,
     /// The lengths that there are, longest first.
     lengths: Vec<usize>,
     /// `str`, `bin`: the [`length_bit`] of each. Most texts that do not match need neither folding nor hashing.
     length_bits: u64,
     /// `ip`: by mask, longest first.
-    v4: Vec<(u32, FxHashMap<u32, Hits>)>,
-    v6: Vec<(u128, FxHashMap<u128, Hits>)>,
+    v4: Vec<(u32, HashMap<u32, Hits, S>)>,
+    v6: Vec<(u128, HashMap<u128, Hits, S>)>,
     /// `sub`
     parts: Parts,
     /// All others, in the order of the file.
@@ -57,7 +59,7 @@ enum Form {
     Regex(Regex),
 }
 
-impl Index {
+impl<S: BuildHasher + Default> Index<S> {
     /// Of these patterns, ready for look-ups. An error names the one that the method cannot use, by its place.
     pub(super) fn of(
         method: Method,
@@ -73,6 +75,23 @@ impl Index {
         }
         index.settle();
         Ok(index)
+    }
+
+    /// A copy with a keyed hash. It needs [`Self::settle`].
+    pub(super) fn keyed(&self) -> Index {
+        fn copy<K: Clone + Eq + Hash, S>(table: &HashMap<K, Hits, S>) -> HashMap<K, Hits> {
+            table.iter().map(|(key, hits)| (key.clone(), hits.clone())).collect()
+        }
+        Index {
+            exact: copy(&self.exact),
+            lengths: self.lengths.clone(),
+            length_bits: self.length_bits,
+            v4: self.v4.iter().map(|(mask, net)| (*mask, copy(net))).collect(),
+            v6: self.v6.iter().map(|(mask, net)| (*mask, copy(net))).collect(),
+            parts: self.parts.clone(),
+            list: self.list.clone(),
+            recent: Recent::default(),
+        }
     }
 
     /// Adds a pattern.
@@ -145,8 +164,8 @@ impl Index {
         method: Method,
         fold: bool,
         value: &Value<'_>,
-    ) -> Option<&Arc<Entry>> {
-        match value {
+    ) -> Result<Option<&Arc<Entry>>, TooManySteps> {
+        Ok(match value {
             Value::Int(number) => self.in_range(*number),
             Value::Bool(_) => None,
             Value::Address(IpAddr::V4(it)) => lookup(&self.v4, it.to_bits())
@@ -156,11 +175,14 @@ impl Index {
             Value::Text(text) | Value::Binary(text) | Value::Method(text) => {
                 let is_whole = matches!(method, Method::Str | Method::Bin);
                 if is_whole && self.length_bits & length_bit(text) == 0 {
-                    return None;
+                    return Ok(None);
                 }
                 // Regular expressions ignore case by themselves.
-                if !fold || method == Method::Reg {
-                    return self.find_text(method, text);
+                if method == Method::Reg {
+                    return Ok(self.find_regex(text)?.map(|(_, entry)| entry));
+                }
+                if !fold {
+                    return Ok(self.find_text(method, text));
                 }
                 let mut short = [0; 256];
                 match short.get_mut(..text.len()) {
@@ -172,17 +194,26 @@ impl Index {
                     None => self.find_text(method, &text.to_ascii_lowercase()),
                 }
             }
-        }
+        })
     }
 
-    /// The first regular expression that matches.
-    pub(super) fn find_regex(&self, text: &[u8]) -> Option<(&Regex, &Arc<Entry>)> {
-        let matches = |(form, _): &(Form, _)| matches!(form, Form::Regex(it) if it.is_match(text));
-        let at = self.recent.find(text, || self.list.iter().position(matches))?;
-        match &self.list[at] {
-            (Form::Regex(regex), entry) => Some((regex, entry)),
+    /// The first regular expression that matches. It is an error if one before it gives up.
+    pub(super) fn find_regex(
+        &self,
+        text: &[u8],
+    ) -> Result<Option<(&Regex, &Arc<Entry>)>, TooManySteps> {
+        let at = self.recent.find(text, || {
+            for (at, (form, _)) in self.list.iter().enumerate() {
+                if matches!(form, Form::Regex(regex) if regex.is_match(text)?) {
+                    return Ok(Some(at));
+                }
+            }
+            Ok(None)
+        })?;
+        Ok(match at.map(|at| &self.list[at]) {
+            Some((Form::Regex(regex), entry)) => Some((regex, entry)),
             _ => None,
-        }
+        })
     }
 
     fn in_range(&self, number: i64) -> Option<&Arc<Entry>> {
@@ -197,7 +228,6 @@ impl Index {
             Method::Str | Method::Bin => exact(text),
             Method::Len => self.in_range(i64::try_from(text.len()).ok()?),
             Method::Sub => self.parts.find(text),
-            Method::Reg => self.find_regex(text).map(|(_, entry)| entry),
             // The longest.
             Method::Beg => lengths.clone().find_map(|&length| exact(&text[..length])),
             // The first of the file.
@@ -298,7 +328,7 @@ fn range(key: &str) -> Option<(i64, i64)> {
 }
 
 fn insert<T: Copy + Ord + Hash>(
-    nets: &mut Vec<(T, FxHashMap<T, Hits>)>,
+    nets: &mut Vec<(T, HashMap<T, Hits, impl BuildHasher + Default>)>,
     bits: T,
     mask: T,
     entry: &Arc<Entry>,
@@ -306,14 +336,14 @@ fn insert<T: Copy + Ord + Hash>(
     let at = match nets.binary_search_by(|(found, _)| mask.cmp(found)) {
         Ok(at) => at,
         Err(at) => {
-            nets.insert(at, (mask, FxHashMap::default()));
+            nets.insert(at, (mask, HashMap::default()));
             at
         }
     };
     note(&mut nets[at].1, bits, entry);
 }
 
-fn note<K: Eq + Hash>(table: &mut FxHashMap<K, Hits>, key: K, entry: &Arc<Entry>) {
+fn note<K: Eq + Hash>(table: &mut HashMap<K, Hits, impl BuildHasher>, key: K, entry: &Arc<Entry>) {
     match table.entry(key) {
         Slot::Vacant(slot) => {
             slot.insert(Hits { first: Arc::clone(entry), others: None });
@@ -323,7 +353,7 @@ fn note<K: Eq + Hash>(table: &mut FxHashMap<K, Hits>, key: K, entry: &Arc<Entry>
 }
 
 fn forget<K: Eq + Hash + Borrow<Q>, Q: Eq + Hash + ?Sized>(
-    table: &mut FxHashMap<K, Hits>,
+    table: &mut HashMap<K, Hits, impl BuildHasher>,
     key: &Q,
     entry: &Arc<Entry>,
 ) {
@@ -338,7 +368,7 @@ fn forget<K: Eq + Hash + Borrow<Q>, Q: Eq + Hash + ?Sized>(
 }
 
 fn erase<T: Copy + Ord + Hash>(
-    nets: &mut Vec<(T, FxHashMap<T, Hits>)>,
+    nets: &mut Vec<(T, HashMap<T, Hits, impl BuildHasher>)>,
     bits: T,
     mask: T,
     entry: &Arc<Entry>,
@@ -349,7 +379,7 @@ fn erase<T: Copy + Ord + Hash>(
     nets.retain(|(_, net)| !net.is_empty());
 }
 
-fn lookup<T>(nets: &[(T, FxHashMap<T, Hits>)], address: T) -> Option<&Arc<Entry>>
+fn lookup<T>(nets: &[(T, HashMap<T, Hits, impl BuildHasher>)], address: T) -> Option<&Arc<Entry>>
 where
     T: Copy + Eq + Hash + std::ops::BitAnd<Output = T>,
 {

@@ -20,6 +20,7 @@ pub use reference::Reference;
 use reference::View;
 pub(crate) use reference::path_in;
 pub use regex::Regex;
+pub use regexes::TooManySteps;
 
 use crate::value::{Type, Value};
 
@@ -169,24 +170,41 @@ impl Patterns {
     }
 
     /// Whether one of them matches.
-    pub fn matches(&self, value: &Value<'_>) -> bool {
-        match self.method {
+    ///
+    /// # Errors
+    /// A regular expression gave up.
+    pub fn matches(&self, value: &Value<'_>) -> Result<bool, TooManySteps> {
+        Ok(match self.method {
             Method::Found => true,
             Method::Bool => value.to_int().is_some_and(|number| number != 0),
-            _ => self.find(value, |_| ()).is_some(),
-        }
+            _ => self.find(value, |_| ())?.is_some(),
+        })
     }
 
     /// Whether one of them matches a text.
-    pub fn matches_text(&self, text: &[u8]) -> bool {
+    ///
+    /// # Errors
+    /// A regular expression gave up.
+    pub fn matches_text(&self, text: &[u8]) -> Result<bool, TooManySteps> {
         self.matches(&Value::Text(Cow::Borrowed(text)))
     }
 
     /// The first entry that matches.
-    pub fn find<T>(&self, value: &Value<'_>, look: impl Fn(&Entry) -> T) -> Option<T> {
-        let find = |value: &Value<'_>| self.lists.iter().find_map(|(_, it)| it.find(value, &look));
+    pub(crate) fn find<T>(
+        &self,
+        value: &Value<'_>,
+        look: impl Fn(&Entry) -> T,
+    ) -> Result<Option<T>, TooManySteps> {
+        let find = |value: &Value<'_>| {
+            self.lists.iter().find_map(|(_, it)| it.find(value, &look).transpose())
+        };
         let wanted = self.method.wants();
-        if value.kind() == wanted { find(value) } else { find(&value.view_as(wanted)?) }
+        let found = if value.kind() == wanted {
+            find(value)
+        } else {
+            value.view_as(wanted).and_then(|it| find(&it))
+        };
+        found.transpose()
     }
 
     /// The first entry of which the regular expression matches, with that expression.
@@ -194,7 +212,7 @@ impl Patterns {
         &self,
         text: &[u8],
         look: impl Fn(&Regex, &Entry) -> T,
-    ) -> Option<T> {
-        self.lists.iter().find_map(|(_, view)| view.find_regex(text, &look))
+    ) -> Result<Option<T>, TooManySteps> {
+        self.lists.iter().find_map(|(_, view)| view.find_regex(text, &look).transpose()).transpose()
     }
 }

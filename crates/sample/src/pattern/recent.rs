@@ -5,6 +5,8 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use regexes::TooManySteps;
+
 /// Texts that are remembered.
 const SLOTS: usize = 4096;
 /// So few are tried each time: that takes no longer.
@@ -22,24 +24,18 @@ pub(super) struct Recent {
     hasher: RandomState,
 }
 
-impl Clone for Recent {
-    fn clone(&self) -> Self {
-        Self::default()
-    }
-}
-
 impl Recent {
     /// For a list of this length.
     pub(super) fn new(length: usize) -> Self {
         Self { is_long: (FEW..1 << PLACE).contains(&length), ..Self::default() }
     }
 
-    /// The place in the list that `search` finds for this text, or has found.
+    /// The place in the list that `search` finds for this text, or has found. Errors are not remembered.
     pub(super) fn find(
         &self,
         text: &[u8],
-        search: impl FnOnce() -> Option<usize>,
-    ) -> Option<usize> {
+        search: impl FnOnce() -> Result<Option<usize>, TooManySteps>,
+    ) -> Result<Option<usize>, TooManySteps> {
         if !self.is_long {
             return search();
         }
@@ -50,11 +46,11 @@ impl Recent {
         let mark = (hash | 1 << 63) >> PLACE;
         let last = slot.load(Relaxed);
         if last >> PLACE == mark {
-            return (last as usize & ((1 << PLACE) - 1)).checked_sub(1);
+            return Ok((last as usize & ((1 << PLACE) - 1)).checked_sub(1));
         }
-        let found = search();
+        let found = search()?;
         slot.store(mark << PLACE | found.map_or(0, |at| at as u64 + 1), Relaxed);
-        found
+        Ok(found)
     }
 }
 
@@ -66,11 +62,15 @@ mod tests {
     fn a_text_is_searched_once() {
         let recent = Recent::new(FEW);
         for (text, found) in [("a", Some(0)), ("b", Some((1 << PLACE) - 2)), ("c", None)] {
-            assert_eq!(recent.find(text.as_bytes(), || found), found);
-            assert_eq!(recent.find(text.as_bytes(), || panic!("searched again")), found);
+            assert_eq!(recent.find(text.as_bytes(), || Err(TooManySteps)), Err(TooManySteps));
+            assert_eq!(recent.find(text.as_bytes(), || Ok(found)), Ok(found));
+            assert_eq!(recent.find(text.as_bytes(), || panic!("searched again")), Ok(found));
         }
-        assert_eq!(recent.clone().find(b"a", || Some(7)), Some(7), "another list");
+        assert_eq!(Recent::new(FEW).find(b"a", || Ok(Some(7))), Ok(Some(7)), "another list");
         let few = Recent::new(FEW - 1);
-        assert_eq!((few.find(b"a", || Some(1)), few.find(b"a", || None)), (Some(1), None));
+        assert_eq!(
+            (few.find(b"a", || Ok(Some(1))), few.find(b"a", || Ok(None))),
+            (Ok(Some(1)), Ok(None))
+        );
     }
 }

@@ -1,8 +1,12 @@
 //! Lists of patterns and maps that can be changed while the proxy runs, by the runtime API and by
 //! rules (`add-acl`, `set-map`).
 
+use std::hash::BuildHasherDefault;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
+
+use regexes::TooManySteps;
+use rustc_hash::FxHasher;
 
 use super::entries::{Entries, Which};
 use super::index::Index;
@@ -21,7 +25,7 @@ pub struct Reference {
     pub about: String,
     /// It is a map: its entries have values.
     pub is_map: bool,
-    /// Of its patterns as they were read, in any order: what is changed while the proxy runs does not count.
+    /// Of its entries as they were read, in any order: what is changed while the proxy runs does not count.
     pub digest: u64,
     /// An ACL reads it: it is no map, or one that `-M -f` names.
     is_acl: AtomicBool,
@@ -35,8 +39,6 @@ struct State {
     views: Vec<Arc<View>>,
     /// What converters make of its values.
     kinds: Vec<Type>,
-    /// A rule or a script has added or removed an entry.
-    is_changed_by_rule: bool,
 }
 
 /// A list as one matching method sees it.
@@ -45,19 +47,24 @@ pub(super) struct View {
     pub(super) method: Method,
     fold: bool,
     /// As it was read. Nobody waits for a lock while nothing has been changed.
-    first: Index,
+    first: Index<BuildHasherDefault<FxHasher>>,
     changed: AtomicBool,
+    /// After a change. Clients can choose its keys (`set-map`, `add-acl`), so its hash is keyed.
     now: RwLock<Index>,
 }
 
 impl View {
     /// Gives the matching pattern to `look`.
-    pub(super) fn find<T>(&self, value: &Value<'_>, look: impl FnOnce(&Entry) -> T) -> Option<T> {
+    pub(super) fn find<T>(
+        &self,
+        value: &Value<'_>,
+        look: impl FnOnce(&Entry) -> T,
+    ) -> Result<Option<T>, TooManySteps> {
         if !self.changed.load(Ordering::Acquire) {
-            return self.first.find(self.method, self.fold, value).map(|entry| look(entry));
+            return Ok(self.first.find(self.method, self.fold, value)?.map(|entry| look(entry)));
         }
         let now = self.now.read().unwrap_or_else(PoisonError::into_inner);
-        now.find(self.method, self.fold, value).map(|entry| look(entry))
+        Ok(now.find(self.method, self.fold, value)?.map(|entry| look(entry)))
     }
 
     /// The same with the regular expression that matches.
@@ -65,18 +72,18 @@ impl View {
         &self,
         text: &[u8],
         look: impl FnOnce(&Regex, &Entry) -> T,
-    ) -> Option<T> {
+    ) -> Result<Option<T>, TooManySteps> {
         if !self.changed.load(Ordering::Acquire) {
-            return self.first.find_regex(text).map(|(regex, entry)| look(regex, entry));
+            return Ok(self.first.find_regex(text)?.map(|(regex, entry)| look(regex, entry)));
         }
         let now = self.now.read().unwrap_or_else(PoisonError::into_inner);
-        now.find_regex(text).map(|(regex, entry)| look(regex, entry))
+        Ok(now.find_regex(text)?.map(|(regex, entry)| look(regex, entry)))
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut Index) -> T) -> T {
         let mut now = self.now.write().unwrap_or_else(PoisonError::into_inner);
         if !self.changed.load(Ordering::Acquire) {
-            *now = self.first.clone();
+            *now = self.first.keyed();
         }
         let result = change(&mut now);
         now.settle();
@@ -104,8 +111,8 @@ impl Reference {
         let mut state = State::default();
         let mut digest = 0;
         for (key, value) in patterns {
-            digest = digest_with(digest, &key);
             let entry = state.entry(key, value);
+            digest = digest_with(digest, &entry);
             state.entries.push(entry);
         }
         let number = number.map(OnceLock::from).unwrap_or_default();
@@ -175,17 +182,9 @@ impl Reference {
         self.view(Method::Ip, false).is_ok()
     }
 
-    /// [`Self::digest`] of the patterns that orders have left it with. Where rules change it, as a list of bans, any
-    /// client may have changed it: it counts as it was read.
+    /// [`Self::digest`] of the entries that it has now.
     pub fn present_digest(&self) -> u64 {
-        let state = self.state();
-        let is_ordered = !state.is_changed_by_rule
-            && state.views.iter().any(|view| view.changed.load(Ordering::Acquire));
-        drop(state);
-        if !is_ordered {
-            return self.digest;
-        }
-        self.entries().iter().fold(0, |digest, entry| digest_with(digest, &entry.key))
+        self.entries().iter().fold(0, |digest, entry| digest_with(digest, entry))
     }
 
     /// All entries, in order.
@@ -201,7 +200,7 @@ impl Reference {
         let views = views.iter().map(|view| {
             let value = Value::text(&text);
             let found = value.view_as(view.method.wants());
-            let id = found.and_then(|value| view.find(&value, |entry| entry.id));
+            let id = found.and_then(|value| view.find(&value, |entry| entry.id).ok()?);
             (view.method, view.fold, id.and_then(|id| entries.find(Which::Id(id)).pop()))
         });
         views.collect()
@@ -240,7 +239,6 @@ impl Reference {
         let mut state = self.state();
         let known = state.entries.find(Which::Key(key));
         if known.is_empty() {
-            state.is_changed_by_rule = true;
             // Each entry of a map has a value that `set-map` can change.
             return state.add(key, value.or(self.is_map.then_some("")));
         }
@@ -253,9 +251,7 @@ impl Reference {
 
     /// Sees to it that there is no such entry (`del-acl` and `del-map` in rules).
     pub fn discard(&self, key: &str) {
-        if self.remove(Which::Key(key)) > 0 {
-            self.state().is_changed_by_rule = true;
-        }
+        self.remove(Which::Key(key));
     }
 
     /// Removes entries; returns how many there were (`del acl`).
@@ -306,9 +302,9 @@ impl Reference {
     }
 }
 
-/// The digest of a list that has one more pattern.
-fn digest_with(digest: u64, key: &str) -> u64 {
-    digest.wrapping_add(balance::hash::digest(key))
+/// The digest of a list that has one more entry.
+fn digest_with(digest: u64, entry: &Entry) -> u64 {
+    digest.wrapping_add(balance::hash::digest((&entry.key, entry.value())))
 }
 
 /// The path in the name of a list: `file@` says that it is one, `opt@` that the file may be missing.
@@ -330,7 +326,7 @@ impl State {
     }
 
     fn check(&self, entry: &Arc<Entry>) -> Result<(), String> {
-        self.views.iter().try_for_each(|view| Index::default().add(view.method, view.fold, entry))
+        self.views.iter().try_for_each(|view| <Index>::default().add(view.method, view.fold, entry))
     }
 
     fn check_value(&self, value: Option<&str>) -> Result<(), String> {

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use regexes::{Expression, Groups, Pattern};
+use regexes::{Expression, Groups, Pattern, TooManySteps};
 
 /// A compiled regular expression. Copies share it.
 #[derive(Clone)]
@@ -15,6 +15,12 @@ pub struct Regex {
 impl fmt::Debug for Regex {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Regex").field(&self.text).finish()
+    }
+}
+
+impl PartialEq for Regex {
+    fn eq(&self, other: &Self) -> bool {
+        self.text == other.text
     }
 }
 
@@ -37,31 +43,49 @@ impl Regex {
         &self.text
     }
 
-    /// Whether it matches somewhere. What takes too long does not match.
-    pub fn is_match(&self, text: &[u8]) -> bool {
-        self.compiled.matches(text).unwrap_or(false)
+    /// Whether it matches somewhere.
+    ///
+    /// # Errors
+    /// The search gave up.
+    pub fn is_match(&self, text: &[u8]) -> Result<bool, TooManySteps> {
+        self.compiled.matches(text)
     }
 
     /// Where its groups lie in a text, the whole match first. `None`: it does not match.
-    pub fn groups(&self, text: &[u8]) -> Option<Groups> {
-        self.compiled.groups(text, 0).ok()?
+    ///
+    /// # Errors
+    /// The search gave up.
+    pub fn groups(&self, text: &[u8]) -> Result<Option<Groups>, TooManySteps> {
+        self.compiled.groups(text, 0)
     }
 
     /// `template` with the groups of the match in place of `\0` to `\9`, as a new value for the whole
     /// text (`replace-header`, `replace-path`). `None`: it does not match.
-    pub fn replace_all_of(&self, text: &[u8], template: &[u8]) -> Option<Vec<u8>> {
-        let groups = self.compiled.groups(text, 0).ok()??;
+    ///
+    /// # Errors
+    /// The search gave up.
+    pub fn replace_all_of(
+        &self,
+        text: &[u8],
+        template: &[u8],
+    ) -> Result<Option<Vec<u8>>, TooManySteps> {
+        let Some(groups) = self.groups(text)? else { return Ok(None) };
         let mut out = Vec::with_capacity(text.len() + template.len());
         expand(text, &groups, template, &mut out);
-        Some(out)
+        Ok(Some(out))
     }
 
     /// The text with its first match, or all of them, replaced (`regsub`).
-    pub fn substitute(&self, text: &[u8], template: &[u8], all: bool) -> Vec<u8> {
+    pub(crate) fn substitute(
+        &self,
+        text: &[u8],
+        template: &[u8],
+        all: bool,
+    ) -> Result<Vec<u8>, TooManySteps> {
         let mut out = Vec::with_capacity(text.len() + template.len());
         let (mut search, mut at) = (self.compiled.search(text), 0);
         while at <= text.len() {
-            let Ok(Some(groups)) = search.groups(at) else { break };
+            let Some(groups) = search.groups(at)? else { break };
             let Some(Some(whole)) = groups.first().cloned() else { break };
             out.extend_from_slice(&text[at..whole.start]);
             expand(text, &groups, template, &mut out);
@@ -76,7 +100,7 @@ impl Regex {
             }
         }
         out.extend_from_slice(text.get(at..).unwrap_or_default());
-        out
+        Ok(out)
     }
 }
 

@@ -8,7 +8,8 @@ fn list(patterns: &[(&str, &str)]) -> Arc<Reference> {
 }
 
 fn value(patterns: &Patterns, text: &str) -> Option<String> {
-    let value = patterns.find(&Value::text(text.as_bytes()), Entry::value).flatten();
+    let value =
+        patterns.find(&Value::text(text.as_bytes()), Entry::value).expect("no error").flatten();
     value.map(|value| String::from_utf8_lossy(&value).into_owned())
 }
 
@@ -31,6 +32,16 @@ fn changes_are_seen_by_all_methods() {
     assert_eq!(list.entries().len(), 2);
     list.replace([("x".to_owned(), Some("5".to_owned()))]).expect("patterns");
     assert_eq!((value(&exact, "x").as_deref(), value(&exact, "/a/b")), (Some("5"), None));
+}
+
+#[test]
+fn networks_outlast_the_change_to_a_keyed_hash() {
+    let list = list(&[("198.51.100.0/24", "1"), ("2001:db8::/32", "2")]);
+    let networks =
+        Patterns::of_lists(Method::Ip, false, vec![Arc::clone(&list)]).expect("networks");
+    list.ensure("203.0.113.1", Some("3")).expect("an address");
+    let found = ["198.51.100.7", "2001:db8::7", "203.0.113.1"].map(|it| value(&networks, it));
+    assert_eq!(found, ["1", "2", "3"].map(|it| Some(it.to_owned())));
 }
 
 /// A rule that is run for each request of somebody must not add him each time.
@@ -98,8 +109,8 @@ fn what_a_method_cannot_use_changes_nothing() {
 fn a_template_becomes_the_whole_value() {
     let regex = Regex::new(r"^/(\w+)/(.*)$", false).expect("an expression");
     let new = regex.replace_all_of(b"/a/b", br"/\2/\1\x2f\\");
-    assert_eq!(new.as_deref(), Some(&br"/b/a/\"[..]));
-    assert_eq!(regex.replace_all_of(b"x", b"y"), None);
+    assert_eq!(new, Ok(Some(br"/b/a/\".to_vec())));
+    assert_eq!(regex.replace_all_of(b"x", b"y"), Ok(None));
 }
 
 /// They come over the runtime API too: none may overflow a number or the stack.
@@ -116,13 +127,13 @@ fn numbers_may_be_as_odd_as_they_like() {
     for fine in ["gt 9223372036854775807", "lt -9223372036854775808", "3.1", "ge 5", ":80", ":"] {
         list.add(fine, None).expect(fine);
     }
-    assert!(numbers.find(&Value::Int(7), |_| ()).is_some());
+    assert_eq!(numbers.matches(&Value::Int(7)), Ok(true));
 }
 
 #[test]
 fn an_operator_does_not_change_a_range() {
     let numbers =
         Patterns::of_lists(Method::Int, false, vec![list(&[("gt 5:10", "")])]).expect("a range");
-    let found = [4, 5, 10, 11].map(|number| numbers.find(&Value::Int(number), |_| ()).is_some());
-    assert_eq!(found, [false, true, true, false]);
+    let found = [4, 5, 10, 11].map(|number| numbers.matches(&Value::Int(number)));
+    assert_eq!(found, [false, true, true, false].map(Ok));
 }

@@ -161,6 +161,7 @@ impl Stage {
             backend: None,
             server_name: None,
             request: Some(&self.request),
+            target: None,
             request_follows: false,
             body_follows: false,
             response: None,

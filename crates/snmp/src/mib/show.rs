@@ -67,10 +67,9 @@ pub(super) fn micros(time: Duration) -> Shown {
     gauge(time.as_micros())
 }
 
-/// A command with its arguments, each in quotes as Keepalived shows them.
+/// A command in quotes as Keepalived shows it, but without its arguments.
 pub(super) fn command(command: Option<&Command>) -> Shown {
-    let words: Vec<_> = command?.shown().iter().map(|word| format!("'{word}'")).collect();
-    text(&words.join(" "))
+    text(&format!("'{}'", command?.name()))
 }
 
 /// The lower half of a number that has no type of its own in SNMP.

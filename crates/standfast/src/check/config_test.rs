@@ -3,9 +3,10 @@
 use std::io::Write;
 use std::path::Path;
 
-use findings::render;
-use keepalived_conf::diagnostic::Class;
+use findings::{Public, render};
+use keepalived_conf::diagnostic::{Class, Diagnostic, Language};
 use keepalived_conf::verdict;
+use sys::logging::is_journal;
 
 use super::files::judge;
 use crate::cli::keepalived::Options;
@@ -46,10 +47,16 @@ pub(crate) fn config_test(options: &Options, log: Option<&Path>) -> u8 {
     }
     let load = reading::load_options(options.config_id.as_deref(), options.all_includes);
     let checked = judge(opened.path(), opened.load(&load), &ThisMachine::default());
-    for finding in checked.findings.iter().filter(|f| f.class != Class::Unnoticed) {
-        let _ = writeln!(out, "{}", render::log_line(finding, &checked.loaded.sources));
+    let sources = &checked.loaded.sources;
+    let (public, is_logged) =
+        (Public::new(sources), log.is_some() || is_journal(std::io::stderr()));
+    let is_shown =
+        |it: &&Diagnostic| it.class != Class::Unnoticed || it.code == Language::NoEffect.into();
+    for finding in checked.findings.iter().filter(is_shown) {
+        let line = if is_logged { public.line(finding) } else { render::line(finding, sources) };
+        let _ = writeln!(out, "{line}");
     }
-    let advice = checked.findings.iter().filter(|f| f.class == Class::Unnoticed).count();
+    let advice = checked.findings.iter().filter(|it| !is_shown(it)).count();
     if advice > 0 && log.is_none() {
         let _ = writeln!(
             out,

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use findings::render;
 use findings::source::SourceMap;
-use haproxy_cfg::diagnostics::{Syntax, Usage};
+use haproxy_cfg::diagnostics::Syntax;
 use haproxy_cfg::model::Config;
 use haproxy_cfg::{Finding, outages};
 use keepalived_conf::Loaded;
@@ -137,10 +137,6 @@ fn judge_proxy(
     let refusal = loaded.refused_warnings().filter(|_| !scope.elsewhere);
     let mut findings = loaded.findings;
     findings.extend(refusal);
-    findings.extend(loaded.not_acted_on.iter().map(|it| {
-        let message = format!("'{}' has no effect here", it.word);
-        Finding::advice(Usage::NotActedOn, message).at(it.place, "")
-    }));
     if let Some(config) = &loaded.config {
         let contents = loaded.sources.texts();
         if !contents.is_empty() && contents.iter().all(|it| it.trim().is_empty()) {
@@ -157,11 +153,6 @@ fn judge_proxy(
             findings
                 .extend(outages::absent(config, |it| machine::can_listen(it) || expected(it.ip())));
         }
-        findings.extend(
-            proxy::unheeded::list(config)
-                .into_iter()
-                .map(|what| Finding::advice(Usage::NotActedOn, format!("no effect here: {what}"))),
-        );
     }
     render::sort(&mut findings, &loaded.sources);
     let (path, more) = (path.to_owned(), more.to_owned());

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use findings::files::FileSystem as _;
+use findings::render::shown;
 use findings::source::{SourceMap, TrailId};
 use findings::{Finding, Language};
 use status::daemon::Status;
@@ -165,9 +166,9 @@ fn apply(text: &str, mut edits: Vec<Edit>) -> Vec<u8> {
     out
 }
 
-/// What changes, without showing secrets.
+/// What changes, with stars for passwords.
 fn difference(path: &Path, before: &str, after: &str, colour: bool) -> String {
-    let (before, after) = (doctor::Both::masked(before), doctor::Both::masked(after));
+    let (before, after) = (shown::<doctor::Both>(before), shown::<doctor::Both>(after));
     let name = path.display().to_string();
     let diff = similar::TextDiff::from_lines(&*before, &*after);
     let text = diff.unified_diff().context_radius(CONTEXT).header(&name, &name).to_string();

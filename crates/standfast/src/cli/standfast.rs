@@ -69,6 +69,9 @@ pub(crate) enum Command {
         /// Print one line and return an exit status, for monitoring systems
         #[arg(long, conflicts_with = "json")]
         check: bool,
+        /// With --check: fail only if /v1/health fails. For checks that restart the daemon or steer traffic
+        #[arg(long, requires = "check")]
+        health: bool,
     },
     /// Explain the state of an instance, a virtual server or a real server, or a log line of the
     /// proxy

@@ -17,7 +17,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use status::daemon::{Configuration, Done, Found, Health, RoleState, Status};
-use status::overview::{Kind, Node, Problem};
+use status::overview::{Kind, Node, Problem, Weight};
 use status::proxy::Named;
 use status::snapshot::State;
 use status::timeline::{Choice, Timeline};
@@ -158,13 +158,33 @@ pub(crate) fn status(api: &Api, json: bool) -> Result<Overview, Error> {
 }
 
 /// `standfast status --check`: one line and an exit status, as monitoring systems expect them from a
-/// plugin: 0 it works, 2 it does not, 3 nobody answers.
-pub(crate) fn check(api: &Api) -> (String, u8) {
-    let health = || api.ask("GET", "/v1/health", None::<&()>, ANSWER)?.value(&[200, 503]);
-    match health() {
-        Ok(Health { healthy: true, .. }) => ("OK: this node can do its work\n".to_owned(), 0),
-        Ok(Health { problems, .. }) => (format!("CRITICAL: {}\n", problems.join("; ")), 2),
-        Err(error) => (format!("UNKNOWN: {error}\n"), 3),
+/// plugin: 0 it works, 2 it does not, 3 the daemon does not respond.
+pub(crate) fn check(api: &Api, health_only: bool) -> (String, u8) {
+    let health: Result<Health, Error> = api
+        .ask("GET", "/v1/health", None::<&()>, ANSWER)
+        .and_then(|answer| answer.value(&[200, 503]));
+    let others = if health_only { Vec::new() } else { problems(api).unwrap_or_default() };
+    let mut found: Vec<String> = (others.into_iter().filter(needs_operator))
+        .map(|it| [it.subject, it.what, it.why].join(": ").trim_matches([':', ' ']).to_owned())
+        .collect();
+    match health {
+        Ok(Health { healthy: true, .. }) if found.is_empty() => {
+            return ("OK: this node can do its work\n".to_owned(), 0);
+        }
+        Err(error) if found.is_empty() => return (format!("UNKNOWN: {error}\n"), 3),
+        Ok(health) => found = [health.problems, found].concat(),
+        Err(_) => {}
+    }
+    (format!("CRITICAL: {}\n", found.join("; ")), 2)
+}
+
+/// Whether a problem is critical although `/v1/health` leaves it out. That check drives restarts and load balancers, which
+/// would take every node out for a fault that all nodes share.
+fn needs_operator(problem: &Problem) -> bool {
+    match problem.kind {
+        Some(Kind::FailingRequests | Kind::Unfit) => true,
+        Some(Kind::LostProxy) => !crate::doctor::runs_original_proxy(),
+        _ => problem.weight == Weight::Outage && problem.subject == console::problems::PROXY,
     }
 }
 
@@ -297,7 +317,11 @@ pub(crate) fn explain(api: &Api, name: &str, json: bool) -> Result<String, Error
             Err(error) => pretty(&Named::among(&proxies::running(), name).ok_or(error)?),
         };
     }
-    let status: Result<Status, Error> = api.read("/v1/status");
+    // Only root gets the output of scripts.
+    let status: Result<Status, Error> = match api.read("/v1/status/private") {
+        Err(Error::Refused(_)) => api.read("/v1/status"),
+        other => other,
+    };
     let proxies = status.as_ref().map_or_else(|_| proxies::running(), |it| it.proxies.clone());
     let of_proxies = || parts::explain(&proxies, name, now(), &local_time);
     let hangs = proxies.iter().any(|it| it.silent);

@@ -97,9 +97,12 @@ fn usual_failures(proxy: &ProxyStatus) -> Vec<(String, Failures)> {
 }
 
 fn about(server: &Server) -> String {
-    let Server { name, address, state, weight, sessions, check, .. } = server;
+    let Server { name, address, state, weight, sessions, check, output, by_hand, .. } = server;
     let check = if check.is_empty() { String::new() } else { format!("; last check: {check}") };
-    format!("{name} at {address}: {state}, weight {weight}, {sessions} sessions{check}")
+    let check = if output.is_empty() { check } else { format!("{check}; output: {output}") };
+    let repeat =
+        if by_hand.is_empty() { String::new() } else { format!("; to repeat it: {by_hand}") };
+    format!("{name} at {address}: {state}, weight {weight}, {sessions} sessions{check}{repeat}")
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use status::proxy::{
     DIRECTORY, LoadedList, ProxyConfiguration, ProxyReply, ProxyRequest, ProxyStatus,
-    ServedCertificate, is_socket_name,
+    RuntimeChange, ServedCertificate, is_socket_name,
 };
 use status::requests::{Batch, Choice};
 
@@ -23,6 +23,8 @@ pub(super) const SILENT: &str = "the proxy runs, and does not answer: standfast 
 
 /// Time for a proxy to answer.
 const ANSWER: Duration = Duration::from_millis(500);
+/// Likewise for [`ProxyRequest::RuntimeChanges`], which reads all maps.
+const COMPARISON: Duration = Duration::from_secs(10);
 /// How often proxies are looked for that began meanwhile.
 const LOOK: Duration = Duration::from_secs(1);
 /// Batches that wait to be printed.
@@ -37,7 +39,8 @@ impl Connection {
         // One that hangs may have no room for another client.
         let mut stream = UnixStream::from(sys::channel::connect(path)?);
         stream.set_nonblocking(false)?;
-        stream.set_read_timeout(Some(ANSWER))?;
+        let timeout = if *request == ProxyRequest::RuntimeChanges { COMPARISON } else { ANSWER };
+        stream.set_read_timeout(Some(timeout))?;
         stream.write_all(&(serde_json::to_string(request)? + "\n").into_bytes())?;
         let mut connection = Self(BufReader::new(stream));
         let reply = connection.reply()?;
@@ -103,6 +106,14 @@ pub(super) fn configurations() -> io::Result<Vec<ProxyConfiguration>> {
         _ => None,
     };
     Ok(ask(&ProxyRequest::Configuration)?.into_iter().filter_map(configuration).collect())
+}
+
+/// Where a proxy differs from the files that it has loaded. `None`: it cannot be asked, or is an earlier version.
+pub(crate) fn runtime_changes(of: u32) -> Option<Vec<RuntimeChange>> {
+    ask(&ProxyRequest::RuntimeChanges).ok()?.into_iter().find_map(|(_, reply)| match reply {
+        ProxyReply::RuntimeChanges { pid, changes } if pid == of => Some(changes),
+        _ => None,
+    })
 }
 
 /// The certificates that all proxies show to clients; none where nobody may ask.

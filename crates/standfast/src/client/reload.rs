@@ -11,6 +11,7 @@ use haproxy_cfg::diagnostics::HaProxy;
 use serde_json::json;
 use status::Timestamp;
 use status::daemon::{History, Status, Verdict};
+use sys::logging::is_journal;
 
 use super::{Api, Error, now, proxies};
 use crate::plan;
@@ -101,10 +102,17 @@ pub(crate) fn reload(target: Target, dry_run: bool) -> Result<String, Error> {
             false => error,
         },
     )?;
-    let Verdict { difference, refused, incomplete, warnings, settings, generation } =
-        answer.value(&[200, 422])?;
+    let mut verdict: Verdict = answer.value(&[200, 422])?;
+    // As `ExecReload=` of a unit.
+    if is_journal(std::io::stdout()) || is_journal(std::io::stderr()) {
+        verdict.withhold();
+    }
+    let Verdict { difference, refused, error, incomplete, warnings, settings, generation, .. } =
+        verdict;
+    let refused = error.or(refused);
     let warnings: String = warnings.iter().map(|text| format!("! {text}\n")).collect();
-    let told = format!("{difference}{warnings}{}", waiting_for_the_proxy());
+    let of_proxy = if dry_run { plan::of_proxy_reloads(&api) } else { String::new() };
+    let told = format!("{difference}{warnings}{}{of_proxy}", waiting_for_the_proxy());
     match (refused, dry_run) {
         (None, false) => {
             let dropped =
@@ -159,7 +167,7 @@ fn waiting_for_the_proxy() -> String {
     let paths = files.iter().map(|it| it.path.as_str()).filter(is_same_here);
     let has_changed = |path: &&str| {
         let text = RealFiles.read(Path::new(path)).ok().and_then(|it| String::from_utf8(it).ok());
-        let text = text.map(|text| whole::<HaProxy>(&text, &[]));
+        let text = text.map(|text| whole::<HaProxy>(&text));
         // A proxy that is ending may still have the former text.
         text.is_some_and(|text| files.iter().all(|it| it.text != text))
     };

@@ -1,10 +1,8 @@
 //! Looks at this machine for [`Facts`]. What cannot be found out is left out, and named where a whole area
 //! depends on it.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io::Read as _;
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -29,8 +27,6 @@ use crate::services;
 
 /// How long other machines may take to say that they have an address.
 const PATIENCE: Duration = Duration::from_millis(700);
-/// So many bytes of a script are looked at.
-const SCRIPT_SIZE: u64 = 64 * 1024;
 /// `IFF_MULTICAST`
 const MULTICAST: LinkFlags = LinkFlags::from_bits_retain(0x1000);
 
@@ -50,11 +46,9 @@ pub(super) fn gather(model: &Model, proxy: Option<&Config>) -> Facts {
         lacks_systemd: !services::has_systemd(),
         unwritten_file: Some(services::failover()).filter(|it| is_unwritten(it)),
         edited: system::edited(),
-        aliases: system::aliases(),
         tied: system::tied(),
         has_haproxy: machine::has_original("haproxy"),
         scripts: scripts(model),
-        script_texts: script_texts(model),
         ..Facts::default()
     };
     if system::are_hidden() {
@@ -342,42 +336,6 @@ fn scripts(model: &Model) -> Vec<Script> {
     found
 }
 
-fn script_texts(model: &Model) -> Vec<(String, String)> {
-    let mut seen = BTreeSet::new();
-    let mut texts = Vec::new();
-    for command in commands_of(model) {
-        // Not by its first word, which may hold a password: `PGPASSWORD=… psql`.
-        texts.push(("a command in keepalived.conf".to_owned(), command.words.join(" ")));
-        let files = programs(&command.words).filter(|file| seen.insert(*file));
-        texts.extend(files.filter_map(|file| Some((file.to_owned(), script_text(file)?))));
-    }
-    texts
-}
-
-/// The files that a command may run, also behind `sudo`, `timeout 3` or `sh -c`. Logs that it names are none.
-fn programs(words: &[String]) -> impl Iterator<Item = &str> {
-    // A word with spaces is the name of a file, or a line for a shell.
-    let words = words.iter().flat_map(|word| match Path::new(word).exists() {
-        true => vec![word.as_str()],
-        false => word.split_whitespace().collect(),
-    });
-    let mut follows_shell = false;
-    words.filter(|word| !word.starts_with('-')).filter(move |word| {
-        // What a shell is handed need not be executable.
-        let is_handed =
-            std::mem::replace(&mut follows_shell, word.ends_with("sh") && !word.contains('.'));
-        let is_executable = || Path::new(word).metadata().is_ok_and(|it| it.mode() & 0o111 != 0);
-        word.starts_with('/') && (is_handed || is_executable())
-    })
-}
-
-/// `None`: it cannot be read, or is no text.
-fn script_text(file: &str) -> Option<String> {
-    let mut bytes = Vec::new();
-    sys::fsafe::open(Path::new(file)).ok()?.take(SCRIPT_SIZE).read_to_end(&mut bytes).ok()?;
-    (!bytes.contains(&0)).then(|| String::from_utf8_lossy(&bytes).into_owned())
-}
-
 fn binds(config: &Config) -> impl Iterator<Item = &Bind> {
     config.proxies.iter().filter(|it| !it.disabled).flat_map(|it| &it.binds)
 }
@@ -441,23 +399,4 @@ fn folders(config: &Config) -> Vec<Folder> {
         }
     }
     found
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn scripts_are_found_behind_other_programs() {
-        let of = |words: &[&str]| {
-            let words: Vec<_> = words.iter().map(ToString::to_string).collect();
-            programs(&words).collect::<Vec<_>>().join(" ")
-        };
-        assert_eq!(of(&["timeout", "3", "/bin/ls", "/etc/passwd"]), "/bin/ls");
-        assert_eq!(of(&["env", "bash", "-x", "/check.sh", "/etc/passwd"]), "/check.sh");
-        assert_eq!(of(&["/bin/sh", "-c", "/check now"]), "/bin/sh /check");
-        let file = tempfile::Builder::new().prefix("my check").tempfile().unwrap();
-        let path = file.path().to_str().unwrap();
-        assert_eq!(of(&["bash", path]), path);
-    }
 }

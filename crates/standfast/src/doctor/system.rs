@@ -229,19 +229,13 @@ pub(super) fn edited() -> Vec<&'static str> {
     edited
 }
 
-/// Services of the originals whose names are only aliases of ours.
-pub(super) fn aliases() -> Vec<&'static str> {
-    let same = PAIRS.into_iter().filter(|it| services::is_alias(it.0, it.1));
-    same.map(|(original, _)| original).collect()
-}
-
 /// Those of our four services that a unit cannot do without: it starts or stops with them, or runs their program.
 fn needs(text: &str) -> Vec<&'static str> {
     const TIES: [&str; 6] = ["Requires", "Requisite", "BindsTo", "PartOf", "Wants", "Upholds"];
     let of_line = |(name, value): (&str, &str)| {
         let is_named =
             |service: &&str| value.split_whitespace().any(|it| it == format!("{service}.service"));
-        let apart = PAIRS.into_iter().filter(|it| !services::is_alias(it.0, it.1));
+        let apart = PAIRS.into_iter().filter(|it| !services::answers_to(it.1, it.0));
         let all = apart.flat_map(<[&str; 2]>::from);
         all.filter(is_named)
             .filter(|_| TIES.contains(&name))

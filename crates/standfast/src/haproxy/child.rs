@@ -47,10 +47,9 @@ impl Worker {
         let theirs: OwnedFd = theirs.as_fd().try_clone_to_owned()?;
         let (files, their_files) = Channel::pair()?;
         // Checks and monitoring find it by our command line, as they find HAProxy's. It does not read these words.
-        let mut words = std::env::args_os();
         let mut command = Command::itself()
-            .name(words.next().unwrap_or_default())
-            .args(words)
+            .name(crate::called::path())
+            .args(std::env::args_os().skip(1))
             .args([ROLE_WORD, WORKER_WORD])
             // In the background the worker closes it itself.
             .stdout(Stdio::Inherit)

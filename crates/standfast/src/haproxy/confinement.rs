@@ -6,8 +6,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
 use haproxy_cfg::cpus::CpuMap;
+use haproxy_cfg::model::Config;
 use haproxy_cfg::model::global::{Capability as Asked, is_auto_root};
-use haproxy_cfg::model::{Config, Global};
 use sys::caps::{self, Capability};
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -38,7 +38,7 @@ impl Confinement {
             gid: global.gid,
             capabilities: global.capabilities.clone(),
             core_dumps: global.core_dumps,
-            allows_setuid: allows_setuid(global),
+            allows_setuid: global.wants_setuid,
             threads: global.threads,
             processors: global.processors.clone(),
             namespaces: hidden.map(|name| (name.to_owned(), sys::netns::identity(name))).collect(),
@@ -76,10 +76,4 @@ impl Confinement {
             needs.into_iter().find(|(_, is_needed, it)| *is_needed && !caps::has(*it))?;
         Some(format!("this process lacks the privilege for `{keyword}`"))
     }
-}
-
-/// Whether programs that the proxy starts may gain privileges, as `sudo` and `ping` do.
-pub(crate) fn allows_setuid(global: &Global) -> bool {
-    // Such checks have worked only before HAProxy 2.2, which allowed it and knew neither keyword.
-    global.wants_setuid || (global.external_check && !global.wants_forks)
 }

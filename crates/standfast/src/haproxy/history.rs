@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use haproxy_cfg::HaProxy;
 use role::journal::{Journal, Origin, event};
+use status::daemon::ConfigurationFile;
 use status::journal::{DIED, PROXY, STOPPED, STOPPING, directory, path};
 use status::{Record as Event, Severity, Timestamp};
 use sys::signals::Signal;
@@ -16,13 +17,13 @@ use sys::signals::Signal;
 use super::record::Record;
 use super::virtual_ips::{published_webhooks, webhooks};
 use crate::cli::haproxy::Options;
-use crate::difference::{changes, difference};
+use crate::difference::Difference;
 
 /// The journal, unless nobody may write one.
 #[derive(Debug)]
 pub(super) struct History {
     journal: Option<Journal>,
-    /// The changed lines of the configuration that the worker is told to serve.
+    /// File, line and keyword of the changes in the configuration that is sent to the worker.
     changes: Vec<String>,
     /// The process that served died, and no other one serves yet.
     has_died: bool,
@@ -119,10 +120,15 @@ impl History {
         }
     }
 
-    /// The worker is told to go over to another configuration than the one with the text `before`.
-    pub(super) fn reloads(&mut self, options: &Options, before: &str, after: &Record) {
-        let after = after.text(&options.files);
-        let compare = || changes(&difference::<HaProxy>(before, &after));
+    /// The worker gets another configuration than the one with the files `before`.
+    pub(super) fn reloads(
+        &mut self,
+        options: &Options,
+        before: &[ConfigurationFile],
+        after: &Record,
+    ) {
+        let after = after.configuration(&options.files);
+        let compare = || Difference::new::<HaProxy>(before, &after).changes;
         self.changes = sys::panics::contained(compare).unwrap_or_default();
         self.call_webhooks(options);
     }

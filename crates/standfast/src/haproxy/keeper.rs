@@ -1,6 +1,6 @@
 //! Files of certificates that an authority has made. Who serves has no privileges, and perhaps another root:
 //! it asks a process that has both, the master or a child of its own. That writes the files that the
-//! configuration names for it, and no others.
+//! configuration names for it, and no others. It also binds [`dedicated`] sockets on the UDP addresses of the configuration.
 //!
 //! ```text
 //!  the proxy   (file, text) ───────►   master, or `standfast role files`
@@ -9,12 +9,17 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::os::fd::OwnedFd;
+use std::net::{SocketAddr, UdpSocket};
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use haproxy_cfg::model::Config;
+use haproxy_cfg::model::bind::Endpoint;
+use proxy::listen::dedicated::{self, Request};
+use serde::{Deserialize, Serialize};
 use sys::channel::{Channel, Incoming};
 use sys::clock::Clock;
 use sys::event_loop::{EventLoop, Interest, Token};
@@ -39,14 +44,23 @@ const JOURNAL: &str = "";
 const PREDECESSOR: &str = ".";
 /// The message that brings a file with the states of servers. It gets no answer.
 pub(super) const STATES: &[u8] = b"states";
+/// The start of a message that requests a dedicated socket. The response goes to the channel that it brings.
+const SOCKET: &[u8] = b"\0\0socket";
+/// How long a thread that serves clients waits for that, and then does not ask again, in nanoseconds.
+const SOCKET_TIMEOUT: u64 = 2_000_000_000;
 /// Maximum number of messages that are read together.
 const MOST: usize = 256;
 /// How long the disk may take.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// The files that may be written.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Vault(BTreeSet<PathBuf>);
+/// What the proxy may request.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Vault {
+    /// The files that may be written.
+    files: BTreeSet<PathBuf>,
+    /// The namespaces and addresses of UDP listeners.
+    listeners: BTreeSet<(Option<String>, SocketAddr)>,
+}
 
 /// What a proxy said.
 pub(super) enum Heard {
@@ -61,16 +75,45 @@ pub(super) enum Heard {
 }
 
 impl Vault {
-    /// Those of a configuration: certificates and keys of accounts.
+    /// That of a configuration. Its files are certificates and keys of accounts.
     pub(super) fn new(config: &Config) -> Self {
         let certificates = config.managed.iter().map(|it| &it.file);
         let accounts = config.authorities.iter().map(|it| &it.account_file);
-        Self(certificates.chain(accounts).cloned().collect())
+        let mut listeners = BTreeSet::new();
+        for bind in config.proxies.iter().flat_map(|it| &it.binds) {
+            for endpoint in &bind.endpoints {
+                if let Endpoint::Datagram(address) = endpoint {
+                    listeners.insert((bind.network.namespace.clone(), *address));
+                }
+            }
+        }
+        Self { files: certificates.chain(accounts).cloned().collect(), listeners }
+    }
+
+    /// The same for a worker that was replaced: it writes no files.
+    pub(super) fn without_files(&self) -> Self {
+        Self { files: BTreeSet::new(), listeners: self.listeners.clone() }
+    }
+
+    /// Whether the proxy may need dedicated sockets.
+    pub(super) fn has_listeners(&self) -> bool {
+        !self.listeners.is_empty()
+    }
+
+    /// Sends a dedicated socket to `reply`. A refusal is the end of that channel.
+    fn bind(&self, request: &[u8], reply: OwnedFd) -> io::Result<()> {
+        let request: Request = postcard::from_bytes(request).map_err(io::Error::other)?;
+        if !self.listeners.contains(&(request.0.clone(), request.1)) {
+            return Err(io::ErrorKind::PermissionDenied.into());
+        }
+        Channel::from_fd(reply)?.send(SOCKET, &[dedicated::bind(&request)?.as_fd()])
     }
 
     /// Those of another configuration too: the worker may refuse it, and go on with the one before.
     pub(super) fn add(&mut self, config: &Config) {
-        self.0.append(&mut Self::new(config).0);
+        let mut other = Self::new(config);
+        self.files.append(&mut other.files);
+        self.listeners.append(&mut other.listeners);
     }
 
     /// Does what is asked, and adds it to `all`. `false`: nobody asks any more. The caller must [`confirm`] a file
@@ -81,6 +124,10 @@ impl Vault {
             let bytes = match channel.receive() {
                 Ok(Incoming::Message { bytes, descriptors }) if bytes == STATES => {
                     all.extend(descriptors.into_iter().map(Heard::States));
+                    continue;
+                }
+                Ok(Incoming::Message { bytes, mut descriptors }) if bytes.starts_with(SOCKET) => {
+                    let _ = descriptors.pop().map(|reply| self.bind(&bytes[SOCKET.len()..], reply));
                     continue;
                 }
                 Ok(Incoming::Message { bytes, .. }) => bytes,
@@ -98,9 +145,10 @@ impl Vault {
                     all.extend(pid.parse().map(Heard::Predecessor));
                     continue;
                 }
-                Ok((file, _)) if !self.0.contains(&file) => {
-                    Err("the configuration names it for no certificate".to_owned())
-                }
+                Ok((file, _)) if !self.files.contains(&file) => Err(
+                    "it is no certificate of the active configuration, or this worker was replaced"
+                        .to_owned(),
+                ),
                 Ok((file, text)) => match sys::fsafe::replace_key(&file, text.as_bytes()) {
                     Ok(()) => {
                         all.push(Heard::Written { file, text });
@@ -145,6 +193,42 @@ pub(super) fn relieve(channel: &Channel, pid: u32) -> io::Result<()> {
     send(channel, &bytes, &[])
 }
 
+/// Has the other end of this channel bind the proxy's dedicated sockets.
+pub(super) fn delegate_sockets(channel: Channel) {
+    let paused_until = AtomicU64::new(0);
+    dedicated::delegate(Box::new(move |request| request_socket(&channel, request, &paused_until)));
+}
+
+/// `paused_until`: after a timeout, the other clients must not each wait as long.
+fn request_socket(
+    channel: &Channel,
+    request: &Request,
+    paused_until: &AtomicU64,
+) -> io::Result<UdpSocket> {
+    let mut events = EventLoop::new(Clock::Monotonic)?;
+    if events.now() < paused_until.load(Ordering::Relaxed) {
+        return Err(io::ErrorKind::TimedOut.into());
+    }
+    let (ours, theirs) = Channel::pair()?;
+    let bytes = postcard::to_extend(request, SOCKET.to_vec()).map_err(io::Error::other)?;
+    channel.send(&bytes, &[theirs.as_fd()])?;
+    drop(theirs);
+    events.register(&ours, Token(0), Interest::Readable)?;
+    let deadline = events.now() + SOCKET_TIMEOUT;
+    while events.now() < deadline {
+        events.wait(Some(deadline), &mut Vec::new())?;
+        match ours.receive()? {
+            Incoming::Message { mut descriptors, .. } => {
+                return descriptors.pop().map(Into::into).ok_or(io::ErrorKind::InvalidData.into());
+            }
+            Incoming::Closed => return Err(io::ErrorKind::PermissionDenied.into()),
+            Incoming::Empty => {}
+        }
+    }
+    paused_until.store(deadline + SOCKET_TIMEOUT, Ordering::Relaxed);
+    Err(io::ErrorKind::TimedOut.into())
+}
+
 /// The proxy's side.
 #[derive(Debug)]
 pub(super) struct Clerk {
@@ -181,7 +265,7 @@ impl Clerk {
             .descriptor(theirs.into(), CHANNEL)
             .spawn()
             .map_err(|error| error.to_string())?;
-        let task = postcard::to_stdvec(&(Vault::new(config).0, options, journal));
+        let task = postcard::to_stdvec(&(Vault::new(config), options, journal));
         send(&ours, &task.map_err(|error| error.to_string())?, &[]).map_err(failed)?;
         let events = ours.try_clone().map_err(failed)?;
         Ok((Self { channel: Mutex::new(ours), _child: Some(child) }, events))
@@ -225,7 +309,7 @@ pub(crate) fn run() -> u8 {
         let mut events = EventLoop::new(Clock::Monotonic)?;
         events.register(&channel, Token(0), Interest::Readable)?;
         // The first message says which files there are. None that comes later can.
-        let (files, options, journal): (_, Options, bool) = loop {
+        let (vault, options, journal): (Vault, Options, bool) = loop {
             events.wait(None, &mut Vec::new())?;
             match channel.receive()? {
                 Incoming::Message { bytes, .. } => {
@@ -235,7 +319,6 @@ pub(crate) fn run() -> u8 {
                 Incoming::Empty => {}
             }
         };
-        let vault = Vault(files);
         let mut predecessors: Vec<_> = start::predecessors(&options).collect();
         let mut history = journal.then(|| History::start(&options, false));
         loop {
@@ -281,7 +364,7 @@ mod tests {
         std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o640)).unwrap();
         std::os::unix::fs::symlink(&file, &link).unwrap();
         let new = folder.join("new.pem");
-        let vault = Vault([link.clone(), new.clone()].into());
+        let vault = Vault { files: [link.clone(), new.clone()].into(), ..Vault::default() };
         let (ours, theirs) = Channel::pair().unwrap();
         let serving = std::thread::spawn(move || {
             let mut events = EventLoop::new(Clock::Monotonic).unwrap();
@@ -312,5 +395,27 @@ mod tests {
         assert_eq!(mode(&new), 0o600);
         assert!(link.is_symlink());
         std::fs::remove_dir_all(&folder).unwrap();
+    }
+
+    #[test]
+    fn sockets_are_bound_only_on_addresses_of_the_configuration() {
+        let free = || UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let (known, client) = (free(), "127.0.0.1:9".parse().unwrap());
+        let vault = Vault { listeners: [(None, known)].into(), ..Vault::default() };
+        let bind = |request: Request| {
+            let (ours, theirs) = Channel::pair().unwrap();
+            vault.bind(&postcard::to_stdvec(&request).unwrap(), theirs.into())?;
+            let Incoming::Message { mut descriptors, .. } = ours.receive()? else {
+                panic!("no response")
+            };
+            let socket = UdpSocket::from(descriptors.remove(0));
+            io::Result::Ok((socket.local_addr()?, socket.peer_addr()?))
+        };
+        let elsewhere = "127.0.0.2".parse().unwrap();
+        assert_eq!(bind((None, known, client, Some(elsewhere))).unwrap(), (known, client));
+        for (namespace, ip) in [(None, elsewhere), (Some("other".to_owned()), known.ip())] {
+            let refused = bind((namespace, SocketAddr::new(ip, known.port()), client, None));
+            assert_eq!(refused.unwrap_err().kind(), io::ErrorKind::PermissionDenied);
+        }
     }
 }

@@ -36,11 +36,13 @@ use crate::cli::haproxy::Options;
 
 const SIGNALS: Token = Token(1);
 const PROGRAM: Token = Token(4);
+/// A worker that was told to stop requests something.
+pub(super) const DISMISSED: Token = Token(7);
 pub(super) const TRIED: Token = Token(6);
 pub(super) const SIGKILL: i32 = 9;
 /// A worker that ran for less than this is restarted after this time, others at once.
 const PAUSE: u64 = 1_000_000_000;
-/// After so many failed starts in a row we end: our sockets take clients whom nobody answers, and `killall -0` finds us.
+/// After so many failed starts in a row we end: our sockets take clients whom nobody answers.
 const MOST_STARTS: u64 = 10;
 /// How often we look whether the socket for `track_proxy` is still there.
 const SOCKET_LOOK: u64 = 1_000_000_000;
@@ -287,6 +289,9 @@ impl Master {
             if ready.contains(&FILES) {
                 self.keep_files();
             }
+            if ready.contains(&DISMISSED) {
+                self.serve_dismissed();
+            }
             self.worker.iter_mut().for_each(Worker::confirm_file);
             // Only once: a process that waits for a dead disk takes long to die.
             if let Some((_, kill_at)) = &mut self.ending
@@ -310,6 +315,7 @@ impl Master {
                     self.undone = Some(reason.to_owned());
                 } else if worker.is_loading && self.has_served && self.relief.is_none() {
                     self.failed_starts += 1;
+                    crate::called::hide();
                 }
                 self.return_to_before();
                 let _ = self.events.deregister(&worker.channel);
@@ -445,6 +451,7 @@ impl Master {
         for mut former in self.former.extract_if(.., |it| it.child.has_ended()) {
             orders::lock(&self.overview).forget(former.child.id());
             let _ = self.events.deregister(&former.child);
+            let _ = self.events.deregister(&former.files);
             if let Ok(status) = former.child.wait() {
                 let (pid, said) = (former.child.id(), programs::said(status));
                 log::warn!("Former worker ({pid}) exited with {said}");
@@ -460,6 +467,7 @@ impl Master {
         let former = self.former.remove(0);
         log::error!("the worker before ({}) goes on", former.child.id());
         let _ = self.events.deregister(&former.child);
+        let _ = self.events.deregister(&former.files);
         if let Err(error) = former.watch(&self.events) {
             log::warn!("worker {}: {error}", former.child.id());
         }
@@ -581,6 +589,7 @@ impl Master {
     /// The worker serves the latest configuration.
     fn serving(&mut self) -> Result<(), String> {
         self.failed_starts = 0;
+        crate::called::show();
         let is_reloaded = self.before.take().is_some();
         let undone = self.undone.take().filter(|_| !is_reloaded);
         if is_reloaded && !self.generation.is_renewal {

@@ -56,7 +56,6 @@ use haproxy_cfg::{System, Verdict};
 
 use crate::cli::haproxy::{Action, Options, parse};
 
-pub(crate) use confinement::allows_setuid;
 pub(crate) use keeper::{KEEPER_WORD, run as keeper};
 pub(crate) use virtual_ips::VirtualIps;
 pub(crate) use worker::{WORKER_WORD, run as worker};
@@ -104,6 +103,7 @@ fn try_options(args: &[String]) -> Result<(), String> {
 /// # Errors
 /// The first one that it has.
 fn examine(options: &Options) -> Result<ManuallyDrop<start::Read>, String> {
+    crate::called::hide();
     say::start(options.quiet && !options.verbose, false);
     say::wait_for_reader();
     if !start::enter_directory(options) {

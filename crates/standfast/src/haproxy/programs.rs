@@ -43,8 +43,9 @@ impl Programs {
         token: Token,
     ) -> Result<(), String> {
         let Program { name, command, .. } = program;
-        let child = spawn(program)
-            .map_err(|error| format!("Cannot execute {}: {error}", command.join(" ")))?;
+        let child = spawn(program).map_err(|error| {
+            format!("Cannot execute {}: {error}", command.first().map_or("", String::as_str))
+        })?;
         log::info!("New program '{name}' ({}) forked", child.id());
         events.register(&child, token, Interest::Readable).map_err(|error| error.to_string())?;
         self.0.push(Running { name: name.clone(), child, since: Instant::now(), outlived: 0 });

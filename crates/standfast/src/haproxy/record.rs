@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use findings::files::ReadError;
 use haproxy_cfg::{Environment, System};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use status::daemon::ConfigurationFile;
 
 use super::history::is_configuration;
 
@@ -87,16 +88,16 @@ impl Record {
         self.files.values().flatten().map(|it| it.0.len()).sum()
     }
 
-    /// The text of the configuration itself, in the order of the files' names. `given`: the files and folders
+    /// The files of the configuration itself, in the order of their names. `given`: the files and folders
     /// on the command line.
-    pub(super) fn text(&self, given: &[PathBuf]) -> String {
-        let mut all = String::new();
+    pub(super) fn configuration(&self, given: &[PathBuf]) -> Vec<ConfigurationFile> {
+        let mut all = Vec::new();
         for (file, text) in &self.files {
             if let Ok(Content(text)) = text
                 && is_configuration(file, given)
             {
-                all.push_str(&String::from_utf8_lossy(text));
-                all.push('\n');
+                let text = String::from_utf8_lossy(text).into_owned();
+                all.push(ConfigurationFile { path: file.display().to_string(), text });
             }
         }
         all

@@ -4,10 +4,11 @@
 
 use haproxy_cfg::model::Config;
 use sys::channel::Incoming;
+use sys::event_loop::Interest;
 use sys::signals::Signal;
 
 use super::child::Worker;
-use super::master::{Master, SIGKILL};
+use super::master::{DISMISSED, Master, SIGKILL};
 use super::orders;
 use super::watched::WatchSocket;
 
@@ -159,7 +160,19 @@ impl Master {
             log::warn!("worker {pid} is beyond mworker-max-reloads: its connections are ended");
             signal = Signal::Terminate;
         }
+        // It is registered already if it was dismissed before.
+        let _ = self.events.register(&old.files, DISMISSED, Interest::Readable);
         let _ = old.signal(signal);
+    }
+
+    /// Binds the sockets with which former workers serve their last UDP and QUIC clients.
+    pub(super) fn serve_dismissed(&self) {
+        let (vault, relieved) = (self.vault.without_files(), self.relief.as_ref().map(|it| it.pid));
+        for former in self.former.iter().filter(|it| Some(it.child.id()) != relieved) {
+            if !vault.serve(&former.files, &mut Vec::new()) {
+                let _ = self.events.deregister(&former.files);
+            }
+        }
     }
 
     /// Ends old workers that have outlived too many reloads. The one that is being relieved gets its own word.

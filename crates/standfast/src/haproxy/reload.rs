@@ -96,7 +96,7 @@ impl Master {
             Ok(program) if was_asked && self.send_last_configuration() => {
                 return self.upgrading = Some(Upgrading::Decided(program));
             }
-            Ok(program) => stay(&self.become_program(&program)),
+            Ok(program) => stay(&self.become_program(&program, was_asked)),
             Err(reason) => stay(&reason),
         }
         match self.is_loading() {
@@ -115,7 +115,6 @@ impl Master {
         if self.needs_relief(&prepared.0.config) {
             // The next program's worker is the relief, and begins as the file says. One in between would have to hand
             // on stick tables that it is still learning.
-            self.states = None;
             return false;
         }
         self.go_over(prepared, false).is_ok()
@@ -235,7 +234,7 @@ impl Master {
         let last = std::mem::replace(&mut self.generation, generation);
         let held = std::mem::replace(&mut self.listeners, listeners);
         // Only now: this takes time, and the worker need not wait for it.
-        let before = last.record.text(&self.options.files);
+        let before = last.record.configuration(&self.options.files);
         self.before.get_or_insert((last, held));
         self.history.reloads(&self.options, &before, &self.generation.record);
         Ok(read)

@@ -18,7 +18,7 @@ use sys::daemon::Starting;
 use sys::memory::LargeSteps;
 use sys::signals::{Signal, Signals};
 
-use super::keeper::{self, Clerk};
+use super::keeper::{self, Clerk, Vault};
 use super::record::{Record, Recorder};
 use super::serve::Server;
 use super::upgrade::Predecessor;
@@ -108,7 +108,11 @@ pub(super) fn is_quiet(options: &Options, config: &Config) -> bool {
 pub(super) fn read(options: &Options, world: &dyn Environment) -> Result<Read, String> {
     let sizes = options.files.iter().filter_map(|file| std::fs::metadata(file).ok());
     let loaded = load(options, world, sizes.map(|file| file.len() as usize).sum());
-    let lines = loaded.lines(std::process::id());
+    // Only `-c` writes to its caller, unless a unit runs it.
+    let lines = match options.only_checks && !sys::logging::is_journal(io::stderr()) {
+        true => loaded.lines(std::process::id()),
+        false => loaded.public_lines(std::process::id()),
+    };
     let is_quiet = loaded.config.as_ref().is_some_and(|it| is_quiet(options, it));
     if is_quiet && loaded.verdict() != Verdict::Wrong {
         say::record(&lines);
@@ -144,7 +148,7 @@ pub(super) fn read(options: &Options, world: &dyn Environment) -> Result<Read, S
 pub(super) fn load_again(options: &Options, record: &Record) -> Result<Config, String> {
     let mut loaded = load(options, record, record.size());
     loaded.config.take().ok_or_else(|| {
-        let why = first_alert(&loaded.lines(std::process::id()));
+        let why = first_alert(&loaded.public_lines(std::process::id()));
         format!("the worker cannot load what the master could: {why}")
     })
 }
@@ -196,16 +200,18 @@ pub(super) fn run(mut options: Options) -> u8 {
     }
     allow_descriptors();
     say::start(options.quiet && !options.verbose, options.debug);
-    // Before the files are read, which may take long: `killall -0 haproxy` must find a proxy that restarts.
-    sys::process::set_name(&crate::called::name());
     let mut predecessor = Predecessor::take();
     if let Some(predecessor) = &predecessor {
+        // Its worker serves.
+        crate::called::show();
         // Without it only relative paths go astray, and the errors will name them.
         let _ = std::env::set_current_dir(&predecessor.directory);
         // Their numbers may belong to other processes now.
         (options.finish, options.terminate) = (Vec::new(), Vec::new());
         // Its workers need a master, also if the file no longer says `master-worker`.
         options.master = true;
+    } else {
+        crate::called::hide();
     }
     let directory = std::env::current_dir().unwrap_or_else(|_| "/".into());
     if predecessor.is_none() && !enter_directory(&options) {
@@ -313,19 +319,24 @@ fn alone(
     let is_root = sys::users::own_ids().0 == 0;
     // As `user` we may not stop a master, or a proxy of another user.
     let relieves = is_root && config.global.uid.is_some() && predecessors(options).next().is_some();
-    let clerk = (journal || relieves || !config.managed.is_empty())
+    let shares = config.global.uid.is_some() && Vault::new(&config).has_listeners();
+    let clerk = (journal || relieves || shares || !config.managed.is_empty())
         .then(|| Clerk::start(&config, options, journal))
         .transpose();
     let clerk = match clerk {
         // The proxy can serve without it.
         Err(error) if config.managed.is_empty() => {
-            let loss = if journal { "there is no journal" } else { "old processes may go on" };
+            let loss =
+                if journal { "there is no journal" } else { "there is no privileged helper" };
             log::warn!("{loss}: {error}");
             None
         }
         other => other.map_err(|error| format!("[haproxy.main()] Cannot fork: {error}"))?,
     };
     let (clerk, events) = clerk.unzip();
+    if let Some(channel) = events.as_ref().and_then(|it| it.try_clone().ok()) {
+        keeper::delegate_sockets(channel);
+    }
     // Write it before dropping the permission to do so.
     let pid_file = match write_pid(options) {
         // HAProxy writes none in the foreground, so entry points of containers name places that cannot be written.
@@ -344,6 +355,7 @@ fn alone(
     if let Some(listener) = watched.and_then(|it| it.listener.try_clone().ok()) {
         server.be_watched(listener);
     }
+    crate::called::show();
     relieve(options, privileged.as_ref());
     crate::systemd::ready();
     if let Some(starting) = starting {
@@ -510,7 +522,7 @@ pub(super) fn settle(options: &Options, config: &Config) -> Result<u32, String> 
         let (uid, gid) = (global.uid.unwrap_or_default(), global.gid.unwrap_or_default());
         format!("[haproxy.main()] Cannot set uid {uid}, gid {gid}: {error}")
     })?;
-    if !super::allows_setuid(global)
+    if !global.wants_setuid
         && let Err(error) = sys::caps::gain_no_more()
     {
         log::warn!("programs that the proxy starts can still gain privileges: {error}");

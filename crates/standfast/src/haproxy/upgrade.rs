@@ -58,6 +58,9 @@ pub(super) struct Predecessor {
     /// What the worker knew of its servers.
     #[serde(default)]
     states: Option<RawFd>,
+    /// The worker has not loaded the new files, so its states have what a reload resets.
+    #[serde(default)]
+    has_old_states: bool,
     /// The record of the configuration in force.
     #[serde(default)]
     record: Option<RawFd>,
@@ -147,9 +150,10 @@ impl Predecessor {
         self.workers.iter().filter_map(|it| worker(it).inspect_err(complain).ok()).collect()
     }
 
-    /// What its worker knew of servers last.
+    /// What its worker knew of servers last, if that applies to the configuration that [`Self::prepare`] has chosen.
     pub(super) fn states(&self) -> Option<OwnedFd> {
-        sys::inherited::take(self.states?).ok()
+        let states = sys::inherited::take(self.states?).ok();
+        states.filter(|_| !self.has_old_states || self.refusal.is_some())
     }
 
     /// Its programs, which were told to stop.
@@ -163,7 +167,7 @@ impl Predecessor {
 
 impl Master {
     /// Becomes another program. Returns only if that is impossible: why.
-    pub(super) fn become_program(&mut self, program: &Path) -> String {
+    pub(super) fn become_program(&mut self, program: &Path, has_old_states: bool) -> String {
         let socket = |it: &Listener| {
             let Network { interface, namespace } = it.network.clone();
             (Place::from(&it.endpoint), interface, namespace, it.as_fd().as_raw_fd())
@@ -189,6 +193,7 @@ impl Master {
             silent: silent.map(|it| it.child.id()).collect(),
             programs: self.programs.inheritance(),
             states: self.states.as_ref().map(AsRawFd::as_raw_fd),
+            has_old_states,
             record: Some(record.as_raw_fd()),
             reloads: orders::lock(&self.overview).reloads.0 + 1,
             refusal: None,
@@ -212,5 +217,23 @@ impl Master {
         let error = process::replace(&successor::again(program), file.as_fd(), &kept).to_string();
         self.history.resume(&self.options);
         error
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn format_1_is_read() {
+        let message =
+            include_str!("../../../../tests/fixtures/format-1/proxy-upgrade/predecessor.json");
+        let left: Predecessor = serde_json::from_str(message).unwrap();
+        assert_eq!(
+            (left.sockets.len(), left.workers, left.reloads),
+            (3, vec![(36, 19, 12, 15)], 3)
+        );
+        let record = include_str!("../../../../tests/fixtures/format-1/proxy-upgrade/record.json");
+        serde_json::from_str::<Record>(record).unwrap();
     }
 }

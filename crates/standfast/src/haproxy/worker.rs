@@ -8,7 +8,7 @@ use sys::daemon::DevNull;
 use sys::event_loop::{EventLoop, Interest, Token};
 use sys::signals::{Signal, Signals};
 
-use super::keeper::Clerk;
+use super::keeper::{self, Clerk};
 use super::passing::{Heard, Inbox};
 use super::serve::Server;
 use super::{say, start};
@@ -30,7 +30,7 @@ const MOST_STATES: u64 = 1 << 28;
 
 /// Serves; returns the exit status.
 pub(crate) fn run() -> u8 {
-    sys::process::set_name(&crate::called::name());
+    crate::called::hide();
     start::allow_descriptors();
     say::start(false, false);
     proxy::run::heed_panics();
@@ -50,6 +50,7 @@ fn begin() -> Result<Server, String> {
     let files = sys::inherited::take(FILES).and_then(Channel::from_fd).map_err(failed)?;
     let events_to = files.try_clone().map_err(failed)?;
     let states_to = files.try_clone().map_err(failed)?;
+    keeper::delegate_sockets(files.try_clone().map_err(failed)?);
     let watched = sys::inherited::take(WATCHED).ok();
     let states = sys::inherited::take(STATES).ok().and_then(|file| {
         let bytes = sys::memfd::read_all(&file.into(), MOST_STATES).ok()?;
@@ -86,6 +87,7 @@ fn begin() -> Result<Server, String> {
         // A process that reads our standard error to its end must not wait for us.
         silence.replace_stdio().map_err(failed)?;
     }
+    crate::called::show();
     server.obey(channel, inbox, listeners).map_err(failed)?;
     Ok(server)
 }

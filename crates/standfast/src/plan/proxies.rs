@@ -2,23 +2,30 @@
 //! together, `standfast check` has read already.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{SocketAddr, SocketAddrV4};
+use std::net::SocketAddrV4;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
-use haproxy_cfg::model::Global;
-use haproxy_cfg::model::proxy::{Proxy, ServerState};
-use haproxy_cfg::model::server::{Address, Host, Port};
 use haproxy_cfg::{Config, Environment, Outline};
 use proxy::listen::BindError;
 use status::daemon::ConfigurationFile;
-use status::proxy::{Backend, Part, ProxyStatus, Server};
+use status::proxy::{Backend, Part, ProxyStatus, RuntimeChange, Server};
 
 use super::{Change, tracked};
 
 /// Words of `global` whose change makes a reload start a new worker.
-const CONFINING: &[&str] =
-    &["user", "group", "uid", "gid", "chroot", "setcap", "set-dumpable", "nbthread", "cpu-map"];
+const CONFINING: &[&str] = &[
+    "user",
+    "group",
+    "uid",
+    "gid",
+    "chroot",
+    "setcap",
+    "set-dumpable",
+    "nbthread",
+    "cpu-map",
+    "insecure-setuid-wanted",
+];
 
 /// Words of rules whose result depends on which servers there are.
 const COUNTING: &[&str] = &["nbsrv", "srv_is_up", "connslots", "be_conn_free", "use-server"];
@@ -208,41 +215,17 @@ pub(super) fn compare(
     if changes.is_empty() {
         return changes;
     }
-    let running: BTreeMap<&str, &Backend> = now.backends.iter().map(|it| (&*it.name, it)).collect();
-    let written = config.proxies.iter().filter(|it| it.kind.is_backend());
-    let written: BTreeMap<&str, &Proxy> = written.map(|it| (&*it.name, &**it)).collect();
-    changes.extend(old.iter().filter_map(|(head, before)| {
-        let (name, _) = behind("backend", head).or_else(|| behind("listen", head))?;
-        unwritten(
-            head,
-            before,
-            new.get(head)?,
-            written.get(name).copied()?,
-            running.get(name).copied()?,
-        )
-    }));
     if renews_worker {
-        let what = "a new worker takes over: counters and orders are forgotten, and so are states of servers \
-                    without a state file and stick tables without peers";
+        let what = "a new worker takes over: counters are reset, and so is the health of servers without a state file";
         changes.push(Change::changed("the proxy", what));
     }
     changes
 }
 
-/// The lines of `global` that have a word of [`CONFINING`], and whether programs may gain privileges.
-fn confining(sections: &BTreeMap<String, Section>) -> (BTreeSet<&String>, bool) {
-    let lines = || sections.get("global").into_iter().flat_map(|it| &it.lines);
-    let with = |words: &'static [&str]| {
-        lines().filter(move |line| line.split(' ').next().is_some_and(|it| words.contains(&it)))
-    };
-    let has = |words| with(words).next().is_some();
-    let global = Global {
-        wants_setuid: has(&["insecure-setuid-wanted"]),
-        wants_forks: has(&["insecure-fork-wanted"]),
-        external_check: has(&["external-check"]),
-        ..Global::default()
-    };
-    (with(CONFINING).collect(), crate::haproxy::allows_setuid(&global))
+/// The lines of `global` that have a word of [`CONFINING`].
+fn confining(sections: &BTreeMap<String, Section>) -> BTreeSet<&String> {
+    let lines = sections.get("global").into_iter().flat_map(|it| &it.lines);
+    lines.filter(|line| line.split(' ').next().is_some_and(|it| CONFINING.contains(&it))).collect()
 }
 
 /// The namespaces that lines of servers name, if there is a `chroot`.
@@ -261,7 +244,7 @@ pub(super) fn missing_root(old: &Reading, new: &Config) -> Option<Change> {
         new.global.chroot.as_ref().filter(|it| !haproxy_cfg::model::global::is_auto_root(it));
     let root = named.filter(|it| matches!(it.try_exists(), Ok(false)))?;
     let line = format!("chroot {}", root.display());
-    let is_new = !confining(&old.sections).0.contains(&line);
+    let is_new = !confining(&old.sections).contains(&line);
     let what = format!("{line}: the folder does not exist; a reload is refused, and a start fails");
     is_new.then(|| Change::changed("global", what).interrupts_if(true))
 }
@@ -383,42 +366,29 @@ fn loses_all(
     !serving.is_empty() && serving.into_iter().all(goes)
 }
 
-/// Servers that take clients by `add server` or `set server … addr`. Any reload undoes these orders.
-fn unwritten(
-    head: &str,
-    before: &Section,
-    after: &Section,
-    next: &Proxy,
-    backend: &Backend,
-) -> Option<Change> {
-    let written: BTreeMap<&str, &Address> =
-        next.servers.iter().map(|it| (&*it.name, &it.address)).collect();
-    let forgets = matches!(next.server_state, ServerState::None);
-    let (old, new) = (before.called("server"), after.called("server"));
-    let is_lost = |server: &&Server| {
-        let name = server.name.as_str();
-        let is_told = old.get(name).copied().map(address) != new.get(name).copied().map(address);
-        !is_told && written.get(name).is_none_or(|it| forgets && is_elsewhere(server, it))
-    };
-    let lost: Vec<&Server> = usable(backend).filter(is_lost).collect();
-    let first = lost.first()?;
-    let more =
-        if lost.len() > 1 { format!(", and {} more", lost.len() - 1) } else { String::new() };
-    let what =
-        format!("what is not in the file goes: server {} at {}{more}", first.name, first.address);
-    Some(Change::changed(head, what).interrupts_if(lost.len() == usable(backend).count()))
-}
-
-/// Whether a server is known to have another address than this one.
-fn is_elsewhere(server: &Server, written: &Address) -> bool {
-    let Ok(now) = server.address.parse::<SocketAddr>() else { return false };
-    match written.host {
-        Host::Ip(ip) => {
-            ip != now.ip() || matches!(written.port, Port::Fixed(port) if port != now.port())
+/// The runtime changes that a reload drops, in words.
+pub(super) fn dropped(changes: &[RuntimeChange], now: &ProxyStatus) -> Vec<Change> {
+    let line = |RuntimeChange { subject, setting, .. }: &RuntimeChange| match setting.as_str() {
+        RuntimeChange::ADDED => Change::removed(subject, "added at run time; the reload drops it"),
+        RuntimeChange::DELETED => {
+            Change::added(subject, "deleted at run time; the reload brings it back")
         }
-        Host::AsAsked => !now.ip().is_unspecified(),
-        _ => false,
-    }
+        _ => Change::changed(subject, format!("the reload resets a runtime change: {setting}")),
+    };
+    // A usable server whose maintenance is reset was `disabled`.
+    let takes_out =
+        |setting: &str| matches!(setting, RuntimeChange::ADDED | "address" | "maintenance");
+    let lost = changes.iter().filter(|it| takes_out(&it.setting));
+    let lost: BTreeSet<&str> = lost.map(|it| it.subject.as_str()).collect();
+    let is_emptied = |backend: &&Backend| {
+        let is_lost = |it: &Server| lost.contains(&*format!("server {}/{}", backend.name, it.name));
+        usable(backend).next().is_some() && usable(backend).all(is_lost)
+    };
+    let emptied = now.backends.iter().filter(is_emptied).map(|backend| {
+        let what = "all servers that take clients now were added, moved or enabled at run time";
+        Change::removed(format!("backend {}", backend.name), what).interrupts_if(true)
+    });
+    changes.iter().map(line).chain(emptied).collect()
 }
 
 /// The servers that can take clients now.

@@ -279,8 +279,7 @@ impl Supervisor {
     ) -> Result<Self, u8> {
         reading::log_findings(read);
         if let Some(reason) = read.refusal() {
-            let told = |finding| findings::render::log_line(finding, &read.sources) == reason;
-            if !read.findings.iter().any(told) {
+            if read.fatal_error().is_none() {
                 log::error!("{reason}");
             }
             log::error!("the configuration cannot be run; for details run `standfast check`");

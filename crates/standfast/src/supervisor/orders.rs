@@ -10,6 +10,7 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 
+use findings::render::whole;
 use findings::source::SourceMap;
 use keepalived_conf::diagnostic::Keepalived;
 use serde::Serialize;
@@ -20,7 +21,7 @@ use status::proxy::{DIRECTORY, is_socket_name};
 
 use super::Supervisor;
 use super::kind::Kind;
-use crate::difference::{changes, difference};
+use crate::difference::Difference;
 use crate::plan;
 use crate::reading::{self, Read, Text, files};
 
@@ -44,7 +45,9 @@ pub(super) struct Orders {
     served: Vec<Asker>,
     /// The text of the current configuration.
     running: Text,
-    difference: String,
+    difference: Difference,
+    /// The finding for which this reload is refused, with its configuration values.
+    pub(super) error: Option<String>,
     /// The text of this reload has become the current one.
     is_accepted: bool,
     /// The error of this reload.
@@ -71,7 +74,7 @@ impl Orders {
     /// A reload starts: who asked for it waits for the end.
     pub(super) fn begin(&mut self) {
         self.served.append(&mut self.waiting);
-        self.difference.clear();
+        self.difference = Difference::default();
         self.is_accepted = false;
         self.trouble = None;
         self.warnings.clear();
@@ -85,13 +88,13 @@ impl Orders {
         }
     }
 
-    fn difference_to(&self, sources: &SourceMap) -> String {
-        difference::<Keepalived>(&text(&self.running.files), &text(&files(sources)))
+    fn difference_to(&self, sources: &SourceMap) -> Difference {
+        Difference::new::<Keepalived>(&self.running.files, &files(sources))
     }
 
     /// The first changed lines, for the journal.
     pub(super) fn changes(&self) -> Vec<String> {
-        changes(&self.difference)
+        self.difference.changes.clone()
     }
 
     /// Sets the text of the current configuration.
@@ -102,8 +105,11 @@ impl Orders {
 
     /// The reload has ended: who waits for it, and the answer.
     pub(super) fn end(&mut self, generation: u64) -> (Vec<Asker>, Verdict) {
+        let Difference { text, changes } = std::mem::take(&mut self.difference);
         let verdict = Verdict {
-            difference: std::mem::take(&mut self.difference),
+            difference: text,
+            changes,
+            error: self.error.take(),
             incomplete: self.is_accepted && self.trouble.is_some(),
             refused: self.trouble.take(),
             warnings: std::mem::take(&mut self.warnings),
@@ -131,14 +137,6 @@ pub(super) fn text(files: &[ConfigurationFile]) -> String {
         }
     }
     out
-}
-
-/// The files without their secrets.
-fn masked(files: &[ConfigurationFile]) -> Vec<ConfigurationFile> {
-    let texts: Vec<&str> = files.iter().map(|file| &*file.text).collect();
-    let shown = findings::render::all::<Keepalived>(&texts).into_iter();
-    let paths = files.iter().map(|file| file.path.clone());
-    paths.zip(shown).map(|(path, text)| ConfigurationFile { path, text }).collect()
 }
 
 /// A connection to the proxy of this number. The latest is the first: only some are asked, and many that `-sf` has
@@ -174,7 +172,8 @@ impl Supervisor {
             }
             Question::Daemon => self.answer(asker, &self.state()),
             Question::Configuration => {
-                let files = masked(&self.orders.running.files);
+                let mut files = self.orders.running.files.clone();
+                files.iter_mut().for_each(|it| it.text = whole::<Keepalived>(&it.text));
                 let (generation, text) = (self.generation, text(&files));
                 let (config_id, proxies) = (self.options.config_id.clone(), Vec::new());
                 self.answer(asker, &Configuration { generation, text, files, config_id, proxies });
@@ -290,8 +289,10 @@ impl Supervisor {
     /// The new configuration, or why its text would be refused. The verdict gets what differs.
     fn dry_run_on_text(&self, verdict: &mut Verdict) -> Result<Read, String> {
         let read = reading::read(&self.options.config, &self.options)?;
-        verdict.difference = self.orders.difference_to(&read.sources);
+        let Difference { text, changes } = self.orders.difference_to(&read.sources);
+        (verdict.difference, verdict.changes) = (text, changes);
         if let Some(reason) = self.objection(&read) {
+            verdict.error = self.error_in_full(&read);
             return Err(reason);
         }
         if !verdict.difference.is_empty()
@@ -300,25 +301,5 @@ impl Supervisor {
             verdict.settings = plan::settings(&running.model, &read.model);
         }
         Ok(read)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn secrets_are_masked() {
-        let file = |text: &str| ConfigurationFile { path: "k.conf".into(), text: text.into() };
-        let files = masked(&[file("$A=geheim\n$B=x$A"), file("a\n auth_pass $B\nc")]);
-        assert_eq!(files[0].text, "$A=******\n$B=***\n");
-        assert_eq!(files[1].text, "a\n auth_pass **\nc\n");
-        let files = masked(&[file("$P=geheim\n script \"mysqladmin -p${P} --password=x ping\"")]);
-        assert_eq!(files[0].text, "$P=******\n script \"mysqladmin -p*{*} --password=* ping\"\n");
-        let files = masked(&[file("$A=150\n priority $A\n script \"check --key $A\"")]);
-        assert!(files[0].text.starts_with("$A=150\n"), "it is no password");
-        let uses = " script \"mysql -p$D\"\n notify \"/up $D\"\n weight 1 # $D\n auth_pass $Q\n";
-        let files = masked(&[file(&format!("$D=geheim\n@b $D=geheim\n@^a $Q = geheim\n{uses}"))]);
-        assert!(!files[0].text.contains("geheim"), "{}", files[0].text);
     }
 }

@@ -36,6 +36,8 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(120);
 /// Maximum pause before missing answers are queried again.
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+/// The same while a check or key in use is missing: the node is unfit or in FAULT until it is found.
+const URGENT_PAUSE: Duration = Duration::from_secs(4);
 
 const SIGKILL: i32 = 9;
 
@@ -136,12 +138,6 @@ pub(super) fn unusable(model: &Model) -> Vec<Unusable> {
     questions.settle(&now, &Outside::default()).unusable
 }
 
-/// When missing answers are queried again, and the new backoff. `pause`: the last one.
-fn next_query(pause: Duration, now: u64) -> (u64, Duration) {
-    let pause = (2 * pause).clamp(Duration::from_secs(1), LONGEST_PAUSE);
-    (now + pause.as_nanos() as u64, pause)
-}
-
 /// What is known of the machine.
 #[derive(Default)]
 pub(super) struct Known {
@@ -199,7 +195,7 @@ impl Known {
         pause: Duration,
         now: u64,
     ) {
-        self.again = settled.is_lacking().then(|| next_query(pause, now));
+        let is_lacking = settled.is_lacking();
         let is_new = |path: &&PathBuf| {
             settled.outside.is_bare_text(path) && !self.outside.is_bare_text(path)
         };
@@ -213,11 +209,14 @@ impl Known {
         self.unusable = settled.unusable;
         self.lacks = settled.lacks;
         self.questions = questions;
+        self.again = is_lacking.then(|| self.next_query(pause, now));
     }
 
-    /// Whether the current configuration runs without this check or key.
-    fn is_unusable(&self, what: &str) -> bool {
-        self.unusable.iter().any(|it| it.what == what)
+    /// When missing answers are queried again, and the new backoff. `pause`: the last one.
+    fn next_query(&self, pause: Duration, now: u64) -> (u64, Duration) {
+        let longest = if self.missed().next().is_some() { URGENT_PAUSE } else { LONGEST_PAUSE };
+        let pause = (2 * pause).clamp(Duration::from_secs(1), longest);
+        (now + pause.as_nanos() as u64, pause)
     }
 
     /// The checks and keys that the current configuration uses and lacks: only these may be missing in the next one.
@@ -328,22 +327,15 @@ impl Supervisor {
 
     /// Refuses a configuration that uses a check that cannot be run or a key that cannot be read, unless
     /// one has run with it: a misspelt path must neither disable a check nor cost an address.
-    fn refusal_by_machine(&self, settled: &QueryResults) -> Option<String> {
-        let is_known = |what: &String| {
-            self.known.missed().any(|it| it == what) || self.accepted_errors.contains(what)
+    fn refusal_by_machine(&self, next: &Queries, settled: &QueryResults) -> Option<String> {
+        let is_known = |it: &Unusable| {
+            self.known.questions.has_check(it, next)
+                || self.known.missed().any(|what| *what == it.what)
+                || self.accepted_errors.contains(&it.what)
         };
         let Unusable { what, why, .. } =
-            settled.unusable.iter().find(|it| it.is_used && !is_known(&it.what))?;
+            settled.unusable.iter().find(|it| it.is_used && !is_known(it))?;
         Some(format!("{}: {what}: {why}", self.options.config.display()))
-    }
-
-    /// Whether a repeated query has lost a check, and found no check or key. The roles bear that better untold: they
-    /// keep its state, and run it as soon as they can.
-    fn only_loses(&self, settled: &QueryResults) -> bool {
-        let stays = |what: &str| settled.unusable.iter().any(|it| it.what == what);
-        !settled.refuses
-            && settled.unusable.iter().any(|it| !self.known.is_unusable(&it.what))
-            && self.known.unusable.iter().all(|it| stays(&it.what))
     }
 
     /// The answers have arrived, or the query timed out.
@@ -360,22 +352,18 @@ impl Supervisor {
         }
         let settled = questions.settle(&found, &self.known.outside);
         if let Some((asker, mut verdict)) = rehearsal {
-            verdict.refused = self.refusal_by_machine(&settled);
+            verdict.refused = self.refusal_by_machine(&questions, &settled);
             verdict.warnings = settled.kept;
             return self.answer(asker, &verdict);
         }
         let now = self.events.now();
         let Some(reload) = reload else {
             let pause = self.known.again.map_or(Duration::ZERO, |(_, pause)| pause);
-            if self.only_loses(&settled) {
-                log::debug!("a check cannot be run now: scripts, users and keys stay as they were");
-                return;
-            }
             let changed = settled.outside != self.known.outside;
             // A new user, owner or key counts from the next reload on, as it does where nothing is missing.
             if changed && self.known.lacks.is_subset(&settled.lacks) {
                 log::debug!("changes of scripts, users or keys wait for the next reload");
-                self.known.again = Some(next_query(pause, now));
+                self.known.again = Some(self.known.next_query(pause, now));
                 return;
             }
             self.known.use_answers(questions, settled, pause, now);
@@ -388,7 +376,7 @@ impl Supervisor {
             log::warn!("{text}");
         }
         self.orders.warnings.clone_from(&settled.kept);
-        if let Some(reason) = self.refusal_by_machine(&settled) {
+        if let Some(reason) = self.refusal_by_machine(&questions, &settled) {
             return self.refuse(&reason);
         }
         let mut read = reload;

@@ -10,6 +10,7 @@ use std::io::{self, Write as _};
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
+use findings::Public;
 use keepalived_conf::checks::{Environment as _, Interface};
 use keepalived_conf::diagnostic::Diagnostic;
 use keepalived_conf::model::Model;
@@ -133,6 +134,7 @@ impl Supervisor {
         reading::log_findings(&read);
         self.write_findings(&read);
         self.orders.compare(&read.sources);
+        self.orders.error = self.error_in_full(&read);
         self.objection(&read).map_or(Ok(read), Err)
     }
 
@@ -153,11 +155,8 @@ impl Supervisor {
     /// file.
     fn write_findings(&self, read: &Read) {
         let Some(path) = &self.settings.check_log else { return };
-        let mut text = String::new();
-        for finding in &read.findings {
-            text.push_str(&findings::render::log_line(finding, &read.sources));
-            text.push('\n');
-        }
+        let public = Public::new(&read.sources);
+        let text: String = read.findings.iter().map(|it| public.line(it) + "\n").collect();
         // Only those of the last reload: scripts take an empty file for a good one.
         let file = sys::fsafe::append(path, 0o600).and_then(|file| file.set_len(0).map(|()| file));
         if let Err(error) = file.and_then(|mut file| file.write_all(text.as_bytes())) {
@@ -165,19 +164,27 @@ impl Supervisor {
         }
     }
 
-    /// Why a configuration is refused, if it is.
+    /// The first error that the current configuration does not have.
+    fn new_error<'r>(&self, read: &'r Read) -> Option<&'r Diagnostic> {
+        read.errors().find(|error| !self.known_errors.contains(&error.message))
+    }
+
+    /// For root: the finding for which a configuration is refused, with the values that it quotes.
+    pub(super) fn error_in_full(&self, read: &Read) -> Option<String> {
+        let error = read.fatal_error().or_else(|| self.new_error(read))?;
+        Some(findings::render::line(error, &read.sources))
+    }
+
+    /// Why a configuration is refused, if it is. This is published.
     pub(super) fn objection(&self, read: &Read) -> Option<String> {
         let path = self.options.config.display();
         if read.is_empty && self.settings.wants_essential() {
             return Some(format!("{path} is empty"));
         }
-        let new_error = |error: &&Diagnostic| !self.known_errors.contains(&error.message);
         let missing =
             || missing(&read.model).into_iter().find(|it| !self.known_errors.contains(it));
         read.refusal()
-            .or_else(|| {
-                Some(findings::render::log_line(read.errors().find(new_error)?, &read.sources))
-            })
+            .or_else(|| Some(Public::new(&read.sources).line(self.new_error(read)?)))
             .or_else(|| {
                 missing()
                     .or_else(|| self.unknown_section(&read.model))

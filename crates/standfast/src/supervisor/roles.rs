@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use notify::channels::hold_fifo;
-use status::control::{Death, FromRole, Launch, Options as LaunchOptions};
+use status::control::{Death, FromRole, IPVS, Launch, Options as LaunchOptions};
 use sys::caps::{self, Capability};
 
 use super::journals;
@@ -15,6 +15,7 @@ use super::respawn::Verdict;
 use super::role::Role;
 use super::sockets::Sockets;
 use super::{Supervisor, exit, log_options};
+use crate::cli::keepalived::Only;
 
 /// Timeout and interval for waiting until a predecessor has ended.
 const PREDECESSOR: Duration = Duration::from_secs(5);
@@ -111,6 +112,10 @@ impl Supervisor {
                 for (name, &up) in &self.sessions {
                     role.tell_session(name, up);
                 }
+                if self.options.only == Some(Only::Vrrp) {
+                    // The virtual servers are not this daemon's.
+                    role.tell_session(IPVS, true);
+                }
                 role.catches_up = role.applied.is_some() && !release;
                 if role.catches_up {
                     self.pass_on(kind);
@@ -118,6 +123,7 @@ impl Supervisor {
             }
             Err(error) => {
                 log::error!("the {} role cannot be started: {error}", kind.word);
+                self.presume_no_ipvs(kind);
                 if !release {
                     let now = Duration::from_nanos(self.events.now());
                     let verdict = self.role_mut(kind).respawn.could_not_begin(now);
@@ -272,6 +278,13 @@ impl Supervisor {
         self.sessions.insert(name, up);
     }
 
+    /// A balancer that fails before its first report of IPVS has set up no virtual server.
+    fn presume_no_ipvs(&mut self, failed: Kind) {
+        if failed.alone == Some(Only::Checks) && !self.sessions.contains_key(IPVS) {
+            self.pass_session(failed, IPVS.to_owned(), false);
+        }
+    }
+
     /// A role reported that it cannot work here; it exits.
     fn cannot_work(&mut self, kind: Kind, reason: &str) {
         log::error!("the {} role cannot work here: {reason}", kind.word);
@@ -358,6 +371,7 @@ impl Supervisor {
         let how = ended.map_or_else(|| "it is gone".to_owned(), |status| status.to_string());
         log::error!("the {} role died: {how}", kind.word);
         role.death = Some(Death { at: role::timestamp(sys::clock::unix_now()), how });
+        self.presume_no_ipvs(kind);
         if self.options.no_respawn && !kind.is_on_demand {
             log::error!("it is not restarted (--dont-respawn)");
             let works = |role: &Role| role.runs() && !role.kind.is_on_demand;

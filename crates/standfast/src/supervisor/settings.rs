@@ -71,7 +71,7 @@ impl Settings {
             let user = command.user.as_ref().map(user_name);
             let resolved =
                 security::resolve(&command.words, user.as_ref(), &policy, &model.outside);
-            if let Some(finding) = resolved.refusal() {
+            if let Some(finding) = resolved.refusal().map(security::Finding::public) {
                 notices.push(format!("{what}: {finding}. Remedy: {}", finding.remedy()));
             }
             resolved.command.map(|command| (command, timeout))

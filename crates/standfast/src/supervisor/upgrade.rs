@@ -358,3 +358,20 @@ fn misses_more(model: &Model) -> Option<String> {
         Some(format!("{}: {}", new.what, new.why))
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn format_1_is_read() {
+        let message =
+            include_str!("../../../../tests/fixtures/format-1/failover-upgrade/predecessor.json");
+        let left: Predecessor = serde_json::from_str(message).unwrap();
+        assert_eq!((left.generation, left.configuration, left.roles.len()), (2, Some(8), 5));
+        assert_eq!((left.roles[0].store, left.roles[0].process), (9, Some((40, 26, 20))));
+        let text =
+            include_str!("../../../../tests/fixtures/format-1/failover-upgrade/configuration.json");
+        assert_eq!(serde_json::from_str::<Text>(text).unwrap().files.len(), 1);
+    }
+}

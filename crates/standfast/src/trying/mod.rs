@@ -5,15 +5,12 @@
 //! |---|---|
 //! | words become a request, and a frontend gets it | `question` |
 //! | what came of it, for people and for programs | `report` |
-//! | what it must not show | `secrets` |
 //! | files of cases with what is expected | `cases` |
 
 mod cases;
 mod question;
 mod report;
-mod secrets;
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use findings::render::{self, Style};
@@ -35,8 +32,6 @@ const WRONG: u8 = 2;
 struct Subject {
     trial: Trial,
     sources: SourceMap,
-    /// The values of the variables that it names.
-    variables: BTreeMap<String, String>,
 }
 
 /// `standfast try`.
@@ -105,8 +100,7 @@ impl Subject {
                 texts.join("\n\n") + "\n\nthe configuration has errors: no request was tried"
             );
         };
-        let variables = secrets::named(&loaded.sources, &config.environment, world);
-        Ok(Self { trial: Trial::new(config), sources: loaded.sources, variables })
+        Ok(Self { trial: Trial::new(config), sources: loaded.sources })
     }
 
     fn ask(&self, request: &[String], client: &Client) -> Result<Report, String> {

@@ -2,9 +2,7 @@
 
 use std::fmt::Write as _;
 
-use findings::Language as _;
 use findings::source::Span;
-use haproxy_cfg::HaProxy;
 use haproxy_cfg::model::Proxy;
 use haproxy_cfg::model::bind::{Bind, Verify};
 use haproxy_cfg::model::server::Host;
@@ -13,7 +11,6 @@ use sample::Holds;
 use serde::Serialize;
 
 use super::Subject;
-use super::secrets::Secrets;
 
 /// The result of a request.
 #[derive(Debug, Serialize)]
@@ -36,11 +33,6 @@ pub(super) struct Report {
     added: Vec<Changed>,
     /// All facts that a case can expect: `backend`, `uri`, `header host`, `txn.user`, …
     facts: Vec<(String, String)>,
-    /// The same with their secrets.
-    #[serde(skip)]
-    plain_facts: Vec<(String, String)>,
-    #[serde(skip)]
-    secrets: Secrets,
 }
 
 #[derive(Debug, Serialize)]
@@ -77,8 +69,7 @@ struct Changed {
 }
 
 impl Changed {
-    fn new(Change { what, before, after }: Change, secrets: &Secrets) -> Self {
-        let [before, after] = [before, after].map(|it| it.map(|it| secrets.hide(&it)));
+    fn new(Change { what, before, after }: Change) -> Self {
         Self { what, before, after }
     }
 
@@ -112,13 +103,8 @@ impl Looked {
     }
 }
 
-/// File, line and masked text of a position.
+/// File, line and text of a position.
 fn line(subject: &Subject, place: Span) -> (String, u32, String) {
-    let (file, number, text) = plain_line(subject, place);
-    (file, number, HaProxy::masked(&text).into_owned())
-}
-
-fn plain_line(subject: &Subject, place: Span) -> (String, u32, String) {
     let place = subject.sources.outermost(place);
     let file = subject.sources.file(place.file);
     let number = file.location(place.start).line;
@@ -145,16 +131,6 @@ impl Report {
         });
         let because = because(subject, front, back.map(|back| &**back), &course);
         let mut caveats = caveats(&front.binds[question.bind.1], &course);
-        let judged =
-            course.steps.iter().map(|step| (plain_line(subject, step.place).2, &*step.changes));
-        let secrets = Secrets::new(judged, subject, &request.join(" "));
-        let hidden = |all: &[(String, String)]| {
-            let shown = |(what, value): &(String, String)| match what.as_str() {
-                "frontend" | "backend" | "server" | "service" => (what.clone(), value.clone()),
-                _ => (what.clone(), secrets.hide(value)),
-            };
-            all.iter().map(shown).collect()
-        };
         let mut facts = vec![("frontend".to_owned(), front.name.to_string())];
         facts.extend(course.backend.iter().map(|it| ("backend".to_owned(), it.to_string())));
         let (mut server, mut others, mut answer) = (None, Vec::new(), None);
@@ -187,21 +163,20 @@ impl Report {
                     course.facts.into_iter().filter(|(what, _)| !what.starts_with("header ")),
                 );
                 let (status, reason) = (head.status(), lossy(head.reason()));
-                let (headers, body) = (hidden(&headers), secrets.hide(&lossy(&body)));
-                answer = Some(Reply { status, reason, headers, body });
+                answer = Some(Reply { status, reason, headers, body: lossy(&body) });
             }
         }
         let lines = course.steps.into_iter().map(|step| {
             let Step { place, holds, looks, changes, .. } = step;
             let (file, line, text) = line(subject, place);
             let looked_at = looks.into_iter().map(|look| Looked {
-                criterion: secrets.hide(&HaProxy::masked(&look.criterion)),
-                found: look.found.map(|it| secrets.hide(&lossy(&it))),
+                criterion: look.criterion,
+                found: look.found.map(|it| lossy(&it)),
                 matches: look.matches,
-                pattern: look.pattern.map(|it| secrets.hide(&it)),
+                pattern: look.pattern,
             });
             let looked_at = looked_at.collect();
-            let changed = changes.into_iter().map(|it| Changed::new(it, &secrets)).collect();
+            let changed = changes.into_iter().map(Changed::new).collect();
             Line { file, line, text, holds: holds == Holds::Yes, looked_at, changed }
         });
         Self {
@@ -215,21 +190,14 @@ impl Report {
             caveats,
             answer,
             lines: lines.collect(),
-            added: course.added.into_iter().map(|it| Changed::new(it, &secrets)).collect(),
-            facts: hidden(&facts),
-            plain_facts: facts,
-            secrets,
+            added: course.added.into_iter().map(Changed::new).collect(),
+            facts,
         }
     }
 
     /// The facts that cases can expect.
-    pub(super) fn plain_facts(&self) -> &[(String, String)] {
-        &self.plain_facts
-    }
-
-    /// A text about these facts, as it may be shown.
-    pub(super) fn hide(&self, text: &str) -> String {
-        self.secrets.hide(text)
+    pub(super) fn facts(&self) -> &[(String, String)] {
+        &self.facts
     }
 
     /// Why the request ended like this.

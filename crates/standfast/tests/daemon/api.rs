@@ -125,6 +125,7 @@ fn described(stage: &mut Stage) {
         ("GET", "/v1/journal?most=5", "", 200),
         ("GET", "/v1/journal?most=all", "", 400),
         ("GET", "/v1/configuration", "", 200),
+        ("GET", "/v1/status/private", "", 200),
         ("GET", "/v1/servers", "", 200),
         ("GET", "/v1/servers?virtual_server=198.51.100.100:80", "", 200),
         ("GET", "/v1/servers?virtual_server=198.51.100.9", "", 404),
@@ -287,9 +288,9 @@ fn rights(stage: &mut Stage) {
         (here, "GET", "/v1/status", "Host: rebound.example\r\n", 403),
         (here, "GET", "/v1/requests", host, 401),
         (here, "GET", "/v1/requests", &all, 404),
-        (here, "GET", "/v1/configuration", host, 401),
+        (here, "GET", "/v1/configuration", host, 403),
         (far, "GET", "/v1/configuration", &read, 403),
-        (far, "GET", "/v1/configuration", &all, 200),
+        (far, "GET", "/v1/configuration", &all, 403),
         (here, "POST", reclaim, host, 401),
         (here, "POST", reclaim, &read, 403),
         (here, "POST", reclaim, &all, 200),
@@ -603,7 +604,7 @@ fn planned_lines(stage: &mut Stage) {
     stage.write("/run/web.cfg", &before.replace("\" }", "\"   } # it's new"));
     let told = text(&stage.run("standfast", &["plan", "/run/web.cfg"]).stdout);
     assert!(told.contains("nothing would change"), "{told}");
-    assert!(told.contains("undoes `add server`"), "{told}");
+    assert!(!told.contains("runtime change"), "{told}");
 }
 
 fn planned_conditions(stage: &mut Stage) {
@@ -627,7 +628,7 @@ fn planned_conditions(stage: &mut Stage) {
         (".endif\n server b 127.0.0.1:2", " server b 127.0.0.1:2\n.endif", "! backend spare: no"),
         ("defaults\nbackend second", "backend second\ndefaults", "the order of sections changes"),
         (":90", ":91", uncertain),
-        ("me:", "you:", uncertain),
+        ("me:", "you:", "~ listen web: settings change"),
         (
             " server a 127.0.0.1:1\n stats auth \"me:x y\"\n",
             " stats auth \"me:x y\"\n server a 127.0.0.1:1\n",

@@ -74,7 +74,7 @@ fn stood_still(stage: &mut Stage) {
 }
 
 fn backup_wakes(stage: &mut Stage) {
-    let config = CONFIG.replace("advert_int 0.1", "advert_int 0.3\n fast_takeover off");
+    let config = CONFIG.replace("advert_int 0.1", "advert_int 0.3");
     stage.start(&config);
     stage.start_second(&config.replace("priority 200", "priority 100"));
     let backup = stage.lab.daemon(2);
@@ -152,7 +152,7 @@ fn punctual(stage: &mut Stage) {
     if stage.lab.node(1).command("chrt --rr 1 true").is_err() {
         return eprintln!("skipped: real-time priorities are not allowed here");
     }
-    let config = CONFIG.replace("advert_int 0.1", "advert_int 1");
+    let config = CONFIG.replace("advert_int 0.1", "advert_int 1\n fast_takeover on");
     stage.start(&format!("global_defs {{\n max_auto_priority\n vrrp_priority -10\n}}\n{config}"));
     stage.start_second(&config.replace("priority 200", "priority 100"));
     wait_realtime(stage.wait_role(None));
@@ -201,7 +201,11 @@ fn memory(stage: &mut Stage) {
     assert_eq!(trackers(stage), before);
     let status = text(&stage.run("standfast", &["status"]).stdout);
     assert!(status.contains("! script chk fails since"), "{status}");
-    assert!(status.contains(" as user root: the reason\n"), "{status}");
+    assert!(status.contains(" as user root\n"), "{status}");
+    // The output is not saved: the next run brings it back.
+    let explained = || text(&stage.run("standfast", &["explain", "A"]).stdout);
+    let has_output = || explained().contains("reason").then_some(());
+    assert!(lab::journal::wait_until(LIMIT, has_output).is_some(), "{}", explained());
     let events = text(&stage.run("standfast", &["events"]).stdout);
     assert!(events.contains("Entering MASTER STATE"), "{events}");
 }

@@ -71,8 +71,8 @@ fn firewall(stage: &mut Stage) {
     assert_eq!([80, 443, 8404, 3306].map(is_closed), [false, true, false, true], "{said}");
     assert!(said.contains("--add-port=443/tcp") && !said.contains("--reload"), "{said}");
 
-    assert!(!said.contains("8784/udp"), "adverts are as fast: {said}");
-    let slow = CONFIG.replace("advert_int 0.1", "advert_int 1");
+    assert!(!said.contains("8784/udp"), "no fast takeover: {said}");
+    let slow = CONFIG.replace("advert_int 0.1", "advert_int 1\n fast_takeover on");
     for (port, more) in [(8784, ""), (3784, "bfd_instance B {\n neighbor_ip 198.51.100.2\n}\n")] {
         stage.write(PATH, &format!("{more}{slow}"));
         let said =
@@ -189,6 +189,9 @@ fn unreachable_as(stage: &mut Stage, name: &str) {
     let proxy = Reaped(stage.spawn(&format!("../{name}"), &["-W", "-f", "/run/h.cfg"], &[]));
     let socket = stage.lab.node(1).outside(&format!("/run/standfast/proxy-{}.sock", proxy.0.id()));
     wait_until(LIMIT, || socket.exists().then_some(())).expect("its socket");
+    let comm = format!("/proc/{}/comm", proxy.0.id());
+    let has_name = || std::fs::read_to_string(&comm).ok().filter(|it| it.starts_with("haproxy"));
+    wait_until(LIMIT, has_name).expect("it serves");
     // So the master cannot make it again.
     let hidden = socket.with_file_name(format!(".proxy-{}.sock", proxy.0.id()));
     std::fs::create_dir(hidden).expect("a folder");

@@ -444,7 +444,7 @@ fn deleted_socket(stage: &mut Stage) {
 fn taken_port(stage: &mut Stage) {
     let other =
         stage.lab.node(1).run(|| std::net::UdpSocket::bind("0.0.0.0:8784")).expect("a port");
-    stage.start(&CONFIG.replace("advert_int 0.1", "advert_int 1"));
+    stage.start(&CONFIG.replace("advert_int 0.1", "advert_int 1\n fast_takeover on"));
     let is_told = || text(&stage.run("standfast", &["status"]).stdout).contains("UDP port 8784");
     assert!(is_told());
     drop(other);

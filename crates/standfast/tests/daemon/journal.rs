@@ -73,7 +73,7 @@ fn life(stage: &mut Stage) {
             "the failover role of Standfast",
             "A BACKUP → MASTER because no master was heard",
             "started again",
-            "is in force: -priority 200; +priority 201: asked for by",
+            "is in force: -keepalived.conf:8 priority; +keepalived.conf:8 priority: asked for by",
             "told to stop: asked for by",
             "A MASTER → INIT",
             "has stopped",

@@ -19,7 +19,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("one_pid_file_for_two_processes_is_no_other_daemon", shared_pid_file),
     ("a_start_waits_for_a_daemon_that_stops", start_during_stop),
     ("a_reload_follows_a_start_into_the_background", background_reload),
-    ("notify_stop_runs_once_and_before_the_addresses_go", releasing_scripts),
+    ("every_script_gets_stop_once_and_before_the_addresses_go", releasing_scripts),
     ("the_resignation_waits_for_notify_stop", awaited_script),
     ("no_script_of_another_state_follows_notify_stop", last_script),
     ("a_stale_pid_file_is_taken_over", stale_pid_file),
@@ -133,7 +133,7 @@ fn pid_of_launcher(stage: &mut Stage) {
 }
 
 fn start_during_stop(stage: &mut Stage) {
-    let slow = CONFIG.replace("priority", "notify_stop \"/bin/sleep 2\" root\n priority");
+    let slow = CONFIG.replace("priority", "notify_stop \"/bin/sleep 3\" root\n priority");
     stage.start(&slow);
     stage.daemon().signal(Signal::SIGTERM);
     stage.wait_no_vip();
@@ -145,10 +145,11 @@ fn start_during_stop(stage: &mut Stage) {
 }
 
 fn releasing_scripts(stage: &mut Stage) {
+    let count = format!("ip address show to {VIP} | grep -c inet >>/run/$1");
+    stage.write("/run/count", &format!("[ ${{4-STOP}} != STOP ] || {count}\n"));
     let scripts = |name: &str| {
         format!(
-            "notify_master /bin/true root\n \
-             notify_stop \"/bin/sh -c 'ip address show to {VIP} | grep -c inet >>/run/{name}'\" root\n"
+            "notify \"/bin/sh /run/count {name}\" root\n notify_stop \"/bin/sh /run/count {name}\" root\n"
         )
     };
     let instance = CONFIG.replace("advert_int 0.1", &format!("advert_int 1\n {}", scripts("A")));
@@ -159,12 +160,12 @@ fn releasing_scripts(stage: &mut Stage) {
     assert_eq!(stage.stop(), 0);
     for path in ["/run/A", "/run/G"] {
         let seen = stage.lab.node(1).run(move || std::fs::read_to_string(path));
-        assert_eq!(seen.expect("the script has run"), "1\n", "{path}");
+        assert_eq!(seen.expect("the scripts have run"), "1\n1\n", "{path}");
     }
 }
 
 fn awaited_script(stage: &mut Stage) {
-    let scripts = "notify_master /bin/true root\n notify_stop \"/bin/sleep 1\" root\n priority";
+    let scripts = "notify_stop \"/bin/sleep 1\" root\n priority";
     stage.start(&CONFIG.replace("priority", scripts));
     let since = stage.lab.now();
     assert_eq!(stage.stop(), 0);
@@ -280,7 +281,7 @@ fn background_failures(stage: &mut Stage) {
 fn fatal_starts(stage: &mut Stage) {
     let twice = format!("{CONFIG}{}", CONFIG.replace("instance A", "instance B"));
     let cases = [
-        (twice.as_str(), "both are IPv4 virtual router 51"),
+        (twice.as_str(), "`A` and `B` both are IPv4 virtual router"),
         (&CONFIG.replace("virtual_router_id 51", ""), "vrrp_instance A cannot be used"),
         (&CONFIG.replace("priority 200", "priority"), "priority"),
     ];
@@ -432,6 +433,9 @@ fn scripts(stage: &mut Stage) {
     );
     stage.start(&config.replace("virtual_router_id", "notify /run/notify.sh\n virtual_router_id"));
     assert_eq!(stage.lab.read(1, "/run/told"), "up\n");
+    // Scripts do not wait for each other.
+    let is_master = || stage.lab.read(1, "/run/states").contains("MASTER").then_some(());
+    wait_until(LIMIT, is_master).expect("notify has run");
     assert_eq!(stage.stop(), 0);
     assert_eq!(stage.lab.read(1, "/run/told"), "up\ndown\n");
     assert_eq!(stage.lab.read(1, "/run/states"), "BACKUP\nMASTER\nSTOP\n");

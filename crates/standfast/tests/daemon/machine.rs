@@ -18,11 +18,9 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_script_that_its_user_cannot_reach_has_not_failed", unreachable_script),
     ("a_script_that_is_removed_has_not_failed", removed_script),
     ("a_script_that_is_removed_and_renamed_has_not_failed", removed_and_renamed_script),
-    ("a_search_for_a_missing_script_drops_no_check", search),
     ("a_search_for_a_missing_script_is_no_reload", search_in_vain),
     ("a_new_default_user_waits_for_a_reload", new_default_user),
     ("a_default_user_that_is_needed_is_found", needed_default_user),
-    ("a_password_that_a_script_prints_is_not_told", printed_password),
     ("a_key_that_is_away_at_a_reload_stays", key),
     ("a_key_that_is_away_at_the_start_is_waited_for", late_key),
     ("a_new_key_that_cannot_be_read_refuses_a_reload", new_key),
@@ -43,13 +41,11 @@ fn state(stage: &Stage) -> String {
 }
 
 fn script(stage: &mut Stage) {
-    let script = |code: u8| {
-        stage.write("/run/check.sh", &format!("#!/bin/sh\nexit {code}\n"));
-    };
-    script(1);
+    let script = |stage: &Stage| stage.write("/run/check.sh", "#!/bin/sh\nexit 1\n");
+    script(stage);
     let config = format!(
-        "vrrp_script c {{\n script /run/check.sh\n user root\n interval 1\n}}\n{}",
-        CONFIG.replace("priority", "track_script {\n c\n }\n priority")
+        "vrrp_script check {{\n script /run/check.sh\n user root\n interval 1\n}}\n{}",
+        CONFIG.replace("priority", "track_script {\n check\n }\n priority")
     );
     stage.launch(&config, &["-D"]);
     stage.wait_line("Entering FAULT STATE");
@@ -57,14 +53,14 @@ fn script(stage: &mut Stage) {
     let since = stage.reload(&config);
     stage.wait_line_since("Reload complete", since);
     stage.wait_line_since("taken to be as it was", since);
-    assert!(state(stage).contains("fault"), "{}", state(stage));
-    // One that never was there is misspelt: without a check the node would count as well.
+    wait_unrunnable(stage, true);
+    // One that never was there is misspelt: it would make the node unfit.
     let since = stage.reload(&config.replace("check.sh", "chek.sh"));
     stage.wait_line_since("Reload refused", since);
-    assert!(state(stage).contains("fault"), "{}", state(stage));
-    // It is run as before once it is there.
-    stage.write("/run/check.sh", "#!/bin/sh\nexit 0\n");
     stage.wait_vip();
+    // It is run as before once it is there.
+    script(stage);
+    stage.wait_no_vip();
 }
 
 fn written_script(stage: &mut Stage) {
@@ -82,13 +78,9 @@ fn chmod(path: &Path, mode: u32) {
     std::fs::set_permissions(path, mode).expect("it is there");
 }
 
-/// Waits until `status` says that the script `check` guards nothing, or until it does not.
+/// Waits until `status` says that the script `check` cannot be run, or until the node is fit.
 fn wait_unrunnable(stage: &Stage, wanted: bool) {
-    let tells = || {
-        let notices = stage.try_ask(&["status"])?["notices"].to_string();
-        (notices.contains("vrrp_script check is not run") == wanted).then_some(())
-    };
-    assert!(wait_until(LIMIT, tells).is_some(), "{}", stage.ask(&["status"]));
+    crate::unfit::wait_unfit(stage, wanted.then_some("vrrp_script check cannot be run"));
 }
 
 fn unrunnable_script(stage: &mut Stage) {
@@ -139,26 +131,16 @@ fn removed_and_renamed_script(stage: &mut Stage) {
     stage.start(&config("former"));
     std::fs::remove_file(stage.lab.node(1).outside("/run/check.sh")).expect("it is there");
     let since = stage.reload(&config("check"));
-    stage.wait_line_since("check check has no result and stays as it is", since);
+    stage.wait_line_since("VRRP_Script(check) cannot be run", since);
     wait_unrunnable(stage, true);
     assert_eq!(stage.removals(), 0);
     stage.write("/run/check.sh", "#!/bin/sh\nexit 1\n");
     stage.wait_no_vip();
 }
 
-fn search(stage: &mut Stage) {
-    stage.write("/run/check.sh", "#!/bin/sh\nchmod 644 $0\nexit 1\n");
-    let script = "vrrp_script check {\n script /run/check.sh\n user root\n timeout 20\n}\n";
-    let tracks = "track_script {\n check\n }\n notify /run/absent.sh\n priority";
-    stage.launch(&(script.to_owned() + &CONFIG.replace("priority", tracks)), &["-D"]);
-    stage.wait_line("scripts, users and keys stay as they were");
-    wait_unrunnable(stage, true);
-    assert!(state(stage).contains("fault"), "{}", state(stage));
-}
-
 fn search_in_vain(stage: &mut Stage) {
-    // A reload would refuse the check from its first run on.
-    stage.write("/run/check.sh", "#!/bin/sh\nchmod 777 $0\nexit 1\n");
+    // From its first run on the check has another mode than the supervisor knows.
+    stage.write("/run/check.sh", "#!/bin/sh\nchmod 700 $0\nexit 1\n");
     let head = "global_defs {\n script_user root\n enable_script_security\n}\n\
                 vrrp_script check {\n script /run/check.sh\n timeout 20\n}\n";
     let tracks = "track_script {\n check\n }\n notify /run/absent.sh\n priority";
@@ -210,7 +192,7 @@ fn script_at_a_crash(stage: &mut Stage) {
     send(role, Signal::SIGKILL);
     stage.wait_role(Some(role));
     stays_for_three_runs(stage);
-    stage.wait_line("check check has no result");
+    wait_unrunnable(stage, true);
 }
 
 /// The address stays for three runs while this is done to a check.
@@ -236,16 +218,6 @@ fn stays_for_three_runs(stage: &Stage) {
     let before = runs();
     assert!(wait_until(LIMIT, || (runs() >= before + 3).then_some(())).is_some());
     assert_eq!(stage.removals(), 0);
-}
-
-fn printed_password(stage: &mut Stage) {
-    stage.write("/run/check.sh", "#!/bin/sh -x\nfalse mysqladmin -uroot -pSekret ping\n");
-    let script = "vrrp_script c {\n script /run/check.sh\n user root\n timeout 20\n}\n";
-    let tracks = "track_script {\n c\n }\n priority";
-    stage.launch(&(script.to_owned() + &CONFIG.replace("priority", tracks)), &[]);
-    stage.wait_line("mysqladmin -uroot -p");
-    assert_eq!(stage.lines("Sekret"), 0);
-    assert!(!stage.ask(&["status"]).to_string().contains("Sekret"));
 }
 
 fn key(stage: &mut Stage) {

@@ -16,8 +16,10 @@ mod openapi;
 mod proxy;
 mod reload;
 mod routes;
+mod secrets;
 mod shortage;
 mod stage;
+mod unfit;
 mod upgrade;
 
 use std::cell::RefCell;
@@ -55,7 +57,9 @@ fn main() -> ExitCode {
         ("machine", machine::TESTS),
         ("reload", reload::TESTS),
         ("routes", routes::TESTS),
+        ("secrets", secrets::TESTS),
         ("shortage", shortage::TESTS),
+        ("unfit", unfit::TESTS),
         ("upgrade", upgrade::TESTS),
     ];
     let mut trials = Vec::new();

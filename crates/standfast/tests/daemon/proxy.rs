@@ -129,6 +129,15 @@ impl Play {
         noticed
     }
 
+    /// The outage since then, for a client that comes when the address has moved. A request that is in flight during the
+    /// move gets neither a response nor a reset, so the usual client may wait for its timeout.
+    fn noticed_after_move(&self, since: Duration) -> Noticed {
+        wait_until(LIMIT, || self.has_moved(since).then_some(())).expect("the address moves");
+        let next = visitor(&self.cluster);
+        assert!(next.wait(since, LIMIT, |_| true).is_some(), "{:?}", next.complaint());
+        next.noticed(since)
+    }
+
     /// Whether a node has got the address since then.
     fn has_moved(&self, since: Duration) -> bool {
         let moved =
@@ -200,7 +209,8 @@ fn a_refused_reload_is_told(play: &Play) {
         let told = || {
             let status = play.get("/v1/node");
             let is_told = status.contains("the last reload of the proxy was refused");
-            (is_told == slips && status.contains("clent") == slips).then_some(())
+            (is_told == slips && status.contains("haproxy.cfg:4] : 'timeout") == slips)
+                .then_some(())
         };
         assert!(wait_until(LIMIT, told).is_some(), "{slips}: {}", play.get("/v1/node"));
     }
@@ -390,7 +400,7 @@ fn a_deleted_socket_is_made_again(play: &Play) {
 fn a_dead_worker_is_replaced(play: &Play) {
     let program = play.cluster.program(1, "haproxy").expect("it runs");
     let (lab, file) = (play.cluster.lab(), &program.subject().config);
-    let is_told = || play.get("/v1/node").contains("clent").then_some(());
+    let is_told = || play.get("/v1/node").contains("haproxy.cfg:4] : 'timeout").then_some(());
     lab.write(1, file, &proxy(1).replace("timeout client", "timeout clent")).expect("a file");
     program.reload();
     wait_until(LIMIT, is_told).expect("the reload is refused");
@@ -432,6 +442,32 @@ fn a_handover_is_repeated_in_fault(play: &mut Play) {
     play.start_proxy();
 }
 
+/// n1's web server passes its health check, and responds to clients with status 500.
+fn failing_requests_are_a_problem_and_move_nothing(play: &Play) {
+    let web = play.cluster.program(3, "haproxy").expect("it runs");
+    let node = play.cluster.lab().node(1);
+    let since = play.now();
+    let broken = "    http-request return status 500 if HTTP_1.1\n    http-request return";
+    for (text, expected) in [
+        (WEB.replace("    http-request return", broken), "CRITICAL: servers: most requests fail: "),
+        (WEB.to_owned(), "OK: this node can do its work"),
+    ] {
+        play.cluster.lab().write(3, &web.subject().config, &text).expect("a file");
+        web.reload();
+        let check = || {
+            let output = node.told(&["/run/lab/standfast", "status", "--check"]).ok()?;
+            output.contains(expected).then_some(())
+        };
+        assert!(wait_until(LIMIT, check).is_some(), "{}", play.get("/v1/node"));
+        let fails = text != WEB;
+        let status = node.command("/run/lab/standfast status").expect("a status");
+        assert_eq!(status.contains("! servers: most requests fail"), fails, "{status}");
+        assert_eq!(play.get("/").contains("the server responds with status 500"), fails);
+        Description::read().check("GET", "/v1/status", 200, &play.get("/v1/status"));
+    }
+    assert!(!play.has_moved(since));
+}
+
 pub(crate) fn the_address_follows_the_proxy() {
     let mut play = Play::start();
     parts_are_explained(&play);
@@ -439,6 +475,7 @@ pub(crate) fn the_address_follows_the_proxy() {
     a_refused_reload_is_told(&play);
     a_deleted_socket_is_made_again(&play);
     a_misspelt_section_is_refused(&play);
+    failing_requests_are_a_problem_and_move_nothing(&play);
 
     // A planned stop: the address goes first. Only a request that is under way at that moment is cut.
     let since = play.now();
@@ -462,14 +499,8 @@ pub(crate) fn the_address_follows_the_proxy() {
     // The whole proxy dies.
     let since = play.now();
     play.cluster.program(1, "haproxy").expect("it runs").kill_tree();
-    // The address may be gone before the kernel has closed the listening socket of the dying proxy. A request that
-    // waits there gets no reset then, so a client that comes after the move is timed.
-    wait_until(LIMIT, || play.has_moved(since).then_some(())).expect("n2 has the address");
-    let next = visitor(&play.cluster);
-    assert!(next.wait(since, LIMIT, |_| true).is_some(), "{:?}", next.complaint());
-    let noticed = next.noticed(since);
+    let noticed = play.noticed_after_move(since);
     assert!(noticed.longest < Duration::from_secs(2), "{noticed:?}");
-    drop(next);
     play.settled(2, since);
     play.start_proxy();
 
@@ -501,8 +532,9 @@ pub(crate) fn the_address_follows_the_proxy() {
     std::thread::sleep(Duration::from_secs(2));
     let since = play.now();
     play.cluster.program(3, "haproxy").expect("it runs").kill_tree();
-    let noticed = play.settled(2, since);
+    let noticed = play.noticed_after_move(since);
     assert!(noticed.longest < Duration::from_secs(3), "{noticed:?}");
+    play.settled(2, since);
     play.the_failover_is_told();
     let status = play.cluster.lab().node(1).command("/run/lab/standfast status").expect("a status");
     assert!(status.contains("! servers: 1 of 1 servers are down"), "{status}");

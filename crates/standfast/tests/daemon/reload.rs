@@ -25,7 +25,6 @@ pub(crate) const TESTS: &[Test] = &[
     ("each_configuration_is_saved", saved),
     ("what_cannot_change_is_refused", unchangeable),
     ("the_command_tells_what_changes_and_what_came_of_it", command),
-    ("a_difference_does_not_tell_how_long_a_secret_is", lengths),
     ("a_dry_run_notices_other_secrets", other_secrets),
     ("a_second_token_in_place_of_its_file_is_refused", second_token),
     ("a_plan_finds_included_files_however_they_are_named", planned_includes),
@@ -386,15 +385,6 @@ fn command(stage: &mut Stage) {
     }
 }
 
-fn lengths(stage: &mut Stage) {
-    let config = |password| format!("global_defs {{\n smtp_login me {password} # *\n}}\n{CONFIG}");
-    stage.start(&config("abc"));
-    stage.write(CONFIG_PATH, &config("\"a#long!password!\""));
-    let told = text(&stage.run("standfast", &["reload"]).stdout);
-    let lines = "\n- smtp_login me ****** # *\n+ smtp_login me \"******\" # *\n";
-    assert!(told.contains(lines), "{told}");
-}
-
 fn other_secrets(stage: &mut Stage) {
     let instance =
         CONFIG.replace("version 3", "authentication {\n auth_type PASS\n auth_pass first-one\n }");
@@ -412,7 +402,8 @@ fn other_secrets(stage: &mut Stage) {
     ] {
         stage.write(CONFIG_PATH, &config.replace(from, to));
         let told = text(&stage.run("standfast", &["reload", "--dry-run"]).stdout);
-        assert!(told.matches(expected).count() == 1 && !told.contains("geheim"), "{told}");
+        assert_eq!(told.matches(expected).count(), 1, "{told}");
+        assert_eq!(told.contains("geheim"), from == "second", "only passwords are masked: {told}");
     }
 }
 
@@ -422,8 +413,9 @@ fn second_token(stage: &mut Stage) {
     stage.write(CONFIG_PATH, &config(" api_token geheim2\n"));
     let output = stage.run("standfast", &["reload"]);
     let told = text(&output.stdout) + &text(&output.stderr);
-    assert!(told.contains("refused") && told.contains("of api_token"), "{told}");
-    assert!(!told.contains("geheim"), "{told}");
+    let (_, reason) = told.split_once("refused").expect("it is refused");
+    assert!(reason.contains("of api_token") && !reason.contains("geheim"), "{told}");
+    assert_eq!(stage.lines("geheim"), 0);
 }
 
 fn planned_includes(stage: &mut Stage) {
@@ -446,12 +438,12 @@ fn check_log(stage: &mut Stage) {
     stage.start(&config);
     let since = stage.reload(&config.replace(" 51", " 999"));
     stage.wait_line_since("Reload refused", since);
-    assert!(stage.lab.read(1, "/run/check.log").contains("not 999"));
+    assert!(stage.lab.read(1, "/run/check.log").contains("virtual_router_id"));
     // It is there while the reload is under way, and gone when the supervisor knows of its end, whatever the new
     // text says.
     let since = stage.reload(&config.replace("/run/reloading", "/run/other"));
     stage.wait_line_since("Reload complete", since);
-    assert!(!stage.lab.read(1, "/run/check.log").contains("not 999"));
+    assert!(!stage.lab.read(1, "/run/check.log").contains("virtual_router_id"));
     let gone = || (!stage.exists("/run/reloading")).then_some(());
     assert!(lab::journal::wait_until(LIMIT, gone).is_some());
 }

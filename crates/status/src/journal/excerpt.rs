@@ -31,7 +31,7 @@ pub struct Wanted {
 /// A part of the journals.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Excerpt {
-    /// The events, role by role, as they were written.
+    /// The events, role by role, without free text.
     pub entries: Vec<Entry>,
     /// Number of older events that were wanted as well.
     #[serde(default)]
@@ -76,9 +76,10 @@ fn events(path: &Path, mut take: impl FnMut(Entry)) {
     while read_line(&mut reader, &mut line).is_ok_and(|length| length > 0) {
         let may_be_event = std::str::from_utf8(&line).is_ok_and(|it| it.contains("\"event\":"));
         if may_be_event
-            && let Ok(entry) = serde_json::from_slice::<Entry>(&line)
+            && let Ok(mut entry) = serde_json::from_slice::<Entry>(&line)
             && entry.event().is_some()
         {
+            entry.withhold();
             take(entry);
         }
     }
@@ -159,7 +160,9 @@ impl Tail {
         };
         let whole: Vec<u8> = self.rest.drain(..=end).collect();
         let entries = whole.split(|byte| *byte == b'\n').map(serde_json::from_slice::<Entry>);
-        entries.flatten().filter(|entry| entry.event().is_some()).collect()
+        let mut events: Vec<_> = entries.flatten().filter(|it| it.event().is_some()).collect();
+        events.iter_mut().for_each(Entry::withhold);
+        events
     }
 }
 
@@ -191,6 +194,7 @@ mod tests {
             address: None,
             peer: None,
             repeated: 0,
+            public: true,
             what: What::Event(record),
         };
         serde_json::to_string(&entry).unwrap() + "\n"

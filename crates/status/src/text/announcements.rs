@@ -95,7 +95,10 @@ pub(super) fn explain(
                 && fault.starts_with(&format!("{} {} ", tracker.kind, tracker.name))
         };
         if let Some(tracker) = snapshot.trackers.iter().find(down) {
-            row("", &format!("down since {}: {}", local_time(tracker.since), tracker.detail));
+            row(
+                "",
+                &format!("down since {}: {}", local_time(tracker.since), tracker.explanation()),
+            );
         }
     }
     for waiting in &it.waiting_for {

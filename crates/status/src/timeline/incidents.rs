@@ -35,12 +35,11 @@ fn rank(moment: &Moment) -> Rank {
         "order" | "reloaded" | "reload-refused" | "died" | "cut-off" | "orphaned" | "stopping"
         | "upgraded" | "clock-set" | "stood-still" | "tracker-down" | "tracker-up"
         | "check-down" | "check-up" | "removed-by-others" | "firewall-drops" | "second-master"
-        | "duplicate-address" | "rejected" | "same-priority" | "ipvs-lost" | "ipvs-found"
-        | "name-changed" | "server-maintained" | "server-released" | "server-drained"
-        | "server-undrained" | "server-stopping" | "drain-began" | "disabled" | "enabled"
-        | "ordered-weight" | "frontend-paused" | "frontend-resumed" | "frontend-shut-down" => {
-            Rank::Cause
-        }
+        | "duplicate-address" | "rejected" | "same-priority" | "unfit" | "fit" | "ipvs-lost"
+        | "ipvs-found" | "name-changed" | "server-maintained" | "server-released"
+        | "server-drained" | "server-undrained" | "server-stopping" | "drain-began"
+        | "disabled" | "enabled" | "ordered-weight" | "frontend-paused" | "frontend-resumed"
+        | "frontend-shut-down" => Rank::Cause,
         "transition" | "priority-changed" | "group-transition" | "advert-timeout" | "yielding"
         | "yielded" | "handed-over" | "reclaimed" | "handover-failed" | "resumed" | "restarted"
         | "stopped" | "server-up" | "server-down" | "quorum-gained" | "quorum-lost"

@@ -36,6 +36,7 @@ fn event(node: &str, up: f64, wrong: f64, kind: &str, message: &str) -> Entry {
         address: None,
         peer: None,
         repeated: 0,
+        public: true,
         what: What::Event(record),
     }
 }

@@ -154,7 +154,7 @@ impl Logger {
         let file = settings.file.as_deref().map(open_file).transpose()?;
         time::prepare();
         let journal = paths.journal.exists();
-        let console_is_journal = settings.console && journal && stderr_is_the_journal();
+        let console_is_journal = settings.console && journal && is_journal(io::stderr());
         let datagrams = if settings.syslog || console_is_journal {
             let to = if journal { Protocol::Journal } else { Protocol::Syslog };
             Some(Datagrams::open(to)?)
@@ -299,10 +299,10 @@ fn priority(level: Level) -> u8 {
     }
 }
 
-/// systemd sets the device and inode of the stream that is connected to the journal.
-fn stderr_is_the_journal() -> bool {
+/// Whether systemd has connected this output to its journal.
+pub fn is_journal(output: impl std::os::fd::AsFd) -> bool {
     std::env::var("JOURNAL_STREAM").is_ok_and(|stream| {
-        nix::sys::stat::fstat(io::stderr())
+        nix::sys::stat::fstat(output)
             .is_ok_and(|file| stream == format!("{}:{}", file.st_dev, file.st_ino))
     })
 }

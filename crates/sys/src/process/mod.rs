@@ -593,6 +593,22 @@ pub fn set_name(name: &str) {
     }
 }
 
+/// Overwrites `argv[0]`, which `pidof` and `ps` read, with a text of the same length; any other is ignored.
+/// [`std::env::args_os`] returns the new text too.
+pub fn set_first_argument(text: &[u8]) {
+    unsafe extern "C" {
+        static program_invocation_name: *mut libc::c_char;
+    }
+    // SAFETY: the C library points it at `argv[0]`, a writable C string that lives as long as the process and to which
+    // no reference is held. The copy stays before its terminating zero.
+    unsafe {
+        let first = program_invocation_name;
+        if !first.is_null() && libc::strlen(first) == text.len() {
+            first.copy_from_nonoverlapping(text.as_ptr().cast(), text.len());
+        }
+    }
+}
+
 /// Requests a signal for this process when its parent (the thread that started it) ends. If it may
 /// have ended already, check [`parent_id`].
 ///

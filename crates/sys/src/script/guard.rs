@@ -1,8 +1,10 @@
 //! Whether somebody other than root can replace a program (`enable_script_security`).
 
-use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use nix::errno::Errno;
 
 /// Links may lead to links so often.
 const DEEPEST: u8 = 8;
@@ -29,24 +31,39 @@ impl Weakness {
     }
 }
 
-/// Whether this absolute path leads to something, and only root can change that or any directory or link on the way.
-pub(super) fn is_roots_alone(path: &Path) -> bool {
-    follow(path, DEEPEST).is_some()
+/// Checks that only root can change this absolute path, or any directory or link on the way.
+///
+/// # Errors
+/// Somebody else can, or the path cannot be examined.
+pub(super) fn examine(path: &Path) -> io::Result<()> {
+    follow(path, DEEPEST).map(drop)
 }
 
 /// The path without links, if it is root's alone.
-fn follow(path: &Path, depth: u8) -> Option<PathBuf> {
+fn follow(path: &Path, depth: u8) -> io::Result<PathBuf> {
     let mut at = PathBuf::new();
     for part in path {
         let next = at.join(part);
-        let found = fs::symlink_metadata(&next).ok()?;
-        at = if found.is_symlink() && found.uid() == 0 {
-            follow(&at.join(fs::read_link(&next).ok()?), depth.checked_sub(1)?)?
-        } else {
-            let mut weaknesses =
-                Weakness::of(found.uid(), found.gid(), found.mode(), found.is_dir());
-            weaknesses.next().is_none().then_some(next)?
+        let found = fs::symlink_metadata(&next)?;
+        let is_safe = match found.is_symlink() {
+            // The owner of a link matters only in a directory with the sticky bit.
+            true => found.uid() == 0 || fs::metadata(&at)?.mode() & 0o1000 == 0,
+            false => {
+                Weakness::of(found.uid(), found.gid(), found.mode(), found.is_dir()).count() == 0
+            }
+        };
+        if !is_safe {
+            let next = next.display();
+            return Err(io::Error::other(format!(
+                "users other than root can change {next} (enable_script_security)"
+            )));
+        }
+        at = match found.is_symlink() {
+            true => {
+                follow(&at.join(fs::read_link(&next)?), depth.checked_sub(1).ok_or(Errno::ELOOP)?)?
+            }
+            false => next,
         };
     }
-    Some(at)
+    Ok(at)
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use vrrp::State::{Backup, Master};
 use vrrp::{
-    Announced, Auth, Cause, EventKind, Family, Input, Secret, Track, TrackerState, Version,
+    Announced, Auth, Cause, EventKind, Family, Garp, Input, Secret, Track, TrackerState, Version,
 };
 
 use crate::support::lan::{Lan, secs};
@@ -398,6 +398,45 @@ fn who_follows_a_living_master_announces_again_when_that_one_has_let_go() {
     let times: Vec<f64> = announced.iter().map(|(at, ..)| secs(*at)).collect();
     assert_eq!(times.len(), 2, "{announced:?}");
     assert!((0.1..0.3).contains(&(times[1] - times[0])), "{announced:?}");
+}
+
+/// A settled pair with these announcements, without fast takeover.
+fn pair_with(garp: Garp) -> Lan {
+    let config = |node, priority| {
+        let mut config = router(V, node, Version::V2, Family::V4, priority);
+        (config.garp, config.fast_takeover) = (garp, false);
+        config
+    };
+    settled(lan(vec![config(0, 150), config(1, 100)]))
+}
+
+/// The sizes of the sets that a node has announced.
+fn sets(lan: &Lan, node: usize) -> Vec<u32> {
+    lan.nodes[node].announced.iter().map(|(.., repeat)| *repeat).collect()
+}
+
+#[test]
+fn a_successor_sends_as_many_announcements_as_the_file_says() {
+    for (repeat, expected) in [(5, [4, 1]), (2, [1, 1]), (1, [1, 1])] {
+        let mut lan = pair_with(Garp { repeat, delay: Duration::ZERO, ..Garp::default() });
+        lan.input(0, Input::Stop);
+        lan.run(ms(10_000));
+        assert_eq!(sets(&lan, 1), expected, "garp_master_repeat {repeat}");
+    }
+}
+
+#[test]
+fn a_lower_priority_advert_causes_as_many_announcements_as_the_file_says() {
+    for (delay, expected) in [(0, &[2, 1][..]), (2000, &[2, 1, 3])] {
+        let garp = Garp { lower_prio_repeat: 3, lower_prio_delay: ms(delay), ..Garp::default() };
+        let mut lan = pair_with(garp);
+        lan.nodes[0].announced.clear();
+        lan.faults[0].mute[0] = true;
+        until(&mut lan, |lan| lan.state(1, V) == Master);
+        lan.faults[0].mute[0] = false;
+        lan.run(ms(10_000));
+        assert_eq!(sets(&lan, 0), expected, "garp_lower_prio_delay of {delay} ms");
+    }
 }
 
 #[test]

@@ -12,6 +12,7 @@ mod handover;
 mod path;
 mod reminders;
 mod standing_in;
+mod unfit;
 
 use std::time::Duration;
 

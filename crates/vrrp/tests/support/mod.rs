@@ -64,7 +64,7 @@ pub fn router(
     router_at(name, node, 0, 51, version, family, priority)
 }
 
-/// A multicast router on a segment.
+/// A multicast router on a segment, with fast takeover.
 pub fn router_at(
     name: &str,
     node: usize,
@@ -78,6 +78,7 @@ pub fn router_at(
     let mut config = RouterConfig::new(name, interface(segment), version, family, vrid);
     config.priority = NonZeroU8::new(priority).expect("a priority");
     config.source = Some(address(node, segment, family));
+    config.fast_takeover = true;
     config.addresses = vec![vip(u16::from(vrid.get()), family)];
     config
 }

@@ -203,7 +203,7 @@ fn what_stood_before_stays() {
 #[test]
 fn a_virtual_address_of_somebody_else_goes_with_the_state() {
     for kernel in [FakeKernel::with_links(1), FakeKernel::with_links(1).without_marks()] {
-        for (priority, left) in [(100, 1), (255, 2)] {
+        for priority in [100, 255] {
             let mut bench = Bench::with(kernel.clone());
             bench.other_hand(add(foreign(1, [198, 51, 100, 1])));
             let lines =
@@ -224,7 +224,7 @@ fn a_virtual_address_of_somebody_else_goes_with_the_state() {
                     bench.state.withdraw(A);
                 }
                 bench.pursue(at(3));
-                assert_eq!(bench.addresses().len(), left, "{priority} {at_the_start}");
+                assert_eq!(bench.addresses().len(), 1, "{priority} {at_the_start}");
             }
         }
     }
@@ -333,7 +333,7 @@ fn a_static_address_of_the_machine_is_not_put_back_while_its_link_is_off() {
     let own = foreign(1, [198, 51, 100, 1]);
     bench.other_hand(add(own.clone()));
     bench.settle(at(1));
-    let statics = Holding { of_the_machine: true, ..vips(&["198.51.100.1/24"]) };
+    let statics = Holding { is_static: true, ..vips(&["198.51.100.1/24"]) };
     bench.state.define(Owner::Static, statics);
     bench.state.hold(Owner::Static);
     bench.settle(at(1));

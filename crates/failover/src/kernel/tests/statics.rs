@@ -63,7 +63,7 @@ fn an_untracked_route_stays_when_its_source_goes_behind() {
 fn without_the_machines_ipv6_address() -> Bench {
     let mut bench = Bench::new();
     bench.add_others("2001:db8::7", 64, at(1));
-    bench.state.define(Owner::Static, Holding { of_the_machine: true, ..vips(&["2001:db8::7"]) });
+    bench.state.define(Owner::Static, Holding { is_static: true, ..vips(&["2001:db8::7"]) });
     bench.state.hold(Owner::Static);
     bench.settle(at(1));
     bench.remove("2001:db8::7", 64, at(2));

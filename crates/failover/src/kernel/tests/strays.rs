@@ -38,23 +38,38 @@ fn an_address_of_ours_is_no_stray() {
 }
 
 #[test]
-fn only_an_additional_address_of_an_owner_is_a_stray() {
-    let mut bench = Bench::new();
-    for host in [1, 7, 8] {
-        let address = Address::new(1, [198, 51, 100, host].into(), 24);
-        // The last is from the machine's network configuration.
-        let broadcast = (host == 8).then(|| [198, 51, 100, 255].into());
-        let address = Address { proto: 0, broadcast, ..address };
-        bench.other_hand(Request::AddAddress { address, mode: AddMode::Exclusive });
+fn an_owner_keeps_only_its_primary_and_static_addresses() {
+    let own = ["198.51.100.1/24", "198.51.100.8/24", "2001:db8::7/64"];
+    let all = [own[0], "198.51.100.7/24", own[1], own[2]];
+    for (has_other_ipv6, was_master) in [(false, false), (false, true), (true, false), (true, true)]
+    {
+        let mut bench = Bench::new();
+        for line in all.into_iter().chain(has_other_ipv6.then_some("2001:db8::1/64")) {
+            let (ip, prefix) = line.split_once('/').unwrap();
+            let address = Address::new(1, ip.parse().unwrap(), prefix.parse().unwrap());
+            let address = Address { proto: 0, ..address };
+            bench.other_hand(Request::AddAddress { address, mode: AddMode::Exclusive });
+        }
+        bench.settle(at(1));
+        bench.state.define(Owner::Static, Holding { is_static: true, ..vips(&[own[1]]) });
+        let excluded = format!(" virtual_ipaddress_excluded {{\n {}\n }}", all[3]);
+        let lines = format!(" virtual_ipaddress {{\n {}\n }}\n{excluded}", all[..3].join("\n"));
+        bench.state.define(A, Holding { is_owner: true, ..holding(&lines) });
+        bench.state.hold(Owner::Static);
+        if was_master {
+            bench.state.hold(A);
+            bench.settle(at(2));
+            bench.state.withdraw(A);
+        } else {
+            bench.state.sweep(A);
+        }
+        bench.settle(at(3));
+        bench.state.withdraw(Owner::Static);
+        bench.settle(at(4));
+        let ipv6 = if has_other_ipv6 { "2001:db8::1/64" } else { own[2] };
+        let expected = [own[0], own[1], ipv6].map(|it| format!("{it}@1"));
+        assert_eq!(bench.addresses(), expected.into(), "{has_other_ipv6} {was_master}");
     }
-    let owned = Holding {
-        of_the_machine: true,
-        ..vips(&["198.51.100.1/24", "198.51.100.7/24", "198.51.100.8/24"])
-    };
-    bench.state.define(A, owned);
-    bench.settle(at(1));
-    let told: Vec<_> = bench.state.strays(A).iter().map(|(ip, _)| ip.to_string()).collect();
-    assert_eq!(told, ["198.51.100.7"]);
 }
 
 #[test]

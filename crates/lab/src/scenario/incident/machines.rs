@@ -53,12 +53,12 @@ pub(super) const SCRIPT: Scenario = Scenario {
         Answer {
             node: 1,
             command: "timeline",
-            says: &["chk_web", "failed", "connection refused", "times within"],
+            says: &["chk_web", "failed", "exited with status 1", "times within"],
         },
         Answer {
             node: 1,
             command: "doctor",
-            says: &["chk_web", "fails and recovers", "since", "connection refused", "Find out why"],
+            says: &["chk_web", "fails and recovers", "since", "status 1", "Find out why"],
         },
     ],
 };

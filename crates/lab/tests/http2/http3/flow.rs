@@ -56,11 +56,11 @@ fn who_is_slow_gets_everything() {
 
 #[test]
 fn a_download_that_is_cut_off_hears_of_it() {
-    // Only a process that has changed its user cannot let it end.
-    if is_other() || !nix::unistd::geteuid().is_root() {
+    if is_other() {
         return;
     }
-    let config = format!("global\n  uid 65534{CONFIG}").replace("SERVER proto h2", "SERVER");
+    let config =
+        format!("global\n  hard-stop-after 1s{CONFIG}").replace("SERVER proto h2", "SERVER");
     let mut subject = start_with("http3-parted", &config, crate::floods::origin());
     let end = run(async {
         let connection = connect(&endpoint(), subject.port).await;

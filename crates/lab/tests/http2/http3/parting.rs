@@ -6,8 +6,8 @@ use quinn::{Connection, RecvStream};
 use tokio::time::{sleep, timeout};
 
 use super::{
-    CONFIG, NOWHERE, POST, answer, connect, ending, endpoint, fields, is_other, pem, run,
-    start_with,
+    CONFIG, NOWHERE, POST, answer, connect, ending, endpoint, fields, frame, is_other, others_hear,
+    pem, run, start_with,
 };
 
 /// A connection that has had an answer, and the proxy's control stream behind its settings.
@@ -63,4 +63,42 @@ fn a_post_that_crosses_a_reload_is_served() {
         cross(&connection, &mut control).await;
     });
     let _ = std::fs::remove_file(pem);
+}
+
+#[test]
+fn a_request_outlasts_the_listener_of_a_process_with_another_user() {
+    if is_other() || !nix::unistd::geteuid().is_root() {
+        return;
+    }
+    let renewing = "master-worker\n  setenv STANDFAST_RELOAD new-worker";
+    for (name, global) in [("alone", ""), ("master", "master-worker"), ("replaced", renewing)] {
+        let name = format!("http3-user-{name}");
+        let subject =
+            start_with(&name, &format!("global\n  uid 65534\n  {global}{CONFIG}"), NOWHERE);
+        let pem = pem(&name);
+        run(async {
+            let (connection, mut control) = used(subject.port).await;
+            let (mut sending, hearing) = connection.open_bi().await.expect("a stream");
+            sending.write_all(&fields(&POST)).await.expect("it reads");
+            // The proxy has the head above once it has answered a later request.
+            post(&connection).await;
+            match global == renewing {
+                true => subject.reload("retries 0", "retries 1"),
+                false => subject.stop_softly(),
+            }
+            let mut room = [0; 64];
+            let read = timeout(Duration::from_secs(8), control.read(&mut room)).await;
+            assert!(matches!(read, Ok(Ok(Some(_)))) && room[0] == 7, "{name}: no GOAWAY: {read:?}");
+            if global == renewing {
+                // By then only the new worker reads the listener.
+                sleep(Duration::from_millis(1500)).await;
+            } else {
+                assert!((0..10).any(|_| others_hear(subject.port) == 50), "{name}: it listens");
+            }
+            sending.write_all(&frame(0, b"ab")).await.expect("it still reads");
+            sending.finish().expect("the end");
+            assert_eq!(answer(hearing).await.ok().as_deref(), Some("200"), "{name}");
+        });
+        let _ = std::fs::remove_file(pem);
+    }
 }

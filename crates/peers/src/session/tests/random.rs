@@ -163,7 +163,7 @@ fn the_last_change_arrives_everywhere() {
                     net.settle(seed);
                     let renew = |old: &Shared| {
                         let table = Table::new(old.table.settings().clone());
-                        table.inherit(&old.table, |_| true, now);
+                        table.inherit(&old.table, now);
                         table.share(std::task::Waker::noop());
                         Shared { name: Arc::clone(&old.name), table: Arc::new(table) }
                     };

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use sample::pattern::Net;
 
 use super::Answer;
-use crate::state::{Doubt, ServerState, lock};
+use crate::state::{ServerState, lock};
 
 /// What a server wants of an address.
 #[derive(Clone, Copy, Debug, Default)]
@@ -19,21 +19,13 @@ pub(super) struct Wish<'a> {
     shares: bool,
     /// `resolve-prefer`, where the answers may be of both families.
     ipv4: Option<bool>,
-    /// See [`ServerState::chooses_anew`].
-    anew: bool,
 }
 
 impl<'a> Wish<'a> {
-    /// For one answer: a server chooses anew only once.
-    pub(super) fn take(state: &'a ServerState, both_families: bool) -> Self {
-        let (server, doubt) = (&state.config, lock(&state.chooses_anew).take());
-        let anew = doubt.is_some_and(|doubt| {
-            let health = lock(&state.health);
-            let passes = health.is_checked() && health.check().is_up();
-            doubt == Doubt::PrefersOthers || !passes
-        });
+    pub(super) fn of(state: &'a ServerState, both_families: bool) -> Self {
+        let server = &state.config;
         let ipv4 = both_families.then_some(server.prefer_ipv4);
-        Self { record: None, nets: &server.prefer_nets, shares: server.shares_address, ipv4, anew }
+        Self { record: None, nets: &server.prefer_nets, shares: server.shares_address, ipv4 }
     }
 
     pub(super) fn for_record(host: Option<&'a str>, port: u16) -> Self {
@@ -104,13 +96,6 @@ pub(super) fn share<'a>(
                 }
             }
         }
-    }
-    // Who chooses anew takes the first one, as after a start, but none of another server: health belongs to a machine.
-    for (given, wish) in given.iter_mut().zip(wishes).filter(|(_, wish)| wish.anew) {
-        let Some(own) = *given else { continue };
-        let open = answers.iter().filter(|it| *it == own || free.contains(it));
-        *given = open.min_by_key(|it| !wish.prefers(it));
-        free.retain(|it| Some(*it) != *given);
     }
     given
 }

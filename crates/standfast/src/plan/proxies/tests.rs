@@ -114,13 +114,36 @@ fn a_backup_server_takes_no_clients_now() {
 }
 
 #[test]
-fn any_reload_takes_servers_and_addresses_that_orders_have_brought() {
-    for lines in [" server a1 10.0.0.1:80\n", " server-template a 2 10.0.0.1:80\n"] {
-        let after = format!("{lines}backend other\n");
-        assert!(!interrupts(lines, &after, &[("a1", "10.0.0.1:80")]));
-        for server in [("a1", "10.0.0.2:80"), ("a1", "10.0.0.1:81"), ("b", "10.0.0.2:80")] {
-            assert!(interrupts(lines, &after, &[server]), "{server:?}");
-        }
+fn dropped_runtime_changes_interrupt_if_they_take_all_servers() {
+    let server = |name: &str| Server {
+        name: name.into(),
+        state: "UP".into(),
+        weight: 1,
+        ..Server::default()
+    };
+    let api = Backend {
+        name: "api".into(),
+        servers: ["a", "b"].map(server).into(),
+        ..Backend::default()
+    };
+    let now = ProxyStatus { backends: vec![api], ..www() };
+    let told = |setting_of_b: &str| {
+        let changes = [("a", RuntimeChange::ADDED), ("b", setting_of_b)].map(|(name, setting)| {
+            RuntimeChange {
+                subject: format!("server api/{name}"),
+                setting: setting.into(),
+                digest: 0,
+            }
+        });
+        dropped(&changes, &now).iter().map(|it| it.line(false)).collect::<String>()
+    };
+    assert_eq!(
+        told("weight"),
+        "- server api/a: added at run time; the reload drops it\n\
+         ~ server api/b: the reload resets a runtime change: weight\n"
+    );
+    for setting in ["address", "maintenance"] {
+        assert!(told(setting).contains("! backend api: all servers that take clients now"));
     }
 }
 
@@ -130,13 +153,7 @@ fn a_new_worker_takes_all_settings_and_keeps_nothing() {
     let said = told(&BEFORE.replace("nbthread 2", "nbthread 2\n maxconn 9 # new-worker"));
     assert_eq!(said[0], "~ global: settings change");
     assert!(said[1].starts_with("~ the proxy: a new worker takes over"), "{said:?}");
-    for line in [
-        "user haproxy",
-        "set-dumpable",
-        "insecure-setuid-wanted",
-        "external-check",
-        "cpu-map 1/1 0",
-    ] {
+    for line in ["user haproxy", "set-dumpable", "insecure-setuid-wanted", "cpu-map 1/1 0"] {
         assert_eq!(told(&BEFORE.replace("nbthread 2", &format!("nbthread 2\n {line}"))), said);
     }
     assert_eq!(told(&BEFORE.replace("nbthread 2", "nbthread 4")), said);

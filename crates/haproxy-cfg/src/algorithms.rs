@@ -1,0 +1,255 @@
+//! OpenSSL's names of ciphers, curves and signature schemes, and what the TLS library has for them: AES-GCM and
+//! ChaCha20 with ephemeral keys.
+
+use findings::source::Span;
+use rustls::{CipherSuite, NamedGroup, SignatureScheme as Scheme};
+
+use crate::arguments::{Args, Fault, no_effect, unenforced};
+use crate::diagnostics::Finding;
+
+/// The security level of OpenSSL that always applies: 112 bits, so no RSA key below 2048 bits and no SHA-1 in a chain.
+const SECURITY_LEVEL: u8 = 2;
+
+/// What `ciphers` may call a suite of TLS 1.2, beside its own names and what is true of all. `RSA` is not among it: that
+/// is the exchange of keys. Nor are `SHA256` and `SHA384`, which mean the suites with CBC.
+const SUITES: &[(CipherSuite, &str, &str)] = &[
+    (
+        CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384,
+        "ECDHE-ECDSA-AES256-GCM-SHA384",
+        "aECDSA ECDSA AES AES256 AESGCM FIPS SUITEB128 SUITEB192",
+    ),
+    (
+        CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
+        "ECDHE-ECDSA-AES128-GCM-SHA256",
+        "aECDSA ECDSA AES AES128 AESGCM FIPS SUITEB128 SUITEB128ONLY",
+    ),
+    (
+        CipherSuite::TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256,
+        "ECDHE-ECDSA-CHACHA20-POLY1305",
+        "aECDSA ECDSA CHACHA20",
+    ),
+    (
+        CipherSuite::TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
+        "ECDHE-RSA-AES256-GCM-SHA384",
+        "aRSA AES AES256 AESGCM FIPS",
+    ),
+    (
+        CipherSuite::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
+        "ECDHE-RSA-AES128-GCM-SHA256",
+        "aRSA AES AES128 AESGCM FIPS",
+    ),
+    (
+        CipherSuite::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
+        "ECDHE-RSA-CHACHA20-POLY1305",
+        "aRSA CHACHA20",
+    ),
+];
+
+/// True of all of them. `PROFILE=SYSTEM` is the policy of Fedora and Red Hat, whose packages write it into haproxy.cfg.
+const ALL: &[&str] = &[
+    "ALL",
+    "DEFAULT",
+    "HIGH",
+    "PROFILE=SYSTEM",
+    "ECDH",
+    "ECDHE",
+    "EECDH",
+    "kECDHE",
+    "kEECDH",
+    "TLSv1.2",
+];
+
+/// Signature schemes, and what OpenSSL calls them.
+pub const SCHEMES: &[(Scheme, &str)] = &[
+    (Scheme::ECDSA_NISTP256_SHA256, "ECDSA+SHA256 ecdsa_secp256r1_sha256"),
+    (Scheme::ECDSA_NISTP384_SHA384, "ECDSA+SHA384 ecdsa_secp384r1_sha384"),
+    (Scheme::ECDSA_NISTP521_SHA512, "ECDSA+SHA512 ecdsa_secp521r1_sha512"),
+    (Scheme::ED25519, "ed25519"),
+    (Scheme::RSA_PSS_SHA256, "RSA-PSS+SHA256 PSS+SHA256 rsa_pss_rsae_sha256"),
+    (Scheme::RSA_PSS_SHA384, "RSA-PSS+SHA384 PSS+SHA384 rsa_pss_rsae_sha384"),
+    (Scheme::RSA_PSS_SHA512, "RSA-PSS+SHA512 PSS+SHA512 rsa_pss_rsae_sha512"),
+    (Scheme::RSA_PKCS1_SHA256, "RSA+SHA256 rsa_pkcs1_sha256"),
+    (Scheme::RSA_PKCS1_SHA384, "RSA+SHA384 rsa_pkcs1_sha384"),
+    (Scheme::RSA_PKCS1_SHA512, "RSA+SHA512 rsa_pkcs1_sha512"),
+    (Scheme::ML_DSA_44, "mldsa44"),
+    (Scheme::ML_DSA_65, "mldsa65"),
+    (Scheme::ML_DSA_87, "mldsa87"),
+];
+
+/// A kind of list in the configuration.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum List {
+    Ciphers,
+    Suites,
+    Curves,
+    Signatures,
+}
+
+impl List {
+    /// Reads a list. The names in it that the library lacks are added to `warnings`.
+    pub(crate) fn read(
+        self,
+        args: &mut Args<'_>,
+        warnings: &mut Vec<Finding>,
+    ) -> Result<String, Fault> {
+        let word = args.need("a list of algorithms")?;
+        let text = word.text.as_str();
+        for level in words(text).filter_map(|it| it.strip_prefix("@SECLEVEL=")?.parse().ok()) {
+            security_level(level, &format!("@SECLEVEL={level}"), word.place, warnings)?;
+        }
+        let missing = match self {
+            Self::Ciphers => ciphers(text).1,
+            Self::Suites => suites(text).1,
+            Self::Curves => groups(text).1,
+            Self::Signatures => {
+                scheme_words(text).filter(|it| find_scheme(SCHEMES, it).is_none()).collect()
+            }
+        };
+        if !missing.is_empty() {
+            let mut warning = no_effect(&format!("a part of {}", args.keyword), word.place)
+                .help(format!("the TLS library lacks '{}'", missing.join(":")));
+            if self == Self::Ciphers && ciphers(text).0.is_empty() {
+                warning =
+                    warning.help("no cipher is left for TLS 1.2, so only TLS 1.3 is available");
+            }
+            warnings.push(warning);
+        }
+        Ok(word.text.clone())
+    }
+}
+
+/// Judges a security level: a lower one than ours allows nothing more, and a higher one is an error.
+pub(crate) fn security_level(
+    level: u8,
+    what: &str,
+    place: Span,
+    warnings: &mut Vec<Finding>,
+) -> Result<(), Fault> {
+    let why = format!("the security level is always {SECURITY_LEVEL}");
+    if level > SECURITY_LEVEL {
+        return Err(unenforced(what, place, &why));
+    }
+    warnings.extend((level < SECURITY_LEVEL).then(|| no_effect(what, place).help(why)));
+    Ok(())
+}
+
+fn is_called(suite: &(CipherSuite, &str, &str), word: &str) -> bool {
+    suite.1 == word
+        || suite.0.as_str() == Some(word)
+        || ALL.contains(&word)
+        || suite.2.split(' ').any(|other| other == word)
+}
+
+/// The words of `ciphers`. `!` and `@` need no separator before them: `DEFAULT@SECLEVEL=1`.
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    let parts = text.split([':', ',', ';', ' ']).map(str::as_bytes);
+    let words = parts.flat_map(|part| part.chunk_by(|_, next| !b"!@".contains(next)));
+    words.filter_map(|word| std::str::from_utf8(word).ok())
+}
+
+/// `ciphers`: suites in the order of the words, and words that name none. Where that leaves none, `RSA`, `SHA256` and
+/// `SHA384` add the suites with these words in their names: they are no weaker, and clients of TLS 1.2 are served.
+pub fn ciphers(text: &str) -> (Vec<CipherSuite>, Vec<&str>) {
+    let (chosen, missing) = choose(text, &[]);
+    (if chosen.is_empty() { choose(text, &["RSA", "SHA256", "SHA384"]).0 } else { chosen }, missing)
+}
+
+/// `loose`: words that add each suite that has them in its name.
+fn choose<'a>(text: &'a str, loose: &[&str]) -> (Vec<CipherSuite>, Vec<&'a str>) {
+    let mut chosen: Vec<CipherSuite> = Vec::new();
+    let (mut banned, mut missing) = (Vec::new(), Vec::new());
+    for word in words(text).filter(|word| !word.starts_with('@')) {
+        let name = word.trim_start_matches(['!', '-', '+']);
+        let fits = |suite: &&(CipherSuite, &str, &str)| {
+            let is_near = |part| name == word && loose.contains(&part) && suite.1.contains(part);
+            name.split('+').all(|part| is_called(suite, part) || is_near(part))
+        };
+        let found: Vec<_> = SUITES.iter().filter(fits).map(|(suite, ..)| *suite).collect();
+        match word.as_bytes().first() {
+            Some(b'!') => banned.extend(found),
+            Some(b'-') => chosen.retain(|suite| !found.contains(suite)),
+            // Only the order changes.
+            Some(b'+') => chosen.sort_by_key(|suite| found.contains(suite)),
+            _ => {
+                if found.is_empty() {
+                    missing.push(word);
+                }
+                let new: Vec<_> = found.into_iter().filter(|it| !chosen.contains(it)).collect();
+                chosen.extend(new);
+            }
+        }
+    }
+    chosen.retain(|suite| !banned.contains(suite));
+    (chosen, missing)
+}
+
+/// `ciphersuites`: those of TLS 1.3 by their names.
+pub fn suites(text: &str) -> (Vec<CipherSuite>, Vec<&str>) {
+    let mut chosen = Vec::new();
+    let mut missing = Vec::new();
+    for word in text.split(':').filter(|word| !word.is_empty()) {
+        match word {
+            "TLS_AES_256_GCM_SHA384" => chosen.push(CipherSuite::TLS13_AES_256_GCM_SHA384),
+            "TLS_AES_128_GCM_SHA256" => chosen.push(CipherSuite::TLS13_AES_128_GCM_SHA256),
+            "TLS_CHACHA20_POLY1305_SHA256" => {
+                chosen.push(CipherSuite::TLS13_CHACHA20_POLY1305_SHA256);
+            }
+            _ => missing.push(word),
+        }
+    }
+    (chosen, missing)
+}
+
+/// `curves` and `ecdhe`.
+pub fn groups(text: &str) -> (Vec<NamedGroup>, Vec<&str>) {
+    let mut chosen = Vec::new();
+    let mut missing = Vec::new();
+    for word in text.split(':').filter(|word| !word.is_empty()) {
+        match word.trim_start_matches(['?', '*']).to_ascii_lowercase().as_str() {
+            "x25519" => chosen.push(NamedGroup::X25519),
+            "p-256" | "prime256v1" | "secp256r1" => chosen.push(NamedGroup::secp256r1),
+            "p-384" | "secp384r1" => chosen.push(NamedGroup::secp384r1),
+            "p-521" | "secp521r1" => chosen.push(NamedGroup::secp521r1),
+            "x25519mlkem768" => chosen.push(NamedGroup::X25519MLKEM768),
+            _ => missing.push(word),
+        }
+    }
+    (chosen, missing)
+}
+
+/// The words of `sigalgs`.
+pub fn scheme_words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(':').map(|word| word.trim().trim_start_matches('?')).filter(|word| !word.is_empty())
+}
+
+/// The scheme that such a word means.
+pub fn find_scheme(names: &[(Scheme, &str)], word: &str) -> Option<Scheme> {
+    // OpenSSL takes key and hash in either order.
+    let turned = word.split_once('+').map(|(hash, key)| format!("{key}+{hash}"));
+    let spellings = [word, turned.as_deref().unwrap_or(word)];
+    let is_word = |name: &str| spellings.iter().any(|it| it.eq_ignore_ascii_case(name));
+    let is_called = |names: &str| names.split(' ').any(is_word);
+    names.iter().find(|(_, names)| is_called(names)).map(|(scheme, _)| *scheme)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn openssls_words_choose_suites_in_their_order() {
+        let chosen = |text| {
+            let (suites, missing) = ciphers(text);
+            let name = |suite| SUITES.iter().find(|it| it.0 == suite).map_or("", |it| it.1);
+            (suites.into_iter().map(name).collect::<Vec<_>>(), missing)
+        };
+        let rsa = ["ECDHE-RSA-AES256-GCM-SHA384", "ECDHE-RSA-AES128-GCM-SHA256"];
+        assert_eq!(
+            chosen("aRSA+AESGCM:DHE-RSA-AES256-SHA"),
+            (rsa.to_vec(), vec!["DHE-RSA-AES256-SHA"])
+        );
+        assert_eq!(chosen("HIGH:!ECDSA:-CHACHA20:@STRENGTH").0, rsa);
+        assert_eq!(chosen("aRSA+AESGCM:+AES256").0, [rsa[1], rsa[0]]);
+        assert_eq!(chosen("kRSA"), (vec![], vec!["kRSA"]));
+    }
+}

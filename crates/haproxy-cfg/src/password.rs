@@ -1,0 +1,85 @@
+//! Where the keywords of haproxy.cfg take a password.
+
+use std::ops::Range;
+
+/// The password of a line.
+pub(crate) fn of(line: &str) -> Option<Range<usize>> {
+    let words = words(line);
+    let texts: Vec<&str> = words.iter().map(|word| &line[word.clone()]).collect();
+    match texts[..] {
+        ["user", _, ref options @ ..] => {
+            let at =
+                options.iter().position(|it| matches!(*it, "password" | "insecure-password"))?;
+            words.get(at + 3).cloned()
+        }
+        ["ca-sign-pass" | "cluster-secret" | "dynamic-cookie-key", _, ..] => Some(words[1].clone()),
+        ["stats", "auth", login, ..] => Some(words[2].start + login.find(':')? + 1..words[2].end),
+        _ => None,
+    }
+}
+
+/// The words of a line with their quotes and escapes.
+fn words(line: &str) -> Vec<Range<usize>> {
+    let (mut words, mut begin) = (Vec::new(), None);
+    let (mut quote, mut escaped) = (None, false);
+    for (at, c) in line.char_indices() {
+        if c.is_whitespace() && quote.is_none() && !escaped {
+            words.extend(begin.take().map(|begin| begin..at));
+            continue;
+        }
+        begin.get_or_insert(at);
+        match c {
+            _ if escaped => escaped = false,
+            '\\' if quote != Some('\'') => escaped = true,
+            '"' | '\'' if quote.is_none() => quote = Some(c),
+            _ if quote == Some(c) => quote = None,
+            _ => {}
+        }
+    }
+    words.extend(begin.map(|begin| begin..line.trim_end().len()));
+    words
+}
+
+#[cfg(test)]
+mod tests {
+    use findings::render::shown;
+
+    use crate::HaProxy;
+
+    #[test]
+    fn a_terminal_shows_stars_for_passwords() {
+        for line in [
+            " user a insecure-password  XX groups b\n",
+            "user password groups b password \"XX XX\"",
+            "stats auth me:XX # a",
+            "cluster-secret XX",
+            "user password",
+        ] {
+            assert_eq!(shown::<HaProxy>(&line.replace("XX", "sé1")), line.replace("XX", "****"));
+        }
+    }
+
+    #[test]
+    fn the_log_has_no_configuration_value() {
+        for line in [
+            "http-request set-header X-A Bearer hunter2",
+            "http-request set-header X-A %[hunter2]",
+            "http-request set-var(txn.a) hunter2",
+            "http-request deny if { src hunter2 }",
+            "http-request deny unless { path -m reg (hunter2 }",
+            "http-request set-header X-A b \"$SECRET\"",
+            "http-request set-header X-A \"hunter2",
+            "stats auth me: hunter2",
+            "timeout client hunter2",
+            "server s 127.0.0.1:80 hunter2",
+            "hunter2",
+        ] {
+            let text = format!("listen web\n mode http\n bind :80\n {line}\n");
+            let world =
+                crate::Memory::new().with("/h.cfg", text).with_variable("SECRET", "hunter2");
+            let loaded = crate::load(&["/h.cfg".into()], &crate::Options::default(), &world);
+            let logged = loaded.public_lines(1);
+            assert!(logged.contains("[/h.cfg:4]") && !logged.contains("hunter2"), "{logged}");
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! Where the keywords of keepalived.conf take a password.
+
+use std::ops::Range;
+
+/// The password of a line. The keyword may follow a condition, a brace or a comment sign.
+pub(super) fn of(line: &str) -> Option<Range<usize>> {
+    let position = |part: &str| part.as_ptr().addr() - line.as_ptr().addr();
+    let mut words = line.split_ascii_whitespace();
+    let start = loop {
+        let keyword = words.next()?.trim_start_matches(['#', '!', '{']);
+        let mut arguments = words.clone();
+        break match (keyword, arguments.next()?, arguments.next()) {
+            ("auth_pass" | "password", password, _) | ("smtp_login", _, Some(password)) => {
+                position(password)
+            }
+            // In `SSL` it has no number, and names a file.
+            ("key", id, Some(key)) if id.parse::<u8>().is_ok() && !key.starts_with("file:") => {
+                position(key)
+            }
+            // Services take their token in the path or the query.
+            ("webhook", url, _) => {
+                let host = url.find("://")? + "://".len();
+                let end = host + url[host..].find(['/', '?', '@'])?;
+                position(url) + if url[end..].starts_with('@') { host } else { end + 1 }
+            }
+            _ => continue,
+        };
+    };
+    Some(start..start + length(&line[start..]))
+}
+
+/// How far the password at the start of `rest` goes: to a comment that stands apart, or to the end of the
+/// block. A comment sign within or before the first word may be meant as part of the password, and so may
+/// further words.
+fn length(rest: &str) -> usize {
+    let (mut quoted, mut escaped, mut apart) = (false, false, false);
+    let first = rest.len() - rest.trim_start().len();
+    for (at, c) in rest.char_indices().skip_while(|(at, _)| *at < first) {
+        if !quoted && apart && matches!(c, '#' | '!' | '}') {
+            return at;
+        }
+        quoted ^= c == '"' && !escaped;
+        escaped = c == '\\' && !escaped;
+        apart = c.is_whitespace();
+    }
+    rest.len()
+}

@@ -1,0 +1,146 @@
+//! Free text is never published: script output, script arguments and configuration values reach only root on the unix
+//! socket.
+
+use std::io::Read as _;
+use std::net::TcpStream;
+
+use lab::journal::wait_until;
+use nix::sys::signal::Signal;
+
+use crate::Test;
+use crate::api::{READ_TOKEN as TOKEN, exchange};
+use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Reaped, Stage, send, text};
+
+pub(crate) const TESTS: &[Test] = &[
+    ("output_and_arguments_of_scripts_reach_only_root", scripts),
+    ("values_of_a_reloaded_keepalived_conf_reach_only_root", keepalived_conf),
+    ("values_of_a_reloaded_haproxy_cfg_are_not_published", haproxy_cfg),
+    ("free_text_in_old_journals_is_not_served", old_journal),
+];
+
+/// What every secret of these tests contains.
+const SECRET: &str = "Plum7";
+
+const API: &str = "global_defs {\n api_listen 9112\n api_token /run/token\n script_user root\n}\n";
+
+fn start(stage: &mut Stage, config: &str) {
+    stage.write("/run/token", TOKEN);
+    stage.lab.node(1).command("chmod 600 /run/token").expect("a mode");
+    stage.start(&format!("{API}{config}"));
+}
+
+/// The body of the response to a request over TCP, with the token that allows most.
+fn over_tcp(stage: &Stage, request: &str) -> String {
+    let stream = stage.lab.node(1).run(|| TcpStream::connect(("127.0.0.1", 9112)));
+    let headers = format!("Connection: close\r\nAuthorization: Bearer {TOKEN}\r\n");
+    exchange(stream.expect("a port"), &format!("{request} HTTP/1.1\r\n{headers}\r\n")).1
+}
+
+fn as_root(stage: &Stage, words: &[&str]) -> String {
+    let output = stage.run("standfast", words);
+    text(&output.stdout) + &text(&output.stderr)
+}
+
+#[track_caller]
+fn assert_not_served(stage: &Stage) {
+    let paths = "/ /metrics /v1/status /v1/status/private /v1/explain?name=A /v1/history /v1/timeline \
+                 /v1/journal /v1/node /v1/nodes /v1/health /v1/configuration";
+    for path in paths.split(' ') {
+        let body = over_tcp(stage, &format!("GET {path}"));
+        assert!(!body.contains(SECRET), "{path}: {body}");
+    }
+}
+
+/// Waits for this text in a journal, and then looks for secrets everywhere.
+#[track_caller]
+fn assert_not_published(stage: &Stage, role: &str, last: &str) {
+    let read = || stage.lab.read(1, &format!("/run/lib/{role}.journal"));
+    let journal = wait_until(LIMIT, || Some(read()).filter(|it| it.contains(last)));
+    let journal = journal.unwrap_or_else(|| panic!("no {last:?} in {}", read()));
+    assert!(!journal.contains(SECRET), "{journal}");
+    assert_eq!(stage.lines(SECRET), 0);
+    assert_not_served(stage);
+}
+
+fn scripts(stage: &mut Stage) {
+    let check =
+        "vrrp_script c {\n script \"/bin/sh -c 'echo Plum7output; exit 3'\"\n weight -5\n}\n";
+    let lines = "track_script {\n c\n }\n notify_master \"/bin/false Plum7a $Plum7b\"\n \
+                 notify_backup /bin/true Plum7user\n notify_fault \"A=Plum7c true\"\n priority";
+    let servers = "virtual_server 198.51.100.100 80 {\n lb_kind NAT\n real_server 127.0.0.1 81 {\n \
+                   notify_down \"/bin/true Plum7d\"\n MISC_CHECK {\n misc_path \"/bin/false Plum7e\"\n }\n \
+                   HTTP_GET {\n url {\n path /Plum7f\n }\n }\n }\n}\n";
+    start(stage, &format!("{check}{}{servers}", CONFIG.replace("priority", lines)));
+    assert_not_published(stage, "failover", "VRRP_Script(c) failed (exited with status 3");
+    assert!(over_tcp(stage, "GET /v1/status").contains(r#"["script_master","/bin/false"]"#));
+    let explained = as_root(stage, &["explain", "A"]);
+    assert!(explained.contains("Plum7output"), "{explained}");
+    assert!(!as_root(stage, &["status", "--json"]).contains(SECRET));
+}
+
+fn keepalived_conf(stage: &mut Stage) {
+    start(stage, CONFIG);
+    let with = |line: &str| {
+        stage.write(CONFIG_PATH, &format!("{API}{}", CONFIG.replace("priority 200", line)));
+    };
+    with("notify_stop \"/bin/true Plum7a\"");
+    let done = as_root(stage, &["reload"]);
+    assert!(done.contains("+    notify_stop \"/bin/true Plum7a\"\n"), "{done}");
+    assert_not_published(stage, "failover", "+keepalived.conf:10 notify_stop");
+
+    with("priority Plum7b");
+    let refused = as_root(stage, &["reload"]);
+    assert!(refused.split_once("refused").is_some_and(|it| it.1.contains("Plum7b")), "{refused}");
+    let refused = over_tcp(stage, "POST /v1/reload");
+    assert!(refused.contains("+keepalived.conf:10 priority"), "{refused}");
+    assert!(refused.contains("Line 10) ") && !refused.contains(SECRET), "{refused}");
+    assert_not_published(stage, "failover", "reload-refused");
+}
+
+fn haproxy_cfg(stage: &mut Stage) {
+    start(stage, CONFIG);
+    let with = |lines: &str| {
+        let text = format!("global\n nbthread 1\nlisten web\n mode http\n bind :80\n{lines}");
+        stage.write("/run/haproxy.cfg", &text);
+    };
+    with("");
+    let mut proxy = Reaped(stage.spawn("haproxy", &["-W", "-f", "/run/haproxy.cfg"], &[]));
+    let pid = proxy.0.id().cast_signed();
+    let wait_status = |part| {
+        let has_it = || over_tcp(stage, "GET /v1/status").contains(part).then_some(());
+        wait_until(LIMIT, has_it).unwrap_or_else(|| panic!("no {part} in the status"));
+    };
+    wait_status("\"web\"");
+    with(
+        " http-request set-header X-A Plum7a\n option httpchk GET /Plum7b\n server a 127.0.0.1:81 check\n",
+    );
+    send(pid, Signal::SIGUSR2);
+    wait_status("\"DOWN\"");
+    assert_not_published(stage, "proxy", "+haproxy.cfg:6 http-request; +haproxy.cfg:7 option");
+
+    let explained = as_root(stage, &["explain", "web/a"]);
+    assert!(explained.contains("http://127.0.0.1:81/Plum7b"), "{explained}");
+
+    with(" http-request set-header X-A Bearer Plum7c\n");
+    send(pid, Signal::SIGUSR2);
+    wait_status("haproxy.cfg:6");
+    assert_not_published(stage, "proxy", "reload-refused");
+    let checked = stage.run("haproxy", &["-c", "-f", "/run/haproxy.cfg"]);
+    assert!(text(&checked.stderr).contains("Plum7c"));
+
+    send(pid, Signal::SIGTERM);
+    wait_until(LIMIT, || proxy.0.try_wait().ok().flatten()).expect("it stops");
+    let mut log = String::new();
+    proxy.0.stderr.take().expect("a pipe").read_to_string(&mut log).expect("its log");
+    assert!(log.contains("parsing [/run/haproxy.cfg:6]") && !log.contains(SECRET), "{log}");
+}
+
+fn old_journal(stage: &mut Stage) {
+    start(stage, CONFIG);
+    let event = r#"{"seq":1,"time":5,"severity":"info","kind":"reloaded","message":"it is in force: +Plum7"}"#;
+    let entry =
+        format!(r#"{{"number":1,"node":"a","role":"proxy","boot":"b","up":5,"event":{event}}}"#);
+    stage.write("/run/lib/proxy.journal", &(entry + "\n"));
+    assert!(over_tcp(stage, "GET /v1/journal").contains(r#""it is in force""#));
+    assert_not_served(stage);
+}
