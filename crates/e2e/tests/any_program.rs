@@ -1,0 +1,72 @@
+//! The laboratory runs any program that can be described as a [`Subject`]: here nginx, which a client
+//! on another machine asks for a page.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use lab::subject::{Ready, Subject};
+use lab::{Lab, LabError, Plan};
+use libtest_mimic::{Arguments, Trial};
+use nix::sys::signal::Signal;
+
+/// Nothing takes longer on a busy machine.
+const LIMIT: Duration = Duration::from_secs(20);
+
+fn main() -> ExitCode {
+    if let Err(error) = lab::enter() {
+        eprintln!("any_program: {error}");
+        return ExitCode::FAILURE;
+    }
+    let page = || serve_a_page().map_err(|error| error.to_string().into());
+    let trials = vec![Trial::test("nginx_serves_a_page_to_another_machine", page)];
+    libtest_mimic::run(&Arguments::from_args(), trials).exit_code()
+}
+
+fn serve_a_page() -> Result<(), LabError> {
+    let nginx = Subject {
+        arguments: ["-e", "stderr", "-p", "/tmp", "-c", "/run/nginx.conf"].map(Into::into).to_vec(),
+        stop: Signal::SIGQUIT,
+        ..Subject::new("nginx", "/usr/sbin/nginx")
+    };
+    let answering = Subject { ready: Ready::Answer(([127, 0, 0, 1], 80).into()), ..nginx.clone() };
+    let mut lab = Lab::build_for(Plan { nodes: 2, links: 1 }, &[&nginx])?;
+    for (number, subject) in [(1, &nginx), (2, &answering)] {
+        lab.start(number, subject, &config("first"))?;
+        lab.daemon(number).wait_ready(lab.node(number), LIMIT)?;
+        assert_eq!(page(&lab, number)?, "first");
+
+        lab.write(number, &subject.config, &config("second"))?;
+        lab.daemon(number).reload();
+        let changed = || (page(&lab, number).ok()? == "second").then_some(());
+        assert!(lab::journal::wait_until(LIMIT, changed).is_some(), "{}", lab.story());
+
+        let (status, _) = lab.daemon(number).stop(LIMIT).expect("ends when asked");
+        assert!(status.success(), "{status}");
+    }
+    lab.start(1, &nginx, "nonsense;")?;
+    let ended = lab.daemon(1).wait_ready(lab.node(1), LIMIT);
+    assert!(
+        matches!(&ended, Err(LabError::Ended { log, .. }) if log.contains("nonsense")),
+        "{ended:?}"
+    );
+    Ok(())
+}
+
+/// What the client is told by machine `number`.
+fn page(lab: &Lab, number: usize) -> Result<String, LabError> {
+    let get = format!(
+        "exec 3<>/dev/tcp/198.51.100.{number}/80; printf 'GET / HTTP/1.0\\r\\n\\r\\n' >&3; tail -n1 <&3"
+    );
+    lab.client().feed(&["bash", "-c", &get], "")
+}
+
+/// Everything that nginx writes is in `/tmp`, and it needs no other user.
+fn config(page: &str) -> String {
+    let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
+        .map(|what| format!("{what}_temp_path /tmp/{what};"))
+        .concat();
+    format!(
+        "daemon off; user root; pid /run/nginx.pid; events {{}}\n\
+         http {{ access_log off; {temporary} server {{ listen 80; return 200 {page}; }} }}\n"
+    )
+}

@@ -1,0 +1,238 @@
+//! What the soak has done so far, and the file and the kernel's table that follow from it.
+
+use lab::farm::VIP;
+
+use crate::cases::{real, server};
+use crate::dice::Dice;
+use crate::play::GLOBAL;
+
+/// Machines that serve; one more is the sorry server.
+pub(super) const MACHINES: usize = 3;
+
+/// Virtual servers that change; they have the ports from 81 on.
+pub(super) const SERVICES: usize = 3;
+
+/// The port of the virtual server that no step touches, and of its real server.
+pub(super) const STEADY: u16 = 7;
+
+/// How the web server of a machine is.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Health {
+    Good,
+    /// It answers with 503.
+    Sick,
+    /// Its port is closed.
+    Dead,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Check {
+    None,
+    Tcp,
+    Http,
+}
+
+/// What an operator has said of a real server.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Order {
+    Disable,
+    Weight(usize),
+}
+
+/// A `real_server` block.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Member {
+    weight: usize,
+    check: Check,
+    pub(super) order: Option<Order>,
+}
+
+impl Member {
+    fn any(dice: &mut Dice) -> Self {
+        let check = dice.pick(&[Check::None, Check::Tcp, Check::Http, Check::Http]);
+        Self { weight: 1 + dice.below(3), check, order: None }
+    }
+
+    fn is_up(self, health: Health) -> bool {
+        match self.check {
+            Check::None => true,
+            Check::Tcp => health != Health::Dead,
+            Check::Http => health == Health::Good,
+        }
+    }
+
+    fn text(self, machine: usize) -> String {
+        let timing = "connect_timeout 10\n retry 0\n warmup 0";
+        let check = match self.check {
+            Check::None => String::new(),
+            Check::Tcp => format!("TCP_CHECK {{\n {timing}\n }}"),
+            Check::Http => format!("HTTP_GET {{\n url {{\n path /\n }}\n {timing}\n }}"),
+        };
+        real(&format!("{} 80", address(machine)), &format!("weight {}\n {check}", self.weight))
+    }
+}
+
+/// A `virtual_server` block.
+#[derive(Clone, Debug)]
+pub(super) struct Service {
+    scheduler: &'static str,
+    quorum: usize,
+    sorry: bool,
+    inhibit: bool,
+    alpha: bool,
+    /// By machine; never none at all.
+    pub(super) members: [Option<Member>; MACHINES],
+}
+
+impl Service {
+    fn any(dice: &mut Dice) -> Self {
+        Self {
+            scheduler: dice.pick(&["rr", "wrr", "lc", "wlc"]),
+            quorum: 1 + dice.below(5),
+            sorry: dice.pick(&[false, true]),
+            inhibit: dice.pick(&[false, true]),
+            alpha: dice.pick(&[false, true]),
+            members: std::array::from_fn(|_| Some(Member::any(dice))),
+        }
+    }
+
+    fn edit(&mut self, dice: &mut Dice) {
+        let other = Self::any(dice);
+        let machine = dice.below(MACHINES);
+        let count = self.members.iter().flatten().count();
+        match (dice.below(9), &mut self.members[machine]) {
+            (0, _) => self.scheduler = other.scheduler,
+            (1, _) => self.quorum = other.quorum,
+            (2, _) => self.sorry = !self.sorry,
+            (3, _) => self.inhibit = !self.inhibit,
+            (4, _) => self.alpha = !self.alpha,
+            (5, place @ Some(_)) if count > 1 => *place = None,
+            (_, place) => *place = Some(Member::any(dice)),
+        }
+    }
+
+    fn present(&self) -> impl Iterator<Item = (usize, Member)> {
+        self.members.iter().enumerate().filter_map(|(machine, member)| Some((machine, (*member)?)))
+    }
+
+    fn text(&self, port: usize) -> String {
+        let Self { scheduler, quorum, .. } = self;
+        let mut settings = format!(
+            "delay_loop 1\n lb_algo {scheduler}\n lb_kind NAT\n protocol TCP\n quorum {quorum}\n"
+        );
+        let sorry = format!("sorry_server {} 80\n", address(MACHINES));
+        for (wanted, line) in
+            [(self.sorry, &*sorry), (self.inhibit, "inhibit_on_failure\n"), (self.alpha, "alpha\n")]
+        {
+            if wanted {
+                settings += line;
+            }
+        }
+        let reals: String = self.present().map(|(machine, member)| member.text(machine)).collect();
+        server(&format!("{VIP} {port}"), &settings, &reals)
+    }
+
+    /// Machines and their weights in the kernel.
+    pub(super) fn destinations(&self, health: &[Health]) -> Vec<(usize, usize)> {
+        let weight = |machine: usize, member: Member| {
+            let serves = member.is_up(health[machine]) && member.order != Some(Order::Disable);
+            serves.then_some(match member.order {
+                Some(Order::Weight(weight)) => weight,
+                _ => member.weight,
+            })
+        };
+        let sum: usize =
+            self.present().filter_map(|(machine, member)| weight(machine, member)).sum();
+        // A quorum that all real servers together cannot reach is lowered.
+        let total: usize = self.present().map(|(_, member)| member.weight).sum();
+        let is_sorry = self.sorry && sum < self.quorum.min(total.max(1));
+        let members = self.present().filter_map(|(machine, member)| {
+            let serving = weight(machine, member).filter(|_| !is_sorry);
+            Some((machine, serving.or(self.inhibit.then_some(0))?))
+        });
+        members.chain(is_sorry.then_some((MACHINES, 1))).collect()
+    }
+}
+
+/// The file and the servers.
+#[derive(Debug)]
+pub(super) struct Model {
+    pub(super) services: [Option<Service>; SERVICES],
+    /// By machine, with the sorry server's.
+    pub(super) health: [Health; MACHINES + 1],
+}
+
+impl Model {
+    pub(super) fn any(dice: &mut Dice) -> Self {
+        let services = std::array::from_fn(|_| Some(Service::any(dice)));
+        Self { services, health: [Health::Good; MACHINES + 1] }
+    }
+
+    /// Changes up to three things of the file.
+    pub(super) fn edit(&mut self, dice: &mut Dice) {
+        let before = self.services.clone();
+        for _ in 0..=dice.below(3) {
+            match &mut self.services[dice.below(SERVICES)] {
+                place @ None => *place = Some(Service::any(dice)),
+                place if dice.below(12) == 0 => *place = None,
+                Some(service) => service.edit(dice),
+            }
+        }
+        // A server that is in both files keeps its order.
+        for (before, now) in before.iter().zip(&mut self.services) {
+            let (Some(before), Some(now)) = (before, now) else { continue };
+            for (before, now) in before.members.iter().zip(&mut now.members) {
+                if let (Some(before), Some(now)) = (before, now) {
+                    now.order = before.order;
+                }
+            }
+        }
+    }
+
+    /// Orders end with the daemon.
+    pub(super) fn forget_orders(&mut self) {
+        let members = self.services.iter_mut().flatten().flat_map(|it| &mut it.members);
+        members.flatten().for_each(|member| member.order = None);
+    }
+
+    /// The virtual servers that are in the file, with their ports.
+    pub(super) fn present(&self) -> impl Iterator<Item = (usize, &Service)> {
+        let all = self.services.iter().enumerate();
+        all.filter_map(|(place, service)| Some((port(place), service.as_ref()?)))
+    }
+
+    /// `version` is the weight of the steady server, so that the table tells which file was read.
+    pub(super) fn text(&self, version: usize) -> String {
+        let steady = real(&format!("{} {STEADY}", address(0)), &format!("weight {version}"));
+        let steady =
+            server(&format!("{VIP} {STEADY}"), "lb_algo rr\n lb_kind NAT\n protocol TCP", &steady);
+        let others: String = self.present().map(|(port, service)| service.text(port)).collect();
+        format!("{GLOBAL}{others}{steady}")
+    }
+
+    /// As `ipvsadm -Sn` has it, sorted.
+    pub(super) fn table(&self, version: usize) -> Vec<String> {
+        let mut lines = vec![
+            format!("-A -t {VIP}:{STEADY} -s rr"),
+            format!("-a -t {VIP}:{STEADY} -r {}:{STEADY} -m -w {version}", address(0)),
+        ];
+        for (port, service) in self.present() {
+            lines.push(format!("-A -t {VIP}:{port} -s {}", service.scheduler));
+            for (machine, weight) in service.destinations(&self.health) {
+                lines.push(format!("-a -t {VIP}:{port} -r {}:80 -m -w {weight}", address(machine)));
+            }
+        }
+        lines.sort();
+        lines
+    }
+}
+
+/// The address of a machine, from 0.
+pub(super) fn address(machine: usize) -> String {
+    format!("203.0.113.{}", 11 + machine)
+}
+
+/// The port of a virtual server, from 0.
+pub(super) fn port(service: usize) -> usize {
+    81 + service
+}

@@ -1,0 +1,395 @@
+//! BFD with Keepalived and with FRR's bfdd: sessions come up, timers agree, and a path that is cut
+//! moves the address.
+
+use std::error::Error;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use lab::journal::wait_until;
+use lab::packet::{Bfd, Packet};
+use lab::subject::{Ready, Subject};
+use lab::{Lab, Plan, heartbeat, rootless};
+use libtest_mimic::{Arguments, Failed, Trial};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+/// Nothing takes longer on a busy machine.
+const LIMIT: Duration = Duration::from_secs(15);
+const VIP: [u8; 4] = [198, 51, 100, 100];
+/// States in packets.
+const ADMIN_DOWN: u8 = 0;
+const UP: u8 = 3;
+
+type Outcome = Result<(), Box<dyn Error>>;
+
+fn main() -> ExitCode {
+    if let Err(error) = lab::enter() {
+        eprintln!("bfd: {error}");
+        return ExitCode::FAILURE;
+    }
+    let (Some(standfast), Some(keepalived)) = (Subject::standfast(), Subject::keepalived()) else {
+        eprintln!("bfd: Standfast or Keepalived is missing; `make deps` installs Keepalived");
+        return ExitCode::FAILURE;
+    };
+    heartbeat::start();
+    let mut trials = Vec::new();
+    for other in [standfast.clone(), keepalived.clone(), frr()] {
+        let (ours, name) = (standfast.clone(), format!("session_with_{other}"));
+        // It changes to a user of its own.
+        let impossible = other.name == "bfdd" && rootless();
+        trials.push(trial(name, move || agree(&ours, &other)).with_ignored_flag(impossible));
+    }
+    for first in [keepalived.clone(), standfast.clone()] {
+        let (second, name) = (keepalived.clone(), format!("cut_path_with_{first}"));
+        trials.push(trial(name, move || cut(&first, &second)));
+    }
+    let ours = standfast.clone();
+    trials.push(trial("reload_changes_the_source".to_owned(), move || change_source(&ours)));
+    let ours = standfast.clone();
+    trials.push(trial("standstill_costs_a_weight".to_owned(), move || stand_still(&ours)));
+    let ours = standfast.clone();
+    trials.push(trial("many_sessions".to_owned(), move || read_many(&ours)));
+    let ours = standfast.clone();
+    trials.push(trial("many_addresses".to_owned(), move || take_many(&ours)));
+    let ours = standfast.clone();
+    trials.push(trial("many_instances".to_owned(), move || change_many(&ours)));
+    trials.push(trial("reload_replaces_vmacs".to_owned(), move || replace_vmacs(&standfast)));
+    let mut arguments = Arguments::from_args();
+    // 30 ms are little when others work beside.
+    arguments.test_threads.get_or_insert(1);
+    libtest_mimic::run(&arguments, trials).exit_code()
+}
+
+/// Sessions that live for 30 ms end when the machine stands still: then a failure says nothing, and
+/// the play begins again, a few times at most.
+fn trial(name: String, play: impl Fn() -> Outcome + Send + 'static) -> Trial {
+    Trial::test(name, move || {
+        let mut outcome = Ok(());
+        for _ in 0..4 {
+            let begin = Instant::now();
+            outcome = play().map_err(|error| Failed::from(error.to_string()));
+            if outcome.is_ok() || heartbeat::stalled(begin).is_zero() {
+                break;
+            }
+        }
+        outcome
+    })
+}
+
+/// FRR's bfdd without the other daemons, which it does not need here.
+fn frr() -> Subject {
+    let arguments = "-f /run/bfdd.conf -i /run/bfdd.pid --vty_socket /run --bfdctl /run/bfdd.sock \
+                     -z /run/zserv.api -P 0 --log stdout";
+    Subject {
+        arguments: arguments.split_whitespace().map(str::to_owned).collect(),
+        ready: Ready::File("/run/bfdd.pid".to_owned()),
+        ..Subject::new("bfdd", "/usr/lib/frr/bfdd")
+    }
+}
+
+/// A session of machine `number` with the other one over the second link: 10 ms, three times.
+fn session(subject: &Subject, number: usize) -> String {
+    let other = 3 - number;
+    if subject.name == "bfdd" {
+        return format!(
+            "bfd\n peer 203.0.113.{other} local-address 203.0.113.{number}\n  \
+             detect-multiplier 3\n  receive-interval 10\n  transmit-interval 10\n  no shutdown\n"
+        );
+    }
+    format!(
+        "bfd_instance path {{\n  neighbor_ip 203.0.113.{other}\n  source_ip 203.0.113.{number}\n  \
+         min_rx 10\n  min_tx 10\n  multiplier 3\n}}\n"
+    )
+}
+
+/// A virtual router on the first link.
+fn router(priority: u8, tracks: &str) -> String {
+    format!(
+        "vrrp_instance A {{\n  interface eth0\n  version 3\n  virtual_router_id 51\n  \
+         priority {priority}\n  advert_int 0.2\n  virtual_ipaddress {{\n    198.51.100.100\n  }}\n  \
+         {tracks}\n}}\n"
+    )
+}
+
+/// When machine `number` sent its last BFD packet that `wanted` accepts.
+fn last(lab: &Lab, number: usize, wanted: impl Fn(&Bfd) -> bool) -> Option<Duration> {
+    let name = lab.node(number).name();
+    lab.frames().look(|frames| {
+        let mut latest = frames.iter().rev().filter(|it| it.node == name);
+        latest.find(|it| matches!(&it.packet, Packet::Bfd(bfd) if wanted(bfd))).map(|it| it.at)
+    })
+}
+
+/// Waits until both say that the session is up, with the fast timers.
+fn both_up(lab: &Lab, since: Duration) -> Outcome {
+    let fast = |bfd: &Bfd| (bfd.state, bfd.min_tx, bfd.multiplier) == (UP, 10_000, 3);
+    for number in [1, 2] {
+        let up = || last(lab, number, fast).filter(|at| *at >= since);
+        wait_until(LIMIT, up).ok_or_else(|| format!("n{number} is not up\n{}", lab.story()))?;
+    }
+    Ok(())
+}
+
+fn agree(ours: &Subject, other: &Subject) -> Outcome {
+    let mut lab = Lab::build_for(Plan { nodes: 2, links: 2 }, &[ours, other])?;
+    fs::set_permissions(lab.node(2).outside("/run"), Permissions::from_mode(0o777))?;
+    for (number, subject) in [(1, ours), (2, other)] {
+        lab.start(number, subject, &session(subject, number))?;
+    }
+    both_up(&lab, Duration::ZERO)?;
+    let told = |timers: &str| {
+        let status = || lab.node(1).command("/run/lab/standfast status").ok();
+        let found = wait_until(LIMIT, || status()?.contains(timers).then_some(()));
+        found.ok_or_else(|| format!("no {timers:?} in {:?}\n{}", status(), lab.story()))
+    };
+    told("every 10ms, down after 30ms")?;
+    // A reload changes the timers, and the session stays up.
+    let changed = lab.now();
+    lab.write(1, &ours.config, &session(ours, 1).replace(" 10\n", " 20\n"))?;
+    lab.daemon(1).reload();
+    told("every 20ms, down after 60ms")?;
+    if (1..=2).any(|number| last(&lab, number, |bfd| bfd.state != UP) > Some(changed)) {
+        return Err(format!("the reload ended the session\n{}", lab.story()).into());
+    }
+    // Nor does an upgrade end it, for which the neighbour is asked to wait.
+    let upgraded = lab.now();
+    lab.node(1).command("/run/lab/standfast upgrade")?;
+    told("every 20ms, down after 60ms")?;
+    let asked = last(&lab, 1, |bfd| bfd.multiplier == 100) > Some(upgraded);
+    if !asked || last(&lab, 2, |bfd| bfd.state != UP) > Some(upgraded) {
+        return Err(format!("the neighbour has not waited\n{}", lab.story()).into());
+    }
+    let mut multipliers: Vec<_> = lab.frames().look(|frames| {
+        let sent = frames.iter().filter(|it| it.node == lab.node(1).name() && it.at > upgraded);
+        sent.filter_map(|it| match &it.packet {
+            Packet::Bfd(bfd) => Some(bfd.multiplier),
+            _ => None,
+        })
+        .collect()
+    });
+    multipliers.dedup();
+    if multipliers.windows(3).any(|it| matches!(it, [100, 3, 100])) {
+        return Err(format!("the new process ended the wait early\n{}", lab.story()).into());
+    }
+    // After a stop the path has failed for the neighbour, and they find each other again.
+    lab.daemon(1).stop(LIMIT).ok_or("it does not end when asked")?;
+    if last(&lab, 1, |bfd| bfd.state == ADMIN_DOWN).is_some() {
+        return Err(format!("the neighbour counts on a node that is gone\n{}", lab.story()).into());
+    }
+    let again = lab.now();
+    lab.start(1, ours, &session(ours, 1))?;
+    both_up(&lab, again)?;
+    // A session that is taken out of the file says that it ends on purpose.
+    lab.write(1, &ours.config, &router(100, ""))?;
+    lab.daemon(1).reload();
+    let ended = wait_until(LIMIT, || last(&lab, 1, |bfd| bfd.state == ADMIN_DOWN));
+    Ok(ended.map(drop).ok_or_else(|| lab.story())?)
+}
+
+/// For the neighbour it is the same session, and no failure of the path.
+fn change_source(ours: &Subject) -> Outcome {
+    let mut lab = Lab::build_for(Plan { nodes: 2, links: 2 }, &[ours, ours])?;
+    let path = |number| session(ours, number).replace("multiplier 3", "multiplier 200");
+    lab.start(1, ours, &path(1).replace("source_ip 203.0.113.1", ""))?;
+    lab.start(2, ours, &path(2))?;
+    let told = |text, since| lab.daemon(2).wait_line(text, since, LIMIT).ok_or_else(|| lab.story());
+    told("Entering Up state", Duration::ZERO)?;
+    let changed = lab.now();
+    lab.write(1, &ours.config, &path(1))?;
+    lab.daemon(1).reload();
+    told("Entering Down state (the neighbour ended the session on purpose)", changed)?;
+    told("Entering Up state", changed)?;
+    Ok(())
+}
+
+/// The master stands still until its session is down, and with that its priority below the backup's, which has taken
+/// over. It must not depose that one with the priority that it had.
+fn stand_still(ours: &Subject) -> Outcome {
+    let mut lab = Lab::build_for(Plan { nodes: 2, links: 2 }, &[ours, ours])?;
+    for (number, priority, weight) in [(1, 110, -20), (2, 100, -1)] {
+        let path = session(ours, number).replace(" 10\n", " 900\n");
+        let tracks = format!("fast_takeover on\n  track_bfd {{\n    path weight {weight}\n  }}");
+        let router = router(priority, &tracks);
+        let conf = format!("{path}{router}").replace("multiplier 3", "multiplier 2");
+        lab.start(number, ours, &conf.replace("advert_int 0.2", "advert_int 1"))?;
+        let ready = if number == 1 { "Entering MASTER STATE" } else { "is watched by BFD" };
+        lab.daemon(number).wait_line(ready, Duration::ZERO, LIMIT).ok_or_else(|| lab.story())?;
+    }
+    let told = |number, text, since| {
+        lab.daemon(number).wait_line(text, since, LIMIT).ok_or_else(|| lab.story())
+    };
+    let signal_all = |signal| {
+        lab.daemon(1).tree().into_iter().try_for_each(|pid| kill(Pid::from_raw(pid), signal))
+    };
+    told(1, "Entering Up state", Duration::ZERO)?;
+    // Right after a packet of the session, so that adverts are the first to wait.
+    for _ in 0..2 {
+        let since = lab.now();
+        let packet = || last(&lab, 2, |bfd| bfd.min_tx == 900_000).filter(|at| *at > since);
+        wait_until(LIMIT, packet).ok_or_else(|| lab.story())?;
+    }
+    let stopped = lab.now();
+    signal_all(Signal::SIGSTOP)?;
+    let down = told(2, "(path) Entering Down state", stopped);
+    signal_all(Signal::SIGCONT)?;
+    down?;
+    // The first node stays MASTER if its session is back soon; else it yields, and preempts later. Either way its adverts go on
+    // when the second one has yielded: after an interval, not after three.
+    let yielded = told(2, "Entering BACKUP STATE", stopped)?.at;
+    let later = yielded + Duration::from_millis(200);
+    let advert = || lab.adverts(1, later).iter().find(|(_, it)| it.priority > 1).map(|(at, _)| *at);
+    if wait_until(LIMIT, advert).is_none_or(|at| at > later + Duration::from_secs(2)) {
+        return Err(format!("nobody was MASTER\n{}", lab.story()).into());
+    }
+    Ok(())
+}
+
+/// After a standstill no session expires whose packets wait to be read.
+fn read_many(ours: &Subject) -> Outcome {
+    const HOSTS: usize = 12;
+    let mut lab = Lab::build_for(Plan { nodes: 2, links: 2 }, &[ours, ours])?;
+    let address = |number: usize, host: usize| format!("203.0.113.{}", 100 * number + host);
+    for (number, multiplier) in [(1, 100), (2, 3)] {
+        for host in 0..HOSTS {
+            let address = address(number, host);
+            lab.node(number).command(&format!("ip addr add {address}/24 dev eth1"))?;
+        }
+        let path = |it: usize| {
+            let (from, to) = (address(number, it / HOSTS), address(3 - number, it % HOSTS));
+            format!(
+                "bfd_instance path{it} {{\n  neighbor_ip {to}\n  source_ip {from}\n  \
+                 min_rx 300\n  min_tx 300\n  multiplier {multiplier}\n}}\n"
+            )
+        };
+        lab.start(number, ours, &(0..HOSTS * HOSTS).map(path).collect::<String>())?;
+    }
+    for it in 0..HOSTS * HOSTS {
+        let up = format!("(path{it}) Entering Up state");
+        lab.daemon(1).wait_line(&up, Duration::ZERO, LIMIT).ok_or_else(|| lab.story())?;
+    }
+    let speaks_for_a_second = |number| {
+        let end = lab.now() + Duration::from_secs(1);
+        let packet = || last(&lab, number, |_| true).filter(|at| *at > end);
+        wait_until(LIMIT, packet).ok_or_else(|| lab.story())
+    };
+    let signal_all = |signal| {
+        lab.daemon(1).tree().into_iter().try_for_each(|pid| kill(Pid::from_raw(pid), signal))
+    };
+    let stopped = speaks_for_a_second(2)?;
+    signal_all(Signal::SIGSTOP)?;
+    let spoken = speaks_for_a_second(2);
+    signal_all(Signal::SIGCONT)?;
+    spoken?;
+    speaks_for_a_second(1)?;
+    if last(&lab, 1, |bfd| bfd.state != UP) > Some(stopped) {
+        return Err(format!("sessions have expired\n{}", lab.story()).into());
+    }
+    Ok(())
+}
+
+/// The first machine has the address as long as its session is up.
+fn cut(first: &Subject, second: &Subject) -> Outcome {
+    let mut lab = Lab::build_for(Plan { nodes: 2, links: 2 }, &[first, second])?;
+    let tracks = "track_bfd {\n    path\n  }";
+    // So that the time is the programs' and not that of others who want the processor.
+    let head = "global_defs {\n  vrrp_rt_priority 50\n  bfd_rt_priority 50\n}\n";
+    let conf =
+        |subject, number, router: &str| format!("{head}{}{router}", session(subject, number));
+    lab.start(1, first, &conf(first, 1, &router(254, tracks)))?;
+    lab.start(2, second, &conf(second, 2, &router(253, "")))?;
+    both_up(&lab, Duration::ZERO)?;
+    let vip = VIP.into();
+    // The second machine has heard the first one, or else its own time would decide.
+    let heard = || {
+        lab.adverts(1, Duration::ZERO).iter().filter(|(_, it)| it.priority == 254).nth(9).map(drop)
+    };
+    wait_until(LIMIT, heard).ok_or_else(|| lab.story())?;
+    // Nothing comes from the second machine any more, while the first one keeps its carrier.
+    let cut = lab.pull(2, 1)?;
+    let farewell = lab.wait_advert(1, cut, LIMIT, |it| it.priority == 0);
+    let (farewell, _) = farewell.ok_or_else(|| lab.story())?;
+    let taken = lab.wait_address(2, vip, true, cut, LIMIT).ok_or_else(|| lab.story())?;
+    let silent = last(&lab, 2, |_| true).ok_or("no packet before the cut")?;
+    println!(
+        "{first}: the address is given up {:.1?} after the last packet, and taken over after {:.1?}",
+        farewell - silent,
+        taken - silent,
+    );
+    let early = Duration::from_millis(28);
+    if farewell - silent < early || taken - silent > Duration::from_secs(1) {
+        return Err(lab.story().into());
+    }
+    Ok(())
+}
+
+/// The kernel takes longer to remove the interfaces than a backup waits for a master that it watches, and longer
+/// than the neighbour of a `bfd_instance` waits.
+fn replace_vmacs(ours: &Subject) -> Outcome {
+    let mut lab = Lab::build_for(Plan { nodes: 2, links: 2 }, &[ours, ours])?;
+    let watched = |priority| router(priority, "fast_takeover on").replace("int 0.2", "int 0.4");
+    let path = |number| session(ours, number).replace("multiplier 3", "multiplier 10");
+    let with_vmacs = |name: &str| {
+        let other = |vrid: u8| {
+            format!(
+                "vrrp_instance I{vrid} {{\n  interface eth1\n  virtual_router_id {vrid}\n  \
+                 use_vmac {name}{vrid}\n  virtual_ipaddress {{\n    203.0.113.{vrid}\n  }}\n}}\n"
+            )
+        };
+        (101..=120).map(other).fold(path(1) + &watched(200), |all, it| all + &it)
+    };
+    lab.start(1, ours, &with_vmacs("old"))?;
+    lab.wait_address(1, VIP.into(), true, Duration::ZERO, LIMIT).ok_or_else(|| lab.story())?;
+    lab.start(2, ours, &(path(2) + &watched(100)))?;
+    let explained = || lab.node(2).command("/run/lab/standfast explain A").ok();
+    wait_until(LIMIT, || explained()?.contains("BFD misses it").then_some(()))
+        .ok_or_else(|| lab.story())?;
+    let of_file = |bfd: &Bfd| bfd.multiplier == 10;
+    wait_until(LIMIT, || last(&lab, 1, |bfd| of_file(bfd) && bfd.state == UP))
+        .ok_or_else(|| lab.story())?;
+    let changed = lab.now();
+    lab.write(1, &ours.config, &with_vmacs("new"))?;
+    lab.node(1).command("/run/lab/standfast reload")?;
+    if !lab.adverts(2, changed).is_empty() {
+        return Err(format!("the backup has missed its master\n{}", lab.story()).into());
+    }
+    let done = lab.now();
+    wait_until(LIMIT, || last(&lab, 1, of_file).filter(|at| *at > done))
+        .ok_or_else(|| lab.story())?;
+    if last(&lab, 2, |bfd| of_file(bfd) && bfd.state != UP) > Some(changed) {
+        return Err(format!("the reload ended the session\n{}", lab.story()).into());
+    }
+    Ok(())
+}
+
+/// A new MASTER that lost its session over its addresses would enter FAULT, again and again.
+fn take_many(ours: &Subject) -> Outcome {
+    let addresses: Vec<_> = (1..=40).map(|it| format!("2001:db8:5::{it}")).collect();
+    let addresses = addresses.join("\n");
+    let lines = format!("track_bfd {{\npath\n}}\nvirtual_ipaddress_excluded {{\n{addresses}\n}}");
+    asks_to_wait(ours, &router(100, &lines))
+}
+
+/// So would many instances that change their state together, with few addresses.
+fn change_many(ours: &Subject) -> Outcome {
+    let instance = |number: u8| {
+        router(100, "track_bfd {\npath\n}")
+            .replace("instance A", &format!("instance A{number}"))
+            .replace("id 51", &format!("id {number}"))
+            .replace("100.100", &format!("100.{number}"))
+    };
+    asks_to_wait(ours, &(100..170).map(instance).collect::<String>())
+}
+
+/// When the session that these routers track has come up, the multiplier is higher for a moment.
+fn asks_to_wait(ours: &Subject, routers: &str) -> Outcome {
+    let mut lab = Lab::build_for(Plan { nodes: 2, links: 2 }, &[ours, ours])?;
+    let path = |number| session(ours, number).replace("multiplier 3", "multiplier 100");
+    lab.start(1, ours, &(path(1) + routers))?;
+    lab.start(2, ours, &path(2))?;
+    let asked = wait_until(LIMIT, || last(&lab, 1, |bfd| bfd.multiplier == 200))
+        .ok_or_else(|| format!("the neighbour was not asked to wait\n{}", lab.story()))?;
+    let usual = || last(&lab, 1, |bfd| bfd.multiplier == 100).filter(|at| *at > asked);
+    Ok(wait_until(LIMIT, usual).map(drop).ok_or_else(|| lab.story())?)
+}

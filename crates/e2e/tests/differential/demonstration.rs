@@ -1,0 +1,47 @@
+//! The demonstration itself: it must end, fit a terminal, and tell what happened.
+
+use std::time::Instant;
+
+use lab::demo;
+
+use crate::Scenario;
+use crate::differences::{Difference, shows};
+use crate::stage::{Stage, s};
+
+pub(crate) const SCENARIOS: &[Scenario] = &[Scenario::new("tells_a_failover", tells).scripts()];
+
+fn tells(stage: &mut Stage) {
+    let begin = Instant::now();
+    let mut text = Vec::new();
+    let report = demo::run(&stage.first, &stage.second, &mut text).expect("the demonstration");
+    assert!(begin.elapsed() < s(60.0), "took {:?}", begin.elapsed());
+    let text = String::from_utf8(text).expect("text");
+    for line in text.lines() {
+        assert!(line.chars().count() <= 80, "wider than a terminal: {line}");
+    }
+    for words in [
+        "The cable of n1 is pulled",
+        "The whole proxy on n1 is killed",
+        "planned",
+        "Who is master now, and why?",
+    ] {
+        assert!(text.contains(words), "does not tell of {words:?}:\n{text}");
+    }
+    // Version 2, one second, priority 100: between two and four intervals, and the skew.
+    let cable = report.cable.silent;
+    let (least, most) = if stage.watches() { (s(0.0), s(2.0)) } else { (s(2.0), s(6.0)) };
+    assert!(cable > least && cable < most, "{report:?}");
+    assert!(report.comeback.silent < s(0.5), "{report:?}");
+    let stop = report.stop.silent;
+    if shows(&stage.first, Difference::MakesBeforeBreak) {
+        assert!(stop < s(0.3), "{report:?}");
+    } else {
+        assert!(stop > s(0.3) && stop < s(3.0), "{report:?}");
+    }
+    // A web server that dies takes the page along that it was asked for, and no other; a reload costs none. A proxy that
+    // dies costs a second or two.
+    assert!(report.server.failed <= 1, "{report:?}");
+    assert_eq!(report.reload.failed, 0, "{report:?}");
+    assert!(report.worker.is_none_or(|it| it.without < s(1.5)), "{report:?}");
+    assert!(report.proxy.without < s(5.0), "{report:?}");
+}

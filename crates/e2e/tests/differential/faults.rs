@@ -1,0 +1,444 @@
+//! What breaks: cables, silent networks, processes, addresses that somebody else removes.
+
+use lab::journal::wait_until;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use crate::Scenario;
+use crate::conf::{Conf, VIP, VIP6};
+use crate::differences::{Difference, shows};
+use crate::packets::announced;
+use crate::stage::{Stage, ip, s, took};
+
+/// The hooks for both directions.
+const BOTH: &[&str] = &["input", "output"];
+/// All that firewalld lets pass while it reloads.
+const ESTABLISHED: &str = "ct state established,related accept";
+/// Rules that come just too late for a BFD session: of that, only what follows its loss passes (a state other than Up).
+const JUST_TOO_LATE: &str = "iif lo accept; udp dport 8784 @th,72,2 != 3 accept";
+
+pub(crate) const SCENARIOS: &[Scenario] = &[
+    Scenario::new("cable_pulled_and_back", |stage| cable(stage, &Conf::v3(), VIP)),
+    Scenario::new("cable_pulled_and_back_ipv6", |stage| cable(stage, &Conf::v3_ipv6(), VIP6)),
+    Scenario::new("cable_pulled_with_the_usual_file", usual_file),
+    Scenario::new("cable_pulled_with_fast_takeover", fast_takeover),
+    Scenario::new("firewalld_reloads_on_the_master", |stage| {
+        filter_closes(stage, 1, BOTH, ESTABLISHED);
+    }),
+    Scenario::new("firewalld_reloads_on_the_backup", |stage| {
+        filter_closes(stage, 2, BOTH, ESTABLISHED);
+    }),
+    Scenario::new("firewall_of_the_backup_is_flushed", |stage| filter_closes(stage, 2, BOTH, "")),
+    Scenario::new("ufw_reloads_on_the_backup", |stage| filter_closes(stage, 2, &["input"], "")),
+    Scenario::new("ufw_reloads_on_the_master", |stage| filter_closes(stage, 1, &["input"], "")),
+    Scenario::new("ufw_lets_bfd_in_before_adverts", |stage| {
+        filter_closes(stage, 2, &["input"], JUST_TOO_LATE);
+    }),
+    Scenario::new("backup_is_moved_by_its_hypervisor", backup_moved),
+    Scenario::new("backup_takes_over_and_fails_unheard", |stage| fails_unheard(stage, false))
+        .links(2)
+        .standfast_only(),
+    Scenario::new("backup_with_a_bfd_instance_fails_unheard", |stage| fails_unheard(stage, true))
+        .links(2)
+        .standfast_only(),
+    Scenario::new("udev_gives_a_vmac_a_strict_filter", strict_filter).alone(),
+    Scenario::new("silent_network", silent_network),
+    Scenario::new("rule_for_the_source_of_adverts", source_rule).alone(),
+    Scenario::new("role_killed_while_master", role_killed),
+    Scenario::new("role_killed_while_backup", backup_role_killed),
+    Scenario::new("parent_killed", parent_killed),
+    Scenario::new("master_killed_and_started_again", killed_and_started).standfast_only(),
+    Scenario::new("address_deleted_by_somebody", address_deleted),
+    Scenario::new("address_deleted_while_backup_is_away", address_deleted_alone),
+    Scenario::new("own_address_removed_and_back", own_address).alone(),
+    Scenario::new("unicast_source_is_away_for_a_moment", source_away).standfast_only(),
+    Scenario::new("priority_255_loses_its_address", priority_255_loses_its_address),
+    Scenario::new("vip_set_by_hand_is_no_source", vip_by_hand),
+    Scenario::new("direct_cable_dies_with_the_master", direct_cable).links(2).alone(),
+    Scenario::new("interface_set_down_and_up", interface_down),
+    Scenario::new("client_sees_planned_stop", planned_stop),
+];
+
+/// n1 is master with 150, n2 backup with 100. Returns when n1 had the address.
+fn pair(stage: &mut Stage, conf: &Conf, vip: &str) -> (Conf, Conf) {
+    let (high, low) = (conf.clone().priority(150), conf.clone());
+    let started = stage.start(1, &high);
+    stage.gets(1, vip, started, high.down());
+    let listening = stage.start(2, &low);
+    stage.ready(2, listening);
+    stage.pass(1, 2, high.interval());
+    stage.quiet(2, vip, started);
+    (high, low)
+}
+
+fn cable(stage: &mut Stage, conf: &Conf, vip: &str) {
+    let (high, low) = pair(stage, conf, vip);
+    let pulled = stage.lab.pull(1, 0).expect("pull");
+    let last = stage.last_advert(1, pulled);
+    // The master sees that its carrier is gone and gives up; the backup waits its full timer.
+    stage.loses(1, vip, pulled, s(0.0));
+    stage.log(1, "Entering FAULT STATE", pulled, s(0.0));
+    let taken = stage.gets(2, vip, pulled, low.down());
+    took(taken - last, low.down());
+    let plugged = stage.lab.plug(1, 0).expect("plug");
+    stage.gets(1, vip, plugged, high.down());
+    stage.loses(2, vip, plugged, high.down());
+    stage.pass(1, 3, high.interval());
+    stage.holds(1, vip, true);
+    stage.holds(2, vip, false);
+}
+
+/// Waits until n2 watches its master by BFD, if it ever will.
+fn await_watch(stage: &Stage) {
+    if stage.watches() {
+        let watched = || {
+            let status = stage.lab.node(2).command("/run/lab/standfast status").ok()?;
+            status.contains("s (BFD): A").then_some(())
+        };
+        assert!(wait_until(s(10.0), watched).is_some(), "{}", stage.lab.story());
+    }
+}
+
+/// The packet filter of a machine lets nothing pass its `hooks` for a second, but for what `passes` accepts. Nobody takes over.
+fn filter_closes(stage: &mut Stage, node: usize, hooks: &[&str], passes: &str) {
+    let nft = |stage: &Stage, text: &str| {
+        stage.lab.node(node).feed(&["nft", "-f", "-"], text).expect("nft");
+    };
+    let table = |name: &str, policy: &str, rule: &str| {
+        let chain = |hook| {
+            format!(
+                "chain {hook} {{ type filter hook {hook} priority 0; policy {policy}; {rule}\n}}\n"
+            )
+        };
+        format!(
+            "table inet {name} {{\n{}}}\n",
+            hooks.iter().map(chain).collect::<Vec<_>>().concat()
+        )
+    };
+    nft(stage, &table("usual", "accept", ESTABLISHED));
+    let (high, _) = pair(stage, &Conf::fast(), VIP);
+    await_watch(stage);
+    let closed = stage.lab.now();
+    nft(stage, &table("closed", "drop", passes));
+    std::thread::sleep(s(1.0));
+    nft(stage, "delete table inet closed\n");
+    stage.pass(1, 1, high.interval());
+    stage.quiet(2, VIP, closed);
+}
+
+/// The backup stands still, and runs again a moment before its network does. Nobody takes over.
+fn backup_moved(stage: &mut Stage) {
+    let (high, _) = pair(stage, &Conf::fast(), VIP);
+    await_watch(stage);
+    let (role, stopped) = (role(stage, 2), stage.lab.now());
+    kill(role, Signal::SIGSTOP).expect("stop");
+    stage.lab.mute(2, 0).expect("cut off");
+    std::thread::sleep(s(0.6));
+    kill(role, Signal::SIGCONT).expect("continue");
+    std::thread::sleep(s(0.5));
+    stage.lab.unmute(2, 0).expect("reconnect");
+    stage.pass(1, 1, high.interval());
+    stage.quiet(2, VIP, stopped);
+}
+
+/// The master is cut off for a moment, in which the backup draws the clients to itself and enters FAULT. The master
+/// hears no advert of that, and calls them back all the same.
+fn fails_unheard(stage: &mut Stage, has_session: bool) {
+    let conf = Conf::fast().with("garp_master_delay 0").with("track_interface {\n eth1\n }");
+    let towards = |node: u8| {
+        let timers = "min_rx 100\n min_tx 100";
+        let session = format!("bfd_instance P {{\n neighbor_ip 198.51.100.{node}\n {timers}\n}}");
+        conf.clone().after(if has_session { &session } else { "" })
+    };
+    let (high, low) = (towards(2).priority(150), towards(1));
+    let started = stage.start(1, &high);
+    stage.gets(1, VIP, started, high.down());
+    let listening = stage.start(2, &low);
+    stage.ready(2, listening);
+    stage.pass(1, 2, high.interval());
+    stage.quiet(2, VIP, started);
+    await_watch(stage);
+    let cut = stage.lab.mute(1, 0).expect("cut off");
+    stage.gets(2, VIP, cut, low.down());
+    let pulled = stage.lab.pull(2, 1).expect("pull");
+    stage.loses(2, VIP, pulled, s(2.0));
+    let back = stage.lab.unmute(1, 0).expect("reconnect");
+    let again = || announced(stage, 1, VIP, back).pop();
+    assert!(wait_until(s(10.0), again).is_some(), "{}", stage.lab.story());
+}
+
+/// A network manager takes the master's own address and sets it again. Nobody takes over: the master would not hear
+/// of it, and the clients would stay with the backup.
+fn source_away(stage: &mut Stage) {
+    let high = Conf::fast().unicast(1, &[1, 2]).priority(150);
+    let started = stage.start(1, &high);
+    stage.gets(1, VIP, started, high.down());
+    stage.start(2, &Conf::fast().unicast(2, &[1, 2]));
+    await_watch(stage);
+    let removed = stage.lab.now();
+    stage.lab.node(1).command("ip address del 198.51.100.1/24 dev eth0").expect("ip");
+    std::thread::sleep(s(1.0));
+    stage.lab.node(1).command("ip address add 198.51.100.1/24 dev eth0").expect("ip");
+    stage.pass(1, 1, high.interval());
+    stage.quiet(2, VIP, removed);
+}
+
+/// The master loses its own address, and an administrator sets the VIP there before that is back. The other node has the
+/// VIP by then, so its kernel would drop adverts from it.
+fn vip_by_hand(stage: &mut Stage) {
+    let (high, low) = pair(stage, &Conf::v3(), VIP);
+    let removed = stage.lab.now();
+    stage.lab.node(1).command("ip address del 198.51.100.1/24 dev eth0").expect("ip");
+    stage.gets(2, VIP, removed, low.down());
+    stage.loses(1, VIP, removed, s(0.0));
+    let back = stage.lab.now();
+    for address in [&format!("{VIP}/32"), "198.51.100.1/24"] {
+        stage.lab.node(1).command(&format!("ip address add {address} dev eth0")).expect("ip");
+    }
+    stage.loses(2, VIP, back, high.down());
+}
+
+/// Many write 255 for the preferred node, whose VIP floats like any other. Its routes go with its own address.
+fn priority_255_loses_its_address(stage: &mut Stage) {
+    let backup = Conf::v3();
+    // Else the VIP would go with that address.
+    let preferred = backup.clone().vips(&[&format!("{VIP}/32")]).priority(255);
+    let started = stage.start(1, &preferred);
+    stage.gets(1, VIP, started, preferred.down());
+    let listening = stage.start(2, &backup);
+    stage.ready(2, listening);
+    stage.pass(1, 2, preferred.interval());
+    let removed = stage.lab.now();
+    stage.lab.node(1).command("ip address del 198.51.100.1/24 dev eth0").expect("ip");
+    stage.gets(2, VIP, removed, backup.down());
+    stage.loses(1, VIP, removed, s(0.0));
+    let back = stage.lab.now();
+    stage.lab.node(1).command("ip address add 198.51.100.1/24 dev eth0").expect("ip");
+    stage.loses(2, VIP, back, preferred.down());
+}
+
+/// As udev does with each new interface, where `sysctl.d` says so.
+fn strict_filter(stage: &mut Stage) {
+    const FILE: &str = "/proc/sys/net/ipv4/conf/v0/rp_filter";
+    let conf = Conf::v3().with("use_vmac v0");
+    let started = stage.start(1, &conf);
+    stage.gets(1, VIP, started, conf.down());
+    let node = stage.lab.node(1);
+    node.feed(&["tee", FILE], "1\n").expect("the setting");
+    let expected = if shows(&stage.subject(1), Difference::PutsBack) { "0" } else { "1" };
+    let is_so = || (node.command(&format!("cat {FILE}")).ok()?.trim() == expected).then_some(());
+    assert!(wait_until(s(5.0), is_so).is_some(), "rp_filter is not {expected}");
+}
+
+/// An advertisement a second, and not a word about BFD: a short gap moves nothing, and a loss takes three adverts.
+fn usual_file(stage: &mut Stage) {
+    let (high, low) = pair(stage, &Conf::v2(), VIP);
+    let cut = stage.lab.mute(1, 0).expect("cut off");
+    std::thread::sleep(s(0.5));
+    stage.lab.unmute(1, 0).expect("reconnect");
+    stage.pass(1, 1, high.interval());
+    stage.quiet(2, VIP, cut);
+    for node in [1, 2] {
+        let sockets = stage.lab.node(node).command("ss -Huan").expect("ss");
+        assert_eq!(sockets.trim(), "", "UDP sockets of n{node}");
+    }
+    let pulled = stage.lab.pull(1, 0).expect("pull");
+    let last = stage.last_advert(1, pulled);
+    took(stage.gets(2, VIP, pulled, low.down()) - last, low.down());
+}
+
+fn fast_takeover(stage: &mut Stage) {
+    let (_, low) = pair(stage, &Conf::fast(), VIP);
+    await_watch(stage);
+    let pulled = stage.lab.pull(1, 0).expect("pull");
+    let last = stage.last_advert(1, pulled);
+    let taken = stage.gets(2, VIP, pulled, low.down());
+    if stage.watches() {
+        assert!(taken - pulled < s(1.0), "taken over after {:?}", taken - pulled);
+    } else {
+        took(taken - last, low.down());
+    }
+}
+
+/// Nobody sees a fault: both are master until the network is back, then the higher one stays.
+fn silent_network(stage: &mut Stage) {
+    let (high, low) = pair(stage, &Conf::v3(), VIP);
+    let cut = stage.lab.mute(1, 0).expect("cut off");
+    let last = stage.last_advert(1, cut);
+    let taken = stage.gets(2, VIP, cut, low.down());
+    took(taken - last, low.down());
+    stage.pass(1, 2, high.interval());
+    stage.quiet(1, VIP, cut);
+    let healed = stage.lab.unmute(1, 0).expect("reconnect");
+    stage.loses(2, VIP, healed, high.interval());
+    stage.quiet(1, VIP, cut);
+}
+
+/// A gateway sends its network's traffic to an uplink. Adverts to its peer do not go that way.
+fn source_rule(stage: &mut Stage) {
+    let conf = Conf::v3()
+        .unicast(1, &[1, 2])
+        .with("virtual_routes {\n default via 198.51.100.253 table 9\n }")
+        .with("virtual_rules {\n from 198.51.100.0/24 table 9 priority 5\n }");
+    let started = stage.start(1, &conf);
+    stage.gets(1, VIP, started, conf.down());
+    stage.pass(1, 3, conf.interval());
+}
+
+/// The process id of the process that speaks VRRP.
+fn role(stage: &Stage, node: usize) -> Pid {
+    let roles = stage.lab.daemon(node).roles();
+    assert_eq!(roles.len(), 1, "one child, the VRRP process: {roles:?}");
+    Pid::from_raw(roles[0])
+}
+
+fn role_killed(stage: &mut Stage) {
+    let (high, _) = pair(stage, &Conf::v3(), VIP);
+    let old = role(stage, 1);
+    let killed = stage.lab.now();
+    kill(old, Signal::SIGKILL).expect("kill");
+    let (_, advert) =
+        stage.advert(1, killed, high.down() + s(2.0), "the old priority", |it| it.priority == 150);
+    assert_eq!(advert.addresses, [ip(VIP)]);
+    stage.pass(1, 5, high.interval());
+    assert_ne!(role(stage, 1), old);
+    stage.holds(1, VIP, true);
+    stage.holds(2, VIP, false);
+    if shows(&stage.first, Difference::SurvivesKill) {
+        stage.quiet(1, VIP, killed);
+        stage.quiet(2, VIP, killed);
+        let farewell = stage.lab.adverts(1, killed).into_iter().any(|(_, it)| it.priority == 0);
+        assert!(!farewell, "a farewell although it went on");
+    }
+}
+
+fn backup_role_killed(stage: &mut Stage) {
+    let (high, low) = pair(stage, &Conf::v3(), VIP);
+    let killed = stage.lab.now();
+    kill(role(stage, 2), Signal::SIGKILL).expect("kill");
+    stage.pass(1, 8, high.interval());
+    stage.quiet(2, VIP, killed);
+    stage.quiet(1, VIP, killed);
+    // And it still does its duty.
+    let stopping = stage.stop(1);
+    stage.gets(2, VIP, stopping, low.down());
+}
+
+/// Without its parent the VRRP process must not go on alone.
+fn parent_killed(stage: &mut Stage) {
+    let (_, low) = pair(stage, &Conf::v3(), VIP);
+    let killed = stage.lab.now();
+    stage.lab.daemon(1).signal(Signal::SIGKILL);
+    stage.loses(1, VIP, killed, s(0.5));
+    let (farewell, _) = stage.advert(1, killed, s(0.0), "priority 0", |it| it.priority == 0);
+    let taken = stage.gets(2, VIP, killed, low.skew());
+    took(taken - farewell, low.skew());
+}
+
+/// The kernel of n1 goes on answering for the address, and may keep the clients, until the next daemon removes it.
+fn killed_and_started(stage: &mut Stage) {
+    let conf = Conf::fast().with("nopreempt").with("garp_master_delay 60");
+    let (high, low) = pair(stage, &conf, VIP);
+    await_watch(stage);
+    let killed = stage.lab.now();
+    let daemon = stage.lab.daemon(1);
+    // Or one process would notice the end of another, and see to the address.
+    for pid in daemon.tree() {
+        kill(Pid::from_raw(pid), Signal::SIGSTOP).expect("a process of the daemon");
+    }
+    daemon.kill_tree();
+    stage.gets(2, VIP, killed, low.down());
+    stage.pass(2, 1, low.interval());
+    let started = stage.start(1, &high);
+    let removed = stage.loses(1, VIP, started, s(2.0));
+    let again = || announced(stage, 2, VIP, removed).pop();
+    assert!(wait_until(s(5.0), again).is_some(), "{}", stage.lab.story());
+}
+
+fn address_deleted(stage: &mut Stage) {
+    let (high, _) = pair(stage, &Conf::v3(), VIP);
+    let deleted = stage.lab.now();
+    stage.lab.node(1).command(&format!("ip addr del {VIP}/32 dev eth0")).expect("ip");
+    stage.loses(1, VIP, deleted, s(0.0));
+    let back = stage.gets(1, VIP, deleted, high.down() + high.interval());
+    stage.pass(1, 3, high.interval());
+    stage.holds(1, VIP, true);
+    stage.holds(2, VIP, false);
+    let farewell = stage.lab.adverts(1, deleted).into_iter().any(|(_, it)| it.priority == 0);
+    if shows(&stage.first, Difference::PutsBack) {
+        took(back - deleted, s(0.0));
+        assert!(back - deleted < high.skew() * 4, "put back after {:?}", back - deleted);
+        assert!(!farewell, "a farewell although it went on");
+        stage.quiet(2, VIP, deleted);
+    } else {
+        assert!(farewell, "Keepalived gives up for one cycle");
+    }
+}
+
+fn address_deleted_alone(stage: &mut Stage) {
+    let (high, _) = pair(stage, &Conf::v3(), VIP);
+    stage.stop(2);
+    let deleted = stage.lab.now();
+    stage.lab.node(1).command(&format!("ip addr del {VIP}/32 dev eth0")).expect("ip");
+    stage.gets(1, VIP, deleted, high.down() + high.interval());
+    stage.pass(1, 2, high.interval());
+    stage.holds(1, VIP, true);
+}
+
+/// Without an address of its own there is no source for the advertisements.
+fn own_address(stage: &mut Stage) {
+    let conf = Conf::v3().priority(150);
+    let started = stage.start(1, &conf);
+    stage.gets(1, VIP, started, conf.down());
+    let node = stage.lab.node(1);
+    let removed = stage.lab.now();
+    node.command("ip addr del 198.51.100.1/24 dev eth0").expect("ip");
+    stage.log(1, "Entering FAULT STATE", removed, s(0.5));
+    stage.loses(1, VIP, removed, s(0.5));
+    let restored = stage.lab.now();
+    stage.lab.node(1).command("ip addr add 198.51.100.1/24 dev eth0").expect("ip");
+    stage.gets(1, VIP, restored, conf.down());
+}
+
+/// Adverts have a cable of their own. When the master is switched off, the backup loses the carrier there, and its
+/// network manager removes the address.
+fn direct_cable(stage: &mut Stage) {
+    let conf = Conf::v3().vips(&[&format!("{VIP} dev eth1")]).with("dont_track_primary");
+    let (high, low) = (conf.clone().unicast(1, &[1, 2]).priority(150), conf.unicast(2, &[1, 2]));
+    let started = stage.start(1, &high);
+    stage.gets(1, VIP, started, high.down());
+    let listening = stage.start(2, &low);
+    stage.ready(2, listening);
+    let pulled = stage.lab.pull(2, 0).expect("pull");
+    stage.lab.node(2).command("ip addr del 198.51.100.2/24 dev eth0").expect("ip");
+    stage.gets(2, VIP, pulled, low.down());
+}
+
+fn interface_down(stage: &mut Stage) {
+    let (high, low) = pair(stage, &Conf::v3(), VIP);
+    let down = stage.lab.now();
+    stage.lab.node(1).command("ip link set eth0 down").expect("ip");
+    stage.gets(2, VIP, down, low.down());
+    stage.loses(1, VIP, down, s(0.5));
+    let up = stage.lab.now();
+    stage.lab.node(1).command("ip link set eth0 up").expect("ip");
+    stage.gets(1, VIP, up, high.down());
+    stage.loses(2, VIP, up, high.down());
+}
+
+/// What the client sees of a planned stop.
+fn planned_stop(stage: &mut Stage) {
+    let (_, low) = pair(stage, &Conf::v3(), VIP);
+    let meter = stage.lab.meter(ip(VIP), s(0.001)).expect("meter");
+    assert!(meter.wait_answer(stage.lab.now(), s(2.0)).is_some(), "the address answers");
+    let stopping = stage.stop(1);
+    let taken = stage.gets(2, VIP, stopping, low.skew());
+    assert!(meter.wait_answer(taken + s(0.02), s(3.0)).is_some(), "the successor answers");
+    let outage = meter.outage_since(stopping).longest;
+    if shows(&stage.first, Difference::MakesBeforeBreak) {
+        assert!(outage < low.skew(), "make before break, yet an outage of {outage:?}");
+    } else {
+        // The address goes before the farewell is sent or just after it, and the backup waits.
+        took(outage, low.skew());
+    }
+}

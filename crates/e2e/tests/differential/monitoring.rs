@@ -1,0 +1,69 @@
+//! What `standfast status --check` says beside a Keepalived that rejects our adverts, takes the address and falls silent.
+
+use lab::journal::wait_until;
+use lab::packet::Packet;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use crate::Scenario;
+use crate::conf::{Conf, VIP};
+use crate::stage::{Stage, s};
+
+pub(crate) const SCENARIOS: &[Scenario] = &[
+    Scenario::new("silent_master_with_another_password", |stage| {
+        silent_master(stage, &password("ours"), &password("theirs"));
+    })
+    .beside_keepalived(),
+    Scenario::new("silent_master_with_other_addresses", |stage| {
+        silent_master(stage, &Conf::v2(), &Conf::v2().vips(&[VIP, "198.51.100.101"]));
+    })
+    .beside_keepalived(),
+    Scenario::new("a_virtual_mac_is_not_asked_for", virtual_mac).beside_keepalived(),
+];
+
+fn password(word: &str) -> Conf {
+    Conf::v2().with(format!("authentication {{\n auth_type PASS\n auth_pass {word}\n }}"))
+}
+
+/// Both become MASTER.
+fn split(stage: &mut Stage, ours: &Conf, theirs: &Conf) {
+    let started = stage.start(1, &ours.clone().priority(150));
+    stage.gets(1, VIP, started, ours.down());
+    let started = stage.start(2, theirs);
+    stage.gets(2, VIP, started, theirs.down() * 2);
+}
+
+/// Waits until the first machine gives this answer.
+#[track_caller]
+fn says(stage: &Stage, wanted: &str) {
+    let check = ["/run/lab/standfast", "status", "--check"];
+    let said = || stage.lab.node(1).told(&check).expect("it runs");
+    let is_told = wait_until(s(20.0), || said().contains(wanted).then_some(()));
+    assert!(is_told.is_some(), "not `{wanted}`: {}", said());
+}
+
+fn silent_master(stage: &mut Stage, ours: &Conf, theirs: &Conf) {
+    const CRITICAL: &str = "CRITICAL: A: 198.51.100.2 is MASTER as well";
+    split(stage, ours, theirs);
+    let found = format!("198.51.100.2 answers for {VIP} too");
+    assert!(stage.lab.daemon(1).wait_line(&found, s(0.0), s(20.0)).is_some(), "not `{found}`");
+    says(stage, CRITICAL);
+
+    // No advert tells the next process.
+    let role = stage.lab.daemon(1).roles()[0];
+    kill(Pid::from_raw(role), Signal::SIGKILL).expect("kill");
+    says(stage, CRITICAL);
+
+    stage.stop(2);
+    stage.start(2, ours);
+    says(stage, "OK: ");
+}
+
+/// The answer would turn the switch to the other node.
+fn virtual_mac(stage: &mut Stage) {
+    let conf = |word| password(word).with("use_vmac");
+    split(stage, &conf("ours"), &conf("theirs"));
+    stage.pass(1, 5, Conf::v2().interval());
+    let is_probe = |it: &Packet| matches!(it, Packet::Arp(arp) if arp.sender.is_unspecified());
+    assert!(!stage.lab.frames().look(|frames| frames.iter().any(|it| is_probe(&it.packet))));
+}

@@ -1,0 +1,239 @@
+//! The proxy among others who speak HTTP/2: each rule of RFC 9113 and 7541 that they can break, what
+//! gRPC needs, and floods; and HTTP/3 (`http3.rs`). The cases are tables; each says what we answer and, where that differs, what
+//! HAProxy 2.6.12 does.
+//!
+//! ```text
+//! cargo build -p standfast && cargo test -p standfast-e2e --test http2
+//! HAPROXY_PROGRAM=/usr/sbin/haproxy cargo test …                   the same with HAProxy
+//! ```
+
+/// Parts of bytes, one after the other.
+macro_rules! say {
+    ($($part:expr),* $(,)?) => { [$(&$part[..]),*].concat() };
+}
+
+mod answers;
+#[path = "../soak/dice.rs"]
+mod dice;
+mod floods;
+mod grpc;
+mod http3;
+mod messages;
+mod requests;
+mod reuse;
+mod story;
+mod strangers;
+mod subject;
+mod wire;
+
+use std::io::{Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crate::story::Story;
+use crate::subject::{Subject, is_other};
+use crate::wire::{
+    ACK, END_HEADERS, GOAWAY, HEADERS, Heard, PING, PREFACE, Peer, SETTINGS, WHOLE, frame, headers,
+};
+
+/// A case: its section and name, what is said, what comes of it (see [`story`]), and what comes of it with
+/// HAProxy, if that is something else.
+pub(crate) type Row = (&'static str, Vec<u8>, &'static str, &'static str);
+
+/// In the middle of a case: the rest is said when everything before is answered. As a frame its type
+/// exists nowhere.
+pub(crate) const PAUSE: &[u8] = b"\0\0\x05\xee\0\0\0\0\0pause";
+
+/// HAProxy does not survive this case.
+pub(crate) const DIES: &str = "dies";
+
+/// The parts of a case between its pauses.
+fn parts(input: &[u8]) -> Vec<&[u8]> {
+    let mut parts = Vec::new();
+    let mut rest = input;
+    while let Some(at) = rest.windows(PAUSE.len()).position(|part| part == PAUSE) {
+        parts.push(&rest[..at]);
+        rest = &rest[at + PAUSE.len()..];
+    }
+    parts.push(rest);
+    parts
+}
+
+/// What is expected of the program that is tested.
+fn expected(row: &Row) -> &'static str {
+    if is_other() && !row.3.is_empty() { row.3 } else { row.2 }
+}
+
+#[track_caller]
+fn judge(failures: &[String], count: usize) {
+    assert!(failures.is_empty(), "{} of {count}:\n{}", failures.len(), failures.join("\n"));
+}
+
+const SERVER: &str = "
+defaults
+  mode http
+  timeout connect 5s
+  timeout client 10s
+  timeout server 10s
+frontend fe
+  bind 127.0.0.1:PORT proto h2
+  http-request reject if { path /reject }
+  http-request wait-for-body time 10s if { path /body }
+  http-request return status 200 content-type text/plain string \"hello\"
+";
+
+#[test]
+fn as_a_server_it_keeps_to_the_rules() {
+    let subject = Subject::start("server", SERVER);
+    let rows: Vec<_> = requests::rows().into_iter().chain(messages::rows()).collect();
+    let mut failures = Vec::new();
+    for row in &rows {
+        let greeting = [frame(SETTINGS, 0, 0, b""), frame(SETTINGS, ACK, 0, b"")].concat();
+        let mut peer = Peer::client(subject.port, &greeting);
+        let story = Story::play(&mut peer, &parts(&row.1), &[expected(row)]).tell();
+        if story != expected(row) {
+            failures.push(format!("{}: {story}, not {}", row.0, expected(row)));
+        }
+    }
+    judge(&failures, rows.len());
+}
+
+#[test]
+fn who_says_nothing_more_still_gets_its_answer() {
+    let subject = Subject::start("finished", SERVER);
+    let ask = |path: &str, flags: u8| {
+        let fields = [
+            (":method", "POST"),
+            (":scheme", "http"),
+            (":path", path),
+            (":authority", "a.example"),
+        ];
+        let mut peer = Peer::client(subject.port, &frame(SETTINGS, 0, 0, b""));
+        peer.say(headers(1, flags, &fields));
+        peer.finish();
+        let deadline = Instant::now() + Duration::from_secs(5);
+        let head = peer.until(deadline, |frame| frame.kind == HEADERS).expect("an answer");
+        // The connection ends when nothing is asked any more.
+        while let Heard::Frame(_) = peer.hear(deadline) {}
+        assert!(Instant::now() < deadline);
+        head.field(":status")
+    };
+    assert_eq!(ask("/", WHOLE).as_deref(), Some("200"));
+    assert_eq!(ask("/body", END_HEADERS).as_deref(), Some("200"), "what came is all there is");
+}
+
+#[test]
+fn who_waits_may_say_that_it_is_still_there() {
+    let config =
+        |more: &str| SERVER.replace("timeout client 10s", &format!("timeout client 1s{more}"));
+    // How long a client may stay that asks nothing and says so every now and then, up to 2 s.
+    let stays = |name: &str, more: &str| {
+        let subject = Subject::start(name, &config(more));
+        let mut peer = Peer::client(subject.port, &frame(SETTINGS, 0, 0, b""));
+        let began = Instant::now();
+        while began.elapsed() < Duration::from_secs(2) {
+            peer.say(frame(PING, 0, 0, [0; 8]));
+            let heard = peer
+                .until(Instant::now() + Duration::from_millis(200), |frame| frame.kind == GOAWAY);
+            if heard.is_some() {
+                return false;
+            }
+        }
+        true
+    };
+    assert!(stays("pings", ""));
+    assert!(!stays("requests", "\n  timeout http-request 1s"), "it has to ask in time");
+}
+
+const CLIENT: &str = "
+defaults
+  mode http
+  retries 0
+  timeout connect 5s
+  timeout client 10s
+  timeout server 10s
+listen fe
+  bind 127.0.0.1:PORT
+  http-reuse never
+  server s 127.0.0.1:SERVER proto h2
+";
+
+/// What a client of HTTP/1 gets: all statuses, and the body with its end. Behind a body that is not whole
+/// stands `…`.
+fn ask(port: u16) -> String {
+    let Ok(mut stream) = TcpStream::connect(("127.0.0.1", port)) else {
+        return "nobody".to_owned();
+    };
+    let request = b"GET / HTTP/1.1\r\nHost: a.example\r\nConnection: close\r\n\r\n";
+    stream.write_all(request).expect("it reads");
+    stream.set_read_timeout(Some(Duration::from_secs(20))).expect("a socket");
+    let mut answer = Vec::new();
+    let _ = stream.read_to_end(&mut answer);
+    let answer = String::from_utf8_lossy(&answer);
+    let (mut words, mut rest) = (Vec::new(), &*answer);
+    while let Some((head, after)) = rest.split_once("\r\n\r\n") {
+        let status = head.split(' ').nth(1).unwrap_or_default();
+        words.push(status.to_owned());
+        rest = after;
+        if status.starts_with('1') {
+            continue;
+        }
+        if status == "502" {
+            break;
+        }
+        let field = |name: &str| {
+            head.lines().find_map(|line| Some(line.to_lowercase().strip_prefix(name)?.to_owned()))
+        };
+        let (body, whole) = match field("content-length: ") {
+            Some(length) if status != "304" => {
+                (after.to_owned(), length.parse() == Ok(after.len()))
+            }
+            None if field("transfer-encoding: ").is_some() => {
+                let body = after.split("\r\n").skip(1).step_by(2).collect::<String>();
+                (body, after.contains("\r\n0\r\n") || after.starts_with("0\r\n"))
+            }
+            _ => (after.to_owned(), true),
+        };
+        words.push(body.trim_matches('\0').to_owned() + if whole { "" } else { "…" });
+        break;
+    }
+    words.join(" ")
+}
+
+#[test]
+fn as_a_client_it_keeps_to_the_rules() {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let port = listener.local_addr().expect("its address").port();
+    let subject = Subject::start("client", &CLIENT.replace("SERVER", &port.to_string()));
+    let rows = answers::rows();
+    let mut failures = Vec::new();
+    for row in &rows {
+        if expected(row) == DIES {
+            continue;
+        }
+        let (server, client) = expected(row).split_once(" | ").expect("both sides");
+        let port = subject.port;
+        let asking = thread::spawn(move || ask(port));
+        let Some(mut peer) = Peer::accept(&listener) else {
+            failures.push(format!("{}: nobody came: {}", row.0, asking.join().expect("an answer")));
+            break;
+        };
+        let deadline = Instant::now() + Duration::from_secs(5);
+        assert_eq!(peer.take(PREFACE.len(), deadline).as_deref(), Some(PREFACE));
+        peer.say(frame(SETTINGS, 0, 0, b""));
+        peer.say(frame(SETTINGS, ACK, 0, b""));
+        peer.until(deadline, |frame| frame.kind == HEADERS).expect("a request");
+        // Whether a connection stays that nobody needs at the moment is no matter of rules.
+        let over = [format!("{server} alive"), format!("{server} closed"), server.to_owned()];
+        let over = over.each_ref().map(|words| words.trim_start());
+        let story = Story::play(&mut peer, &parts(&row.1), &over).tell();
+        let story = story.trim_end_matches("alive").trim_end_matches("closed").trim_end();
+        drop(peer);
+        let got = asking.join().expect("an answer");
+        if (story, &*got) != (server, client) {
+            failures.push(format!("{}: {story} | {got}, not {}", row.0, expected(row)));
+        }
+    }
+    judge(&failures, rows.len());
+}

@@ -1,0 +1,117 @@
+//! Chromium without a window, told by its debugging protocol what to do: JSON, with a zero byte after each
+//! message, over two pipes.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::process::{Child, ChildStdin, Command, Stdio};
+use std::sync::mpsc::{Receiver, channel};
+use std::thread;
+
+use lab::Namespace;
+use lab::journal::wait_until;
+use serde_json::{Value, json};
+
+use crate::LIMIT;
+
+/// The descriptors 3 and 4 are its debugging pipes. What it keeps is in the machine's own `/tmp`.
+const START: &str = "exec chromium --headless --no-sandbox --disable-gpu --disable-dev-shm-usage \
+    --no-first-run --disable-background-networking --disable-component-update --no-proxy-server \
+    --user-data-dir=/tmp/browser --remote-debugging-pipe about:blank 3<&0 4>&1 </dev/null >/dev/null 2>&1";
+
+pub(crate) struct Browser {
+    child: Child,
+    to: ChildStdin,
+    from: Receiver<Value>,
+    last: u64,
+    /// Its one page.
+    session: Value,
+    /// Errors that the page has caused.
+    pub(crate) complaints: Vec<String>,
+}
+
+impl Browser {
+    /// Starts it on a machine of the laboratory.
+    pub(crate) fn start(machine: &Namespace) -> Self {
+        let mut child = machine.run(|| {
+            let mut command = Command::new("bash");
+            command.args(["-c", START]).env("HOME", "/tmp");
+            command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("bash")
+        });
+        let (to, output) =
+            (child.stdin.take().expect("a pipe"), child.stdout.take().expect("a pipe"));
+        let (sender, from) = channel();
+        thread::spawn(move || {
+            for message in BufReader::new(output).split(0).map_while(Result::ok) {
+                let message = serde_json::from_slice(&message).expect("JSON");
+                if sender.send(message).is_err() {
+                    return;
+                }
+            }
+        });
+        let complaints = Vec::new();
+        let mut browser = Self { child, to, from, last: 0, session: Value::Null, complaints };
+        let targets = browser.call("Target.getTargets", json!({}));
+        let targets = targets["targetInfos"].as_array().expect("targets");
+        let page = targets.iter().find(|it| it["type"] == "page").expect("a page");
+        let attach = json!({ "targetId": page["targetId"], "flatten": true });
+        browser.session = browser.call("Target.attachToTarget", attach)["sessionId"].clone();
+        for domain in ["Page", "Runtime", "Log"] {
+            browser.call(&format!("{domain}.enable"), json!({}));
+        }
+        browser
+    }
+
+    fn call(&mut self, method: &str, parameters: Value) -> Value {
+        self.last += 1;
+        let mut message = json!({ "id": self.last, "method": method, "params": parameters });
+        if !self.session.is_null() {
+            message["sessionId"] = self.session.clone();
+        }
+        let text = format!("{message}\0");
+        self.to.write_all(text.as_bytes()).expect("Chromium listens");
+        loop {
+            let mut answer = self.from.recv_timeout(LIMIT).expect("Chromium answers");
+            let entry = &answer["params"]["entry"];
+            if answer["method"] == "Runtime.exceptionThrown" || entry["level"] == "error" {
+                self.complaints.push(answer["params"].to_string());
+            }
+            if answer["id"] == self.last {
+                assert!(answer["error"].is_null(), "{method}: {answer}");
+                return answer["result"].take();
+            }
+        }
+    }
+
+    /// Opens a page and waits until it is complete.
+    pub(crate) fn open(&mut self, address: &str) {
+        self.call("Page.navigate", json!({ "url": address }));
+        self.wait("document.readyState === 'complete' && location.protocol === 'http:'");
+    }
+
+    /// The value of an expression on the page.
+    pub(crate) fn value(&mut self, expression: &str) -> Value {
+        let parameters = json!({ "expression": expression, "returnByValue": true });
+        let mut answer = self.call("Runtime.evaluate", parameters);
+        assert!(answer["exceptionDetails"].is_null(), "{expression}: {answer}");
+        answer["result"]["value"].take()
+    }
+
+    /// Waits until an expression is true.
+    #[track_caller]
+    pub(crate) fn wait(&mut self, expression: &str) {
+        let is_true = || (self.value(expression) == true).then_some(());
+        if wait_until(LIMIT, is_true).is_none() {
+            panic!(
+                "not true: {expression}; the page has\n{}",
+                self.value("document.body.innerText")
+            );
+        }
+    }
+}
+
+impl Drop for Browser {
+    fn drop(&mut self) {
+        // Its other processes end with it.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}

@@ -1,0 +1,169 @@
+//! The page in a browser, while an address moves from one node to another.
+
+mod browser;
+
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::{Command, ExitCode, Stdio};
+use std::time::Duration;
+
+use lab::subject::Subject;
+use lab::{Lab, LabError, Plan};
+use libtest_mimic::{Arguments, Trial};
+
+use crate::browser::Browser;
+
+/// Nothing takes longer on a busy machine.
+pub(crate) const LIMIT: Duration = Duration::from_secs(30);
+
+const TOKEN: &str = "0123456789abcdef0123456789abcdef";
+const CHANGE_TOKEN: &str = "fedcba9876543210fedcba9876543210";
+
+fn main() -> ExitCode {
+    if let Err(error) = lab::enter() {
+        eprintln!("page: {error}");
+        return ExitCode::FAILURE;
+    }
+    let Some(subject) = Subject::standfast() else {
+        eprintln!("page: Standfast is not built; `cargo build -p standfast` builds it");
+        return ExitCode::FAILURE;
+    };
+    let version = Command::new("chromium").arg("--version").stderr(Stdio::null()).output();
+    let is_missing = !version.is_ok_and(|output| output.status.success());
+    if is_missing {
+        eprintln!("page: skipped, because there is no chromium; `tools/deps test` installs it");
+    }
+    let play = move || failover(&subject).map_err(|error| error.to_string().into());
+    let trial = Trial::test("states_change_live_during_a_failover", play);
+    let trials = vec![trial.with_ignored_flag(is_missing)];
+    libtest_mimic::run(&Arguments::from_args(), trials).exit_code()
+}
+
+fn config(number: usize, priority: u8) -> String {
+    format!(
+        "global_defs {{
+            router_id lb{number}
+            api_listen 198.51.100.{number} 9112
+            api_listen 127.0.0.1 9112
+            api_node 198.51.100.1
+            api_node 198.51.100.2
+            api_read_token /run/token
+            api_token /run/change
+        }}
+        vrrp_instance WEB {{
+            interface eth0
+            virtual_router_id 51
+            priority {priority}
+            advert_int 0.2
+            version 3
+            virtual_ipaddress {{
+                198.51.100.100/24
+            }}
+        }}
+        "
+    )
+}
+
+fn failover(subject: &Subject) -> Result<(), LabError> {
+    let mut lab = Lab::build_for(Plan { nodes: 2, links: 1 }, &[subject])?;
+    for (number, priority) in [(1, 200), (2, 100)] {
+        for (path, token) in [("/run/token", TOKEN), ("/run/change", CHANGE_TOKEN)] {
+            lab.write(number, path, token)?;
+            let file = lab.node(number).outside(path);
+            std::fs::set_permissions(file, Permissions::from_mode(0o600)).expect("permissions");
+        }
+        lab.start(number, subject, &config(number, priority))?;
+        lab.daemon(number).wait_ready(lab.node(number), LIMIT)?;
+    }
+    let mut browser = Browser::start(lab.node(2));
+    browser.open("http://127.0.0.1:9112/");
+    // Both nodes side by side, from the text that needs no script.
+    let cell = |number: usize, state: &str| {
+        let cells = "[...document.querySelectorAll('#r-WEB .cell')].map((it) => it.textContent)";
+        format!("{cells}.some((it) => it.includes('lb{number}: {state}'))")
+    };
+    browser.wait(&cell(1, "MASTER"));
+    browser.wait(&cell(2, "BACKUP"));
+    browser.wait("document.getElementById('verdict').textContent === 'All is well'");
+    // This is the same document until the end, and what the reader has opened stays open.
+    browser.value("document.getElementById('r-WEB').open = window.isSame = true");
+
+    // The reader has copied something.
+    browser.value("getSelection().selectAllChildren(document.querySelector('h2'))");
+    lab.daemon(1).kill_tree();
+    browser.wait(&cell(2, "MASTER"));
+    browser.value("getSelection().empty()");
+    browser.wait("document.body.textContent.includes('does not answer')");
+    // Events without a pause, as of many servers that flap.
+    browser.value("setInterval(() => events.onmessage(), 20)");
+    lab.start(1, subject, &config(1, 200))?;
+    browser.wait(&cell(1, "MASTER"));
+    browser.wait(&cell(2, "BACKUP"));
+    browser.wait("document.getElementById('verdict').textContent === 'All is well'");
+    assert_eq!(browser.value("window.isSame && document.getElementById('r-WEB').open"), true);
+    browser.wait("document.querySelectorAll('#timeline rect.master').length > 1");
+    assert_eq!(browser.complaints, Vec::<String>::new());
+
+    equal_names(&mut browser);
+    background(&mut browser);
+    late_answer(&mut browser);
+    tokens(&mut browser);
+    // A bookmark has the token in it.
+    browser.open(&format!("http://wall:{TOKEN}@198.51.100.2:9112/"));
+    browser.wait("!window.isSame && typeof shown === 'number' && shown > 0");
+
+    // The daemon of this node is gone: what is shown is no more the present.
+    lab.daemon(2).kill_tree();
+    browser.wait("document.getElementById('verdict').textContent.startsWith('No answer since')");
+    Ok(())
+}
+
+/// After `-sf` the backend of the old process does not take the place of the new one's.
+fn equal_names(browser: &mut Browser) {
+    let changed = "{
+        const body = (text) => new DOMParser().parseFromString(text, 'text/html').body;
+        const old = body('<p id=web>UP</p>');
+        change(old, body('<p id=web>DOWN,</p><p id=web>UP</p>'));
+        old.textContent
+    }";
+    assert_eq!(browser.value(changed), "DOWN,UP");
+}
+
+/// A tab that does not ask does not say that all is well.
+fn background(browser: &mut Browser) {
+    let tell = "document.dispatchEvent(new Event('visibilitychange')), document.title";
+    let hide = "Object.defineProperty(document, 'hidden', { value: true, configurable: true })";
+    assert_eq!(browser.value(&format!("{hide}, {tell}")), "lb2");
+    browser.value(&format!("delete document.hidden, {tell}"));
+    browser.wait("document.title.includes('All is well')");
+}
+
+/// The answer to an earlier order does not take the place of the question that is open.
+fn late_answer(browser: &mut Browser) {
+    browser.value("ask('Sure?').then((it) => (window.given = it)), 0");
+    browser.value("ask('Done.').then(() => (window.isRead = true)), 0");
+    assert_eq!(browser.value("document.querySelector('dialog p').textContent"), "Sure?");
+    browser.value("document.querySelector('dialog button').click()");
+    browser.wait("window.given === 'yes' && document.querySelector('dialog[open] p')?.textContent === 'Done.'");
+    browser.value("document.querySelector('dialog button').click()");
+    browser.wait("window.isRead === true");
+}
+
+/// Only the token that allows changes is kept; of others the reader is told.
+fn tokens(browser: &mut Browser) {
+    let enter = |browser: &mut Browser, token: &str| {
+        browser.value("document.getElementById('token').click()");
+        browser.value(&format!("document.querySelector('dialog input').value = '{token}'"));
+        browser.value("document.querySelector('dialog button').click()");
+    };
+    for wrong in [TOKEN, "cut off…"] {
+        enter(browser, wrong);
+        browser.wait("document.querySelector('dialog p').textContent.includes('not accepted')");
+        browser.value("window.isClosed = false");
+        browser.value("addEventListener('close', () => (isClosed = true), true)");
+        browser.value("document.querySelector('dialog button').click()");
+        browser.wait("isClosed");
+    }
+    enter(browser, CHANGE_TOKEN);
+    browser.wait("document.body.textContent.includes('You may make changes')");
+}

@@ -1,0 +1,182 @@
+//! Endurance of the proxy: visitors ask without a pause while it is reloaded, its servers die, its
+//! worker is killed, operators give orders and clients break off.
+//!
+//! Every answer must be the one to its question, whole and from the right place. A request may fail only
+//! for a moment after something that costs requests with any proxy: a server or the worker died, or
+//! sessions were ended on order. A reload costs none. In the end no descriptor and no memory is lost.
+//!
+//! ```text
+//! cargo test -p standfast-e2e --test proxy_soak                    15 s with seed 1
+//! cargo test -p standfast-e2e --test proxy_soak -- --seconds 600   ten minutes, a seed by chance
+//! HAPROXY_PROGRAM=/usr/sbin/haproxy cargo test …                   the same with HAProxy
+//! ```
+
+#[path = "../soak/dice.rs"]
+mod dice;
+mod origin;
+mod proxy;
+mod visitor;
+
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::thread;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use crate::dice::Dice;
+use crate::origin::Origin;
+use crate::proxy::Proxy;
+use crate::visitor::Visitors;
+
+const ORIGINS: usize = 4;
+const VISITORS: u64 = 6;
+/// What a step breaks is whole again after so long.
+const MOMENT: Duration = Duration::from_secs(2);
+
+fn main() -> ExitCode {
+    let mut words = std::env::args().skip(1);
+    let (mut seconds, mut seed) = (None, None);
+    while let Some(word) = words.next() {
+        match word.as_str() {
+            "--seconds" => seconds = words.next().and_then(|value| value.parse().ok()),
+            "--seed" => seed = words.next().and_then(|value| value.parse().ok()),
+            _ => {}
+        }
+    }
+    let chance = || SystemTime::now().duration_since(UNIX_EPOCH).map_or(1, |it| it.subsec_micros());
+    let seed = seed.unwrap_or_else(|| if seconds.is_some() { chance().into() } else { 1 });
+    let time = Duration::from_secs(seconds.unwrap_or(15));
+    println!("proxy soak: seed {seed}, {} s", time.as_secs());
+    match soak(seed, time) {
+        Ok(summary) => {
+            println!("test result: ok. proxy soak: {summary}");
+            ExitCode::SUCCESS
+        }
+        Err(text) => {
+            println!("{text}");
+            println!("test result: FAILED. proxy soak with seed {seed}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// What a step did, and until when requests may fail for it.
+struct Step {
+    at: Instant,
+    what: String,
+    excuses: Duration,
+}
+
+fn soak(seed: u64, time: Duration) -> Result<String, String> {
+    let mut dice = Dice::new(seed);
+    let mut origins: Vec<_> = (1..=ORIGINS).map(Origin::start).collect();
+    let ports: Vec<_> = origins.iter().map(Origin::port).collect();
+    let mut proxy = Proxy::start(&ports)?;
+    let began = Instant::now();
+    let mut steps = Vec::new();
+
+    // What it needs once it has served everybody.
+    let warm = Visitors::start(VISITORS, proxy.port(), seed);
+    thread::sleep(Duration::from_secs(2));
+    let mut served = warm.stop();
+    let before = proxy.needs()?;
+
+    let visitors = Visitors::start(VISITORS, proxy.port(), seed + 100);
+    while began.elapsed() < time {
+        thread::sleep(Duration::from_millis(50 + dice.below(250) as u64));
+        let at = Instant::now();
+        let origin = dice.below(ORIGINS);
+        let (what, excuses) = match dice.below(20) {
+            0..=6 => (proxy.reload(&mut dice)?, Duration::ZERO),
+            7 => (proxy.reload_broken()?, Duration::ZERO),
+            8..=10 if origins.iter().all(Origin::lives) => {
+                origins[origin].die();
+                (format!("server {} dies", origin + 1), MOMENT)
+            }
+            8..=12 => {
+                origins.iter_mut().for_each(Origin::revive);
+                ("all servers live".to_owned(), Duration::ZERO)
+            }
+            13 if proxy.is_ours() => {
+                proxy.kill_worker()?;
+                ("the worker is killed".to_owned(), MOMENT * 2)
+            }
+            14 => (proxy.order(&format!("shutdown sessions server be/s{}", origin + 1))?, MOMENT),
+            // Only two of them: a third may be dead, and somebody must serve.
+            15 => (
+                proxy.order(&format!("set server be/s{} state drain", origin % 2 + 1))?,
+                Duration::ZERO,
+            ),
+            16 => (proxy.order("show sess")?, Duration::ZERO),
+            17 => (proxy.order("show stat")?, Duration::ZERO),
+            _ => {
+                for server in 1..=ORIGINS {
+                    proxy.order(&format!("set server be/s{server} state ready"))?;
+                }
+                ("all servers are ready".to_owned(), Duration::ZERO)
+            }
+        };
+        steps.push(Step { at, what, excuses });
+    }
+    let sums = visitors.stop();
+    served.add(&sums);
+    let story = |text: String| {
+        let tail = steps.iter().rev().take(12).rev();
+        let lines: Vec<_> = tail
+            .map(|step| format!("  {:7.3} s  {}", (step.at - began).as_secs_f64(), step.what))
+            .collect();
+        format!("{}\n{}{text}", lines.join("\n"), proxy.last_words())
+    };
+    for failure in &sums.failures {
+        let excused = steps.iter().any(|step| {
+            step.at <= failure.at && failure.at <= step.at + step.excuses + failure.took
+        });
+        if failure.is_wrong || !excused {
+            let near: Vec<_> = steps
+                .iter()
+                .filter(|step| step.at <= failure.at)
+                .rev()
+                .take(4)
+                .map(|step| format!("{:.3} s {}", (step.at - began).as_secs_f64(), step.what))
+                .collect();
+            return Err(story(format!(
+                "at {:.3} s, after {:?}: {}",
+                (failure.at - began).as_secs_f64(),
+                near,
+                failure.what
+            )));
+        }
+    }
+
+    origins.iter_mut().for_each(Origin::revive);
+    let after = proxy.needs()?;
+    if after.descriptors > before.descriptors + 10 {
+        return Err(story(format!(
+            "{} descriptors are open, {} were at the start",
+            after.descriptors, before.descriptors
+        )));
+    }
+    if after.memory > before.memory * 3 / 2 + (32 << 20) {
+        return Err(story(format!(
+            "{} MB of memory, {} MB at the start",
+            after.memory >> 20,
+            before.memory >> 20
+        )));
+    }
+    proxy.stop()?;
+    Ok(format!(
+        "{} steps, {} requests, {} failed for a reason, {} waiting connections closed, {} MB",
+        steps.len(),
+        served.answers,
+        served.failures.len(),
+        served.closed,
+        after.memory >> 20,
+    ))
+}
+
+/// A flag that ends threads.
+type Flag = Arc<std::sync::atomic::AtomicBool>;
+
+fn is_set(flag: &Flag) -> bool {
+    flag.load(Ordering::Relaxed)
+}

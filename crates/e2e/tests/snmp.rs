@@ -1,0 +1,456 @@
+//! SNMP: the same questions and the same failover, with Keepalived and with Standfast behind the same
+//! `snmpd`. What managers see and are told must be the same.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::process::ExitCode;
+use std::thread;
+use std::time::Duration;
+
+use lab::cluster::{Cluster, LIMIT};
+use lab::journal::wait_until;
+use lab::subject::{Ready, Subject};
+use libtest_mimic::{Arguments, Trial};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
+
+const VIP: [u8; 4] = [198, 51, 100, 100];
+
+/// KEEPALIVED-MIB, VRRP-MIB, VRRPv3-MIB.
+const MIBS: [&str; 3] = [".1.3.6.1.4.1.9586.100.5", ".1.3.6.1.2.1.68", ".1.3.6.1.2.1.207"];
+
+fn main() -> ExitCode {
+    if let Err(error) = lab::enter() {
+        eprintln!("snmp: {error}");
+        return ExitCode::FAILURE;
+    }
+    let (Some(standfast), Some(keepalived)) = (Subject::standfast(), Subject::keepalived()) else {
+        eprintln!("snmp: Standfast or Keepalived is missing; `make deps` installs Keepalived");
+        return ExitCode::FAILURE;
+    };
+    let ours = standfast.clone();
+    let same = move || same_as_keepalived(&ours, &keepalived).map_err(|it| it.to_string().into());
+    let ours = standfast.clone();
+    let many = move || many_traps(&ours).map_err(|it| it.to_string().into());
+    let ours = standfast.clone();
+    let anew = move || new_roles(&ours).map_err(|it| it.to_string().into());
+    let ours = standfast.clone();
+    let hangs = move || hanging(&ours).map_err(|it| it.to_string().into());
+    let ours = standfast.clone();
+    let signalled = move || all_signalled(&ours).map_err(|it| it.to_string().into());
+    let ours = standfast.clone();
+    let added = move || new_routers(&ours).map_err(|it| it.to_string().into());
+    let ours = standfast.clone();
+    let slow = move || slow_reload(&ours).map_err(|it| it.to_string().into());
+    let away = move || agent_comes_and_goes(&standfast).map_err(|it| it.to_string().into());
+    let trials = vec![
+        Trial::test("managers_see_and_hear_the_same", same),
+        Trial::test("the_master_agent_may_come_and_go", away),
+        Trial::test("many_traps_do_not_stop_the_master_agent", many),
+        Trial::test("new_roles_repeat_no_old_traps", anew),
+        Trial::test("a_role_that_hangs_is_no_master", hangs),
+        Trial::test("a_signal_to_all_processes_is_told", signalled),
+        Trial::test("the_first_state_of_a_new_router_is_told", added),
+        Trial::test("a_role_that_is_slow_in_a_reload_keeps_its_state", slow),
+    ];
+    libtest_mimic::run(&Arguments::from_args(), trials).exit_code()
+}
+
+/// A program of Net-SNMP that says on its console what it has to say.
+fn net_snmp(name: &str, arguments: &[&str]) -> Subject {
+    let config = format!("/run/{name}.conf");
+    let always = ["-f", "-C", "-On", "-Le", "-c", &config];
+    Subject {
+        arguments: always.iter().chain(arguments).map(|&it| it.to_owned()).collect(),
+        environment: [("MIBS", ""), ("SNMP_PERSISTENT_DIR", "/run/snmp")]
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .to_vec(),
+        ready: Ready::Line("NET-SNMP version".to_owned()),
+        ..Subject::new(name, format!("/usr/sbin/{name}"))
+    }
+}
+
+fn snmpd() -> Subject {
+    Subject {
+        arguments: ["-f", "-C", "-Le", "-c", "/run/snmpd.conf"].map(str::to_owned).to_vec(),
+        ..net_snmp("snmpd", &[])
+    }
+}
+
+const SNMPD: &str = "rocommunity public
+rwcommunity private
+master agentx
+agentXSocket unix:/run/agentx
+agentaddress udp:127.0.0.1:161
+trap2sink 127.0.0.1:162 public
+";
+
+/// Prints the objects of each notification in a line, and nothing else.
+fn snmptrapd() -> Subject {
+    net_snmp("snmptrapd", &["-F", "told %v\\n", "udp:127.0.0.1:162"])
+}
+
+const SNMPTRAPD: &str = "disableAuthorization yes\n";
+
+/// What `snmpwalk` prints on machine 1, by object.
+fn walk(cluster: &Cluster, from: &str) -> Outcome<BTreeMap<String, String>> {
+    let words = ["env", "MIBS=", "snmpwalk", "-v2c", "-cpublic", "-On", "127.0.0.1", from];
+    let text = cluster.lab().node(1).told(&words)?;
+    let lines = text.lines().filter_map(|line| line.split_once(" = "));
+    Ok(lines.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
+}
+
+/// Much of what a file can say of VRRP. Scripts need another user namespace than some tests have.
+fn config(priority: u8) -> String {
+    format!(
+        "global_defs {{
+    router_id lb1
+    notification_email {{
+        ops@example.com
+        noc@example.com
+    }}
+    notification_email_from lb1@example.com
+    smtp_server 198.51.100.25 26
+    smtp_connect_timeout 12
+    no_email_faults
+    snmp_socket unix:/run/agentx
+    enable_snmp_vrrp
+    enable_snmp_rfc
+    enable_traps
+}}
+track_file load {{
+    file /run/load
+    weight 2
+    init_file 4
+}}
+vrrp_sync_group both {{
+    group {{
+        old
+        new
+    }}
+    track_interface {{
+        eth1
+    }}
+}}
+vrrp_instance old {{
+    interface eth0
+    virtual_router_id 51
+    priority {priority}
+    authentication {{
+        auth_type PASS
+        auth_pass secret
+    }}
+    garp_master_delay 4
+    virtual_ipaddress {{
+        198.51.100.100/24 label eth0:1
+        198.51.100.101/25 brd 198.51.100.127 scope link
+    }}
+    virtual_ipaddress_excluded {{
+        2001:db8::99/64 dev eth1 nodad
+    }}
+    virtual_routes {{
+        203.0.113.0/25 via 198.51.100.1 dev eth0 metric 5 mtu lock 1400 hoplimit 9 advmss 1300
+        203.0.113.128/25 nexthop via 198.51.100.2 dev eth0 weight 2 nexthop via 198.51.100.3 dev eth0 weight 3
+        blackhole 192.0.2.0/24
+    }}
+    virtual_rules {{
+        from 198.51.100.100/32 table 100 priority 500
+        to 203.0.113.7 fwmark 3/0xff iif eth0 table 101 priority 501
+    }}
+}}
+vrrp_instance new {{
+    version 3
+    interface eth1
+    virtual_router_id 52
+    priority {priority}
+    advert_int 0.5
+    virtual_ipaddress {{
+        203.0.113.10
+    }}
+}}
+vrrp_instance alone {{
+    version 3
+    interface eth1
+    virtual_router_id 53
+    priority {priority}
+    advert_int 0.5
+    nopreempt
+    virtual_ipaddress {{
+        203.0.113.11/32 dev eth1
+    }}
+    track_file {{
+        load
+    }}
+}}
+"
+    )
+}
+
+/// What managers saw and heard of a program.
+struct Seen {
+    objects: BTreeMap<String, String>,
+    told: Vec<String>,
+}
+
+/// A program becomes MASTER, yields to another router, and stops.
+fn play(subject: &Subject, other: &Subject) -> Outcome<Seen> {
+    let (snmpd, snmptrapd) = (snmpd(), snmptrapd());
+    let mut cluster = Cluster::wired(2, 2, &[subject, other, &snmpd, &snmptrapd])?;
+    cluster.start(1, &snmptrapd, SNMPTRAPD)?;
+    cluster.start(1, &snmpd, SNMPD)?;
+    let started = cluster.lab().now();
+    cluster.start(1, subject, &config(100))?;
+    cluster.wait_holder(1, VIP.into(), started)?;
+    // The group's trap is the last of a takeover.
+    let master = ".9586.100.5.2.1.1.3 = INTEGER: 2";
+    told(&cluster, master)?;
+
+    let mut objects = BTreeMap::new();
+    for mib in MIBS {
+        let found = walk(&cluster, mib)?;
+        assert!(found.len() > 20, "{subject} serves only {found:#?}");
+        objects.extend(found);
+    }
+    // Without SNMP: only machine 1 has an agent.
+    let without = config(150).replace("enable_", "#enable_");
+    let at = cluster.lab().now();
+    cluster.start(2, other, &without)?;
+    cluster.wait_holder(2, VIP.into(), at)?;
+    told(&cluster, ".9586.100.5.2.1.1.3 = INTEGER: 1")?;
+    let (status, _) = cluster.program(1, &subject.called)?.stop(LIMIT).ok_or("it does not stop")?;
+    assert!(status.success(), "{subject} ended with {status}");
+    told(&cluster, ".9586.100.5.2.1.1.3 = INTEGER: 5")?;
+    let lines = cluster.program(1, "snmptrapd")?.log();
+    let lines = lines.iter().filter_map(|line| line.text.strip_prefix("told "));
+    // When it was sent is no part of what it says.
+    let lines = lines.map(|line| line.split('\t').skip(1).collect::<Vec<_>>().join("  "));
+    let told = lines.filter(|line| MIBS.iter().any(|mib| line.contains(mib))).collect();
+    Ok(Seen { objects, told })
+}
+
+/// Waits until managers are told something.
+fn told(cluster: &Cluster, what: &str) -> Outcome {
+    let heard = cluster.program(1, "snmptrapd")?.wait_line(what, Duration::ZERO, LIMIT);
+    heard.map(drop).ok_or_else(|| cluster.late(&format!("managers are told {what}")).into())
+}
+
+/// Where we differ, by the beginning of the object's name, and why.
+const DIFFERENCES: [(&str, &str); 10] = [
+    (".1.3.6.1.4.1.9586.100.5.1.1.", "the program's name and version"),
+    (".1.3.6.1.4.1.9586.100.5.2.3.1.11.", "Keepalived says whether anything is tracked"),
+    (
+        ".1.3.6.1.4.1.9586.100.5.2.6.1.11.",
+        "Keepalived knows only of the first instance what is advertised",
+    ),
+    (".1.3.6.1.2.1.68.1.3.1.2.", "a random hardware address"),
+    (".1.3.6.1.2.1.68.1.3.1.7.", "Keepalived does not count itself as master here"),
+    (".1.3.6.1.2.1.68.1.3.1.13.", "a time"),
+    (".1.3.6.1.2.1.207.1.1.1.1.5.", "a random hardware address"),
+    (".1.3.6.1.2.1.207.1.1.1.1.12.", "a time"),
+    (".1.3.6.1.2.1.207.1.2.4.", "a time"),
+    (".1.3.6.1.2.1.207.1.2.5.1.12.", "a time"),
+];
+
+fn same_as_keepalived(standfast: &Subject, keepalived: &Subject) -> Outcome {
+    let (ours, theirs) = thread::scope(|scope| {
+        let ours = scope.spawn(|| play(standfast, keepalived));
+        (ours.join(), play(keepalived, keepalived))
+    });
+    let (ours, theirs) = (ours.map_err(|_| "the play with Standfast panicked")??, theirs?);
+    let is_known = |name: &str| DIFFERENCES.iter().any(|(known, _)| name.starts_with(known));
+    let mut wrong = String::new();
+    let names: std::collections::BTreeSet<_> =
+        ours.objects.keys().chain(theirs.objects.keys()).collect();
+    for name in names {
+        let (our, their) = (ours.objects.get(name), theirs.objects.get(name));
+        // What both do not have, or in another way, still has to be there.
+        if our != their && !(is_known(name) && our.is_some() == their.is_some()) {
+            wrong += &format!("{name}: {our:?}, Keepalived has {their:?}\n");
+        }
+    }
+    assert!(wrong.is_empty(), "objects differ:\n{wrong}");
+    let sorted = |mut told: Vec<String>| {
+        // Keepalived's MIB and the others do not wait for each other.
+        told.sort();
+        told.join("\n")
+    };
+    pretty(&sorted(ours.told), &sorted(theirs.told));
+    Ok(())
+}
+
+#[track_caller]
+fn pretty(ours: &str, theirs: &str) {
+    assert!(ours == theirs, "managers are told:\n{ours}\nby Keepalived:\n{theirs}");
+}
+
+/// Nobody is there, then `snmpd` is, is killed, and is there again: said once each time, and the virtual
+/// router notices nothing.
+fn agent_comes_and_goes(standfast: &Subject) -> Outcome {
+    let snmpd = snmpd();
+    let mut cluster = Cluster::wired(1, 2, &[standfast, &snmpd])?;
+    let started = cluster.lab().now();
+    cluster.start(1, standfast, &config(100))?;
+    cluster.wait_holder(1, VIP.into(), started)?;
+    let name = ".1.3.6.1.4.1.9586.100.5.1.2";
+    for round in 1..=2 {
+        let missing = || {
+            let log = cluster.program(1, "keepalived").ok()?.log();
+            let told =
+                log.iter().filter(|line| line.text.contains("SNMP: the master agent")).count();
+            (told == 2 * round - 1).then_some(())
+        };
+        wait_until(LIMIT, missing)
+            .ok_or_else(|| cluster.late("one line says that nobody is there"))?;
+        cluster.start(1, &snmpd, SNMPD)?;
+        let found = wait_until(LIMIT, || {
+            let found = walk(&cluster, name).ok()?;
+            found.values().any(|value| value == "STRING: \"lb1\"").then_some(())
+        });
+        found.ok_or_else(|| cluster.late("the new master agent serves our objects"))?;
+        cluster.program(1, "snmpd")?.kill_tree();
+    }
+    let log = cluster.program(1, "keepalived")?.log();
+    let lost = log.iter().filter(|line| line.text.contains("Entering BACKUP STATE"));
+    assert_eq!(lost.count(), 3, "each of three virtual routers began as BACKUP, and stayed MASTER");
+    Ok(())
+}
+
+/// More traps at once, and more answers to them, than the connection holds.
+fn many_traps(standfast: &Subject) -> Outcome {
+    let (snmpd, snmptrapd) = (snmpd(), snmptrapd());
+    let mut cluster = Cluster::wired(1, 1, &[standfast, &snmpd, &snmptrapd])?;
+    cluster.start(1, &snmptrapd, SNMPTRAPD)?;
+    cluster.start(1, &snmpd, SNMPD)?;
+    let mut text = "global_defs {\n router_id lb1\n snmp_socket unix:/run/agentx\n \
+                    enable_snmp_checker\n enable_traps\n}\n"
+        .to_owned();
+    for port in 1..=600 {
+        text += &format!(
+            "virtual_server 198.51.100.100 {port} {{\n lb_algo rr\n lb_kind NAT\n protocol TCP\n \
+             real_server 203.0.113.1 80 {{\n }}\n}}\n"
+        );
+    }
+    cluster.start(1, standfast, &text)?;
+    told(&cluster, ".9586.100.5.3.3.1.23 = INTEGER: 1")?;
+    let found = wait_until(LIMIT, || {
+        let found = walk(&cluster, ".1.3.6.1.4.1.9586.100.5.1.2").ok()?;
+        found.values().any(|value| value == "STRING: \"lb1\"").then_some(())
+    });
+    found.ok_or_else(|| cluster.late("the master agent answers").into())
+}
+
+/// A machine whose virtual routers have become MASTER, as managers were told.
+fn master(standfast: &Subject) -> Outcome<Cluster> {
+    let (snmpd, snmptrapd) = (snmpd(), snmptrapd());
+    let mut cluster = Cluster::wired(1, 2, &[standfast, &snmpd, &snmptrapd])?;
+    cluster.start(1, &snmptrapd, SNMPTRAPD)?;
+    cluster.start(1, &snmpd, SNMPD)?;
+    cluster.start(1, standfast, &config(100))?;
+    told(&cluster, ".9586.100.5.2.1.1.3 = INTEGER: 2")?;
+    Ok(cluster)
+}
+
+/// The process of a role.
+fn role(cluster: &Cluster, name: &str) -> Outcome<Pid> {
+    let is_it = |pid: &i32| {
+        let line = std::fs::read_to_string(format!("/proc/{pid}/cmdline"));
+        line.is_ok_and(|line| line.contains(&format!("role\0{name}")))
+    };
+    let pid = cluster.program(1, "keepalived")?.roles().into_iter().find(is_it);
+    Ok(Pid::from_raw(pid.ok_or("there is no such role")?))
+}
+
+/// Waits until the daemon logs something.
+fn logs(cluster: &Cluster, what: &str, since: Duration) -> Outcome {
+    let line = cluster.program(1, "keepalived")?.wait_line(what, since, LIMIT);
+    line.map(drop).ok_or_else(|| cluster.late(&format!("the daemon logs {what}")).into())
+}
+
+/// As in most upgrades, a new SNMP role is there before the new failover role.
+fn new_roles(standfast: &Subject) -> Outcome {
+    let cluster = master(standfast)?;
+    let backups = || -> Outcome<usize> {
+        let log = cluster.program(1, "snmptrapd")?.log();
+        Ok(log.iter().filter(|line| line.text.contains(".5.2.1.1.3 = INTEGER: 1")).count())
+    };
+    let (before, at) = (backups()?, cluster.lab().now());
+    let failover = role(&cluster, "failover")?;
+    kill(failover, Signal::SIGSTOP)?;
+    kill(role(&cluster, "snmp")?, Signal::SIGKILL)?;
+    logs(&cluster, "serves our objects", at)?;
+    kill(failover, Signal::SIGKILL)?;
+    cluster.lab().node(1).command("ip link set eth1 down")?;
+    told(&cluster, ".9586.100.5.2.1.1.3 = INTEGER: 3")?;
+    assert_eq!(backups()?, before, "the group was BACKUP seconds ago");
+    Ok(())
+}
+
+fn hanging(standfast: &Subject) -> Outcome {
+    let cluster = master(standfast)?;
+    let shows = |state: &str| {
+        let is_shown = || {
+            let found = walk(&cluster, ".1.3.6.1.4.1.9586.100.5.2.1.1.3").ok()?;
+            found.values().any(|value| value == state).then_some(())
+        };
+        wait_until(LIMIT, is_shown).ok_or_else(|| cluster.late(&format!("the group is {state}")))
+    };
+    shows("INTEGER: 2")?;
+    let failover = role(&cluster, "failover")?;
+    kill(failover, Signal::SIGSTOP)?;
+    shows("INTEGER: 4")?;
+    kill(failover, Signal::SIGCONT)?;
+    Ok(shows("INTEGER: 2")?)
+}
+
+/// The first answer by the new file has the state from before.
+fn slow_reload(standfast: &Subject) -> Outcome {
+    let cluster = master(standfast)?;
+    let answer_with = |what: &str| {
+        // `routerId` and the state of the group.
+        let line = "env MIBS= snmpget -v2c -cpublic -t30 -r0 -Ov 127.0.0.1 \
+                    .1.3.6.1.4.1.9586.100.5.1.2.0 .1.3.6.1.4.1.9586.100.5.2.1.1.3.1";
+        let words: Vec<_> = line.split(' ').collect();
+        let ask = || cluster.lab().node(1).told(&words).ok().filter(|it| it.contains(what));
+        wait_until(LIMIT, ask).ok_or_else(|| cluster.late(&format!("an answer has {what}")))
+    };
+    answer_with("INTEGER: 2")?;
+    let failover = role(&cluster, "failover")?;
+    cluster.lab().node(1).write("/run/keepalived.conf", &config(100).replace("lb1", "lb2"))?;
+    kill(failover, Signal::SIGSTOP)?;
+    cluster.program(1, "keepalived")?.reload();
+    logs(&cluster, "Reloading ...", Duration::ZERO)?;
+    let answer = answer_with("lb2")?;
+    kill(failover, Signal::SIGCONT)?;
+    assert!(answer.contains("INTEGER: 2"), "{answer}");
+    Ok(())
+}
+
+/// As `killall keepalived` does it, or a service manager.
+fn all_signalled(standfast: &Subject) -> Outcome {
+    let cluster = master(standfast)?;
+    for pid in cluster.program(1, "keepalived")?.tree() {
+        // It may have ended already.
+        let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
+    }
+    told(&cluster, ".9586.100.5.2.1.1.3 = INTEGER: 5")
+}
+
+/// The roles get a configuration one after the other. A router in FAULT has no second transition.
+fn new_routers(standfast: &Subject) -> Outcome {
+    let cluster = master(standfast)?;
+    cluster.lab().node(1).command("ip link set eth1 down")?;
+    let snmp = role(&cluster, "snmp")?;
+    for vrid in 60..65 {
+        let text = config(100).replace("alone", &format!("r{vrid}"));
+        let text = text.replace("router_id 53", &format!("router_id {vrid}"));
+        cluster.lab().node(1).write("/run/keepalived.conf", &text)?;
+        kill(snmp, Signal::SIGSTOP)?;
+        cluster.program(1, "keepalived")?.reload();
+        logs(&cluster, &format!("(r{vrid}) Entering FAULT"), Duration::ZERO)?;
+        kill(snmp, Signal::SIGCONT)?;
+        told(&cluster, &format!("STRING: \"r{vrid}\""))?;
+    }
+    Ok(())
+}

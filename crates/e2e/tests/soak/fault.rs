@@ -1,0 +1,281 @@
+//! What can happen to a node, and how it is done.
+
+use std::fmt;
+use std::fs;
+use std::thread;
+use std::time::Duration;
+
+use lab::{Lab, LabError};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use crate::conf::{self, CHECK, CHECKS, KEY, ROUTE, SIGNED, SIX, TABLE, WEB, WEB6};
+use crate::dice::Dice;
+
+/// A state that lasts until the node is healed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Ill {
+    /// The cable is out: no carrier.
+    Unplugged,
+    /// The switch forwards nothing; the carrier stays.
+    CutOff,
+    /// Protocol 112 is dropped on its way in.
+    Deaf,
+    /// Protocol 112 is dropped on its way out.
+    Mute,
+    /// All processes of the daemon are stopped (SIGSTOP).
+    Frozen,
+    /// The tracked script fails.
+    CheckFails,
+    /// `disable_ipv6` is set on the interface.
+    NoIpv6,
+    /// An MTU below 1280, which takes IPv6 away from the interface.
+    SmallMtu,
+    /// The daemon was ended the planned way.
+    Stopped,
+}
+
+/// Something that is over at once, or after this many milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Blow {
+    /// Somebody deletes a virtual address.
+    AddressDeleted(&'static str),
+    /// Somebody deletes the virtual route.
+    RouteDeleted,
+    /// Somebody lets the virtual route lead to nowhere, and deletes it.
+    RouteChanged(u64),
+    /// Somebody deletes the virtual rule.
+    RuleDeleted,
+    /// `ip link set eth0 down`, and up again.
+    LinkDown(u64),
+    /// The cable is out, and in again.
+    CableFlaps(u64),
+    /// The interface's own IPv4 address is deleted, and added again.
+    OwnAddressGone(u64),
+    /// `kill -9` of the failover process.
+    RoleKilled,
+    /// `kill -9` of the parent process, and the daemon is started at once.
+    ParentKilled,
+    /// SIGHUP after a change that no other node sees.
+    Reload,
+    /// SIGHUP with a file that cannot be run.
+    BrokenReload(u64),
+    /// SIGHUP while this file is away.
+    ReloadWithout(&'static str, u64),
+}
+
+/// One step of the play.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// The node is as it was before it fell ill.
+    Heals(Ill),
+    Falls(Ill),
+    Takes(Blow),
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Heals(ill) => write!(f, "no longer {ill:?}"),
+            Self::Falls(ill) => write!(f, "{ill:?}"),
+            Self::Takes(blow) => write!(f, "{blow:?}"),
+        }
+    }
+}
+
+impl Ill {
+    /// One that a node with this program is to bear. Keepalived only gets what it recovers from.
+    pub(crate) fn draw(dice: &mut Dice, standfast: bool) -> Self {
+        const COMMON: [Ill; 4] = [Ill::Unplugged, Ill::CutOff, Ill::Frozen, Ill::Stopped];
+        const OURS: [Ill; 5] = [Ill::Deaf, Ill::Mute, Ill::CheckFails, Ill::NoIpv6, Ill::SmallMtu];
+        let number = dice.below(if standfast { COMMON.len() + OURS.len() } else { COMMON.len() });
+        COMMON.iter().chain(&OURS).nth(number).copied().unwrap_or(Self::Unplugged)
+    }
+
+    /// Nobody is there to notice anything.
+    pub(crate) fn absent(self) -> bool {
+        matches!(self, Self::Frozen | Self::Stopped)
+    }
+
+    /// The interface has no IPv6.
+    pub(crate) fn without_ipv6(self) -> bool {
+        matches!(self, Self::NoIpv6 | Self::SmallMtu)
+    }
+
+    /// Lets it begin on node `number`; [`Ill::Stopped`] ends the daemon.
+    pub(crate) fn begin(self, lab: &Lab, number: usize) -> Result<(), LabError> {
+        let node = lab.node(number);
+        match self {
+            Self::Unplugged => lab.pull(number, 0).map(drop),
+            Self::CutOff => lab.mute(number, 0).map(drop),
+            Self::Deaf => filter(lab, number, "input"),
+            Self::Mute => filter(lab, number, "output"),
+            Self::Frozen => {
+                signal_all(lab, number, Signal::SIGSTOP);
+                Ok(())
+            }
+            Self::CheckFails => node.write(CHECK, CHECKS[1]),
+            Self::NoIpv6 => node.command("sysctl -qw net.ipv6.conf.eth0.disable_ipv6=1").map(drop),
+            Self::SmallMtu => node.command("ip link set eth0 mtu 1200").map(drop),
+            Self::Stopped => {
+                let limit = Duration::from_secs(15);
+                let ended = lab.daemon(number).stop(limit);
+                ended
+                    .map(drop)
+                    .ok_or(LabError::Late { what: "the end after SIGTERM".into(), limit })
+            }
+        }
+    }
+
+    /// Ends it. Who started a stopped daemon again is the caller.
+    pub(crate) fn end(self, lab: &Lab, number: usize) -> Result<(), LabError> {
+        let node = lab.node(number);
+        match self {
+            Self::Unplugged => lab.plug(number, 0).map(drop),
+            Self::CutOff => lab.unmute(number, 0).map(drop),
+            Self::Deaf | Self::Mute => node.command("nft delete table inet soak").map(drop),
+            Self::Frozen => {
+                signal_all(lab, number, Signal::SIGCONT);
+                Ok(())
+            }
+            Self::CheckFails => node.write(CHECK, CHECKS[0]),
+            Self::NoIpv6 => {
+                node.command("sysctl -qw net.ipv6.conf.eth0.disable_ipv6=0")?;
+                own_ipv6(lab, number)
+            }
+            Self::SmallMtu => {
+                node.command("ip link set eth0 mtu 1500")?;
+                own_ipv6(lab, number)
+            }
+            Self::Stopped => Ok(()),
+        }
+    }
+}
+
+impl Blow {
+    /// One that a node with this program is to take.
+    pub(crate) fn draw(dice: &mut Dice, standfast: bool) -> Self {
+        let pause = 20 + dice.below(900) as u64;
+        let all = [
+            Self::Reload,
+            Self::CableFlaps(pause),
+            Self::AddressDeleted(dice.pick(&[WEB, WEB6, SIX, SIGNED])),
+            Self::RouteDeleted,
+            Self::RouteChanged(pause),
+            Self::RuleDeleted,
+            Self::LinkDown(pause),
+            Self::OwnAddressGone(pause),
+            Self::RoleKilled,
+            Self::ParentKilled,
+            Self::BrokenReload(pause),
+            Self::ReloadWithout(dice.pick(&[CHECK, KEY]), pause),
+        ];
+        all[dice.below(if standfast { all.len() } else { 2 })]
+    }
+
+    /// Strikes node `number`. `edition` is that of its file. Who starts a killed daemon again is
+    /// the caller.
+    pub(crate) fn strike(self, lab: &Lab, number: usize, edition: usize) -> Result<(), LabError> {
+        let node = lab.node(number);
+        let daemon = lab.daemon(number);
+        // What is not there cannot be deleted: the node may hold nothing now.
+        let attempt = |line: &str| drop(node.command(line));
+        let file = |edition| conf::text(number, daemon.subject().is_standfast(), edition);
+        match self {
+            Self::AddressDeleted(address) => {
+                let list = node.command("ip -o addr show")?;
+                let line = list.lines().find(|line| line.contains(&format!(" {address}/")));
+                let words: Vec<&str> = line.unwrap_or_default().split_whitespace().collect();
+                if let [_, device, _, address, ..] = words[..] {
+                    attempt(&format!("ip addr del {address} dev {device}"));
+                }
+            }
+            Self::RouteDeleted => attempt(&format!("ip route del {ROUTE}")),
+            Self::RouteChanged(pause) => {
+                if !node.command(&format!("ip route show {ROUTE}"))?.is_empty() {
+                    attempt(&format!("ip route change blackhole {ROUTE}"));
+                    wait(pause);
+                    attempt(&format!("ip route del blackhole {ROUTE}"));
+                }
+            }
+            Self::RuleDeleted => attempt(&format!("ip rule del table {TABLE}")),
+            Self::LinkDown(pause) => {
+                node.command("ip link set eth0 down")?;
+                wait(pause);
+                node.command("ip link set eth0 up")?;
+                own_ipv6(lab, number)?;
+            }
+            Self::CableFlaps(pause) => {
+                lab.pull(number, 0)?;
+                wait(pause);
+                lab.plug(number, 0)?;
+            }
+            Self::OwnAddressGone(pause) => {
+                let own = format!("198.51.100.{number}/24");
+                node.command(&format!("ip addr del {own} dev eth0"))?;
+                wait(pause);
+                node.command(&format!("ip addr add {own} brd + dev eth0"))?;
+            }
+            Self::RoleKilled => {
+                for role in daemon.roles() {
+                    let _ = kill(Pid::from_raw(role), Signal::SIGKILL);
+                }
+            }
+            Self::ParentKilled => {
+                daemon.signal(Signal::SIGKILL);
+                let _ = daemon.wait_exit(Duration::from_secs(5));
+            }
+            Self::Reload => {
+                node.write("/run/keepalived.conf", &file(edition))?;
+                daemon.reload();
+            }
+            Self::BrokenReload(pause) => {
+                let broken = file(edition).replace("eth0", "eth7");
+                node.write("/run/keepalived.conf", &broken)?;
+                daemon.reload();
+                wait(pause);
+                node.write("/run/keepalived.conf", &file(edition))?;
+            }
+            Self::ReloadWithout(path, pause) => {
+                let (place, aside) = (node.outside(path), node.outside("/run/aside"));
+                let moved = |source| LabError::Io { what: format!("move {path}"), source };
+                fs::rename(&place, &aside).map_err(moved)?;
+                daemon.reload();
+                wait(pause);
+                fs::rename(&aside, &place).map_err(moved)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// How long a fault lasts is part of the fault.
+fn wait(milliseconds: u64) {
+    thread::sleep(Duration::from_millis(milliseconds));
+}
+
+fn signal_all(lab: &Lab, number: usize, signal: Signal) {
+    for pid in lab.daemon(number).tree() {
+        let _ = kill(Pid::from_raw(pid), signal);
+    }
+}
+
+/// Drops VRRP in one direction.
+fn filter(lab: &Lab, number: usize, hook: &str) -> Result<(), LabError> {
+    let rules = format!(
+        "table inet soak {{\nchain one {{\ntype filter hook {hook} priority 0\n\
+         meta l4proto 112 drop\n}}\n}}\n"
+    );
+    lab.node(number).feed(&["nft", "-f", "-"], &rules).map(drop)
+}
+
+/// The administrator's network scripts put the interface's own IPv6 address back, which the kernel
+/// removed; not while there is no IPv6.
+fn own_ipv6(lab: &Lab, number: usize) -> Result<(), LabError> {
+    let node = lab.node(number);
+    let possible = node.command("sysctl -n net.ipv6.conf.eth0.disable_ipv6");
+    if possible.is_ok_and(|value| value.trim() == "0") {
+        node.command(&format!("ip addr replace 2001:db8:0::{number}/64 dev eth0 nodad"))?;
+    }
+    Ok(())
+}

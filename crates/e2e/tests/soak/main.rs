@@ -1,0 +1,109 @@
+//! Endurance: random faults against three nodes, two with Standfast and one with Keepalived.
+//!
+//! After every step, once the protocol's time has passed, each virtual address is held by exactly
+//! one of the nodes that can hold it, and stays there. In the end nothing is left over: no address,
+//! route, rule, link, nftables table, sysctl, process or descriptor.
+//!
+//! ```text
+//! cargo test -p standfast-e2e --test soak                       40 s with seed 1
+//! cargo test -p standfast-e2e --test soak -- --seconds 600      ten minutes, a seed by chance
+//! cargo test -p standfast-e2e --test soak -- --seed 7 --steps 9 the first nine steps of seed 7
+//! ```
+//!
+//! The same seed gives the same steps. What the daemons make of them depends on timing as well, so
+//! a failure may need a few runs to show again.
+
+mod cluster;
+mod conf;
+mod dice;
+mod fault;
+mod leftovers;
+mod usage;
+
+use std::process::ExitCode;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use lab::heartbeat;
+
+use crate::cluster::Cluster;
+use crate::dice::Dice;
+
+/// What the command line asks for.
+struct Order {
+    seed: u64,
+    seconds: u64,
+    steps: usize,
+}
+
+fn main() -> ExitCode {
+    let order = match order(std::env::args().skip(1)) {
+        Ok(order) => order,
+        Err(text) => {
+            eprintln!("soak: {text}");
+            return ExitCode::FAILURE;
+        }
+    };
+    if let Err(error) = lab::enter() {
+        eprintln!("soak: {error}");
+        return ExitCode::FAILURE;
+    }
+    heartbeat::start();
+    let seed = order.seed;
+    println!("soak: seed {seed}, {} s", order.seconds);
+    match soak(&order) {
+        Ok(steps) => {
+            println!("test result: ok. soak: {steps} steps with seed {seed}");
+            ExitCode::SUCCESS
+        }
+        Err((step, text)) => {
+            println!("{text}");
+            println!("test result: FAILED. soak: step {step} of seed {seed}; again with");
+            println!("  cargo test -p standfast-e2e --test soak -- --seed {seed} --steps {step}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// `--seconds N`, `--seed N`, `--steps N`; others are for test runners and mean nothing here.
+fn order(mut words: impl Iterator<Item = String>) -> Result<Order, String> {
+    let (mut seed, mut seconds, mut steps) = (None, None, None);
+    while let Some(word) = words.next() {
+        let place = match word.as_str() {
+            "--seed" => &mut seed,
+            "--seconds" => &mut seconds,
+            "--steps" => &mut steps,
+            _ => continue,
+        };
+        let value = words.next().and_then(|value| value.parse::<u64>().ok());
+        *place = Some(value.ok_or_else(|| format!("{word} wants a number"))?);
+    }
+    // A run that others wait for plays what it played before; a long one looks for something new.
+    let chance = || {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        u64::from(now.subsec_nanos()) % 100_000
+    };
+    Ok(Order {
+        seed: seed.unwrap_or_else(|| if seconds.is_some() { chance() } else { 1 }),
+        seconds: seconds.unwrap_or(if steps.is_some() { 3600 } else { 40 }),
+        steps: steps.and_then(|steps| usize::try_from(steps).ok()).unwrap_or(usize::MAX),
+    })
+}
+
+/// Plays; returns the number of steps, or the step that failed and the whole story.
+fn soak(order: &Order) -> Result<usize, (usize, String)> {
+    let mut dice = Dice::new(order.seed);
+    let mut cluster = Cluster::build().map_err(|text| (0, text))?;
+    let deadline = Instant::now() + Duration::from_secs(order.seconds);
+    let mut step = 0;
+    let mut play = || {
+        cluster.begin()?;
+        while step < order.steps && Instant::now() < deadline {
+            step += 1;
+            cluster.step(step, &mut dice)?;
+        }
+        cluster.finish()
+    };
+    // What was wrong comes last, where it is seen.
+    play().map_err(|text: String| (step, format!("{}soak: {text}", cluster.story())))?;
+    Ok(step)
+}
