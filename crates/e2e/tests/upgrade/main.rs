@@ -1,0 +1,349 @@
+//! A live upgrade of a pair from the released version to the current build, under traffic.
+//!
+//! ```text
+//!   client ──► 198.51.100.100 ──► n1 (master) or n2 (backup) ──► n3: web, echo and webhook servers
+//! ```
+//!
+//! `make upgrade-test` runs it. `STANDFAST_RELEASED_BIN` names the released binary, which `tools/upgrade-test`
+//! builds.
+
+mod node;
+mod servers;
+mod traffic;
+
+use std::fs;
+use std::net::{IpAddr, Ipv4Addr};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::path::Path;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use lab::Lab;
+use lab::cluster::Cluster;
+use lab::journal::wait_until;
+use lab::subject::Subject;
+use libtest_mimic::{Arguments, Trial};
+use serde_json::Value;
+
+use crate::node::{Binary, Entries, Node, by_role};
+use crate::servers::{WebServer, Webhooks};
+use crate::traffic::Traffic;
+
+/// The bound of every wait.
+const LIMIT: Duration = Duration::from_secs(60);
+const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(198, 51, 100, 100));
+
+/// `NODE` and `PRIORITY` differ between the nodes.
+const KEEPALIVED_CONF: &str = "
+global_defs {
+    router_id NODE
+    webhook http://198.51.100.3:9000/events
+}
+vrrp_instance WEB {
+    interface eth0
+    virtual_router_id 51
+    priority PRIORITY
+    advert_int 1
+    virtual_ipaddress {
+        198.51.100.100/24
+    }
+    track_proxy
+}
+";
+
+/// Nothing is retried, so the clients see every failure. Without `idle-close-on-response` the old worker
+/// would close the keep-alive connection if a busy machine delayed its client.
+const HAPROXY_CFG: &str = "
+global
+    log stdout format raw daemon
+defaults
+    mode http
+    log global
+    option dontlog-normal
+    retries 0
+    timeout connect 60s
+    timeout check 60s
+    timeout client 60s
+    timeout server 60s
+frontend web
+    bind 198.51.100.100:80
+    option idle-close-on-response
+    default_backend app
+backend app
+    balance roundrobin
+    option httpchk GET /
+    default-server check inter 500 fall 2 rise 2
+    server steady 198.51.100.3:8001
+    server recovered 198.51.100.3:8002
+    server broken 198.51.100.3:8003
+listen tunnel
+    mode tcp
+    bind 198.51.100.100:7
+    server echo 198.51.100.3:7
+";
+
+fn main() -> ExitCode {
+    if let Err(error) = lab::enter() {
+        eprintln!("upgrade: {error}");
+        return ExitCode::FAILURE;
+    }
+    let trial = Trial::test("a_pair_is_upgraded_under_traffic", || {
+        let released = std::env::var_os("STANDFAST_RELEASED_BIN")
+            .and_then(|path| Subject::standfast_at(path.as_ref()))
+            .ok_or("STANDFAST_RELEASED_BIN names no Standfast binary; run `make upgrade-test`")?;
+        let current =
+            Subject::standfast().ok_or("Standfast is not built; run `make upgrade-test`")?;
+        if fs::read(&released.program)? == fs::read(&current.program)? {
+            return Err("the released binary and the current one are identical".into());
+        }
+        let pair = Pair::start(&released)?;
+        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| pair.run(&current.program))) {
+            pair.print_logs();
+            resume_unwind(panic);
+        }
+        Ok(())
+    });
+    libtest_mimic::run(&Arguments::from_args(), vec![trial]).exit_code()
+}
+
+/// Two nodes that were started with the released version, and their servers.
+struct Pair {
+    cluster: Cluster,
+    /// The released binary of n1 and of n2.
+    released: [Binary; 2],
+    /// `steady`, `recovered` and `broken` of [`HAPROXY_CFG`].
+    web: [Arc<WebServer>; 3],
+    webhooks: Arc<Webhooks>,
+}
+
+impl Pair {
+    fn start(subject: &Subject) -> Result<Self, lab::LabError> {
+        // No subject is named here: its binary would be a mount point, which a rename cannot replace.
+        let mut cluster = Cluster::build(3, &[], false)?;
+        let released = [1, 2].map(|it| Binary::install(cluster.lab().node(it), &subject.program));
+        let servers = cluster.lab().node(3);
+        let web = [(8001, "steady"), (8002, "recovered"), (8003, "broken")]
+            .map(|(port, name)| WebServer::start(servers, port, name));
+        servers::start_echo(servers, 7);
+        let webhooks = Webhooks::start(servers, 9000);
+
+        let (daemon, proxy) = (subject.at_home(), subject.proxy()?);
+        for (number, priority) in [(1, "150"), (2, "100")] {
+            let config = KEEPALIVED_CONF
+                .replace("NODE", &format!("n{number}"))
+                .replace("PRIORITY", priority);
+            // The proxy reads the virtual IP and the webhook from this file.
+            cluster.lab().write(number, &daemon.config, &config)?;
+            cluster.start(number, &proxy, HAPROXY_CFG)?;
+            cluster.start(number, &daemon, &config)?;
+            cluster.wait_holder(1, VIP, Duration::ZERO)?;
+        }
+        Ok(Self { cluster, released, web, webhooks })
+    }
+
+    fn run(&self, current: &Path) {
+        let lab = self.lab();
+        let [master, backup] = self.nodes();
+        self.make_history();
+        let traffic = Traffic::start(lab);
+        traffic.assert_flowing(lab);
+        let before = [&master, &backup].map(|node| self.queue_webhooks(node));
+        let since = lab.now();
+
+        let backup_binary = Binary::install(backup.machine, current);
+        print!("n2: {}", backup.standfast("upgrade"));
+        backup.reload_proxy();
+        self.webhooks.resume(backup.name());
+        assert_processes(&self.released[1], &[]);
+        traffic.assert_flowing(lab);
+
+        let old_worker = master.proxy.roles();
+        assert_eq!(old_worker.len(), 1, "the proxy has one worker");
+        let master_binary = Binary::install(master.machine, current);
+        print!("n1: {}", master.standfast("upgrade"));
+        traffic.assert_flowing(lab);
+        assert_eq!(traffic.keep_alive_connections(), 1);
+        master.reload_proxy();
+        self.webhooks.resume(master.name());
+        // The old worker serves the tunnel and the download to their end. It sends the keep-alive client
+        // to the new worker with `connection: close`.
+        assert_processes(&self.released[0], &old_worker);
+        wait_until(LIMIT, || (traffic.keep_alive_connections() > 1).then_some(()));
+        self.wait_adverts();
+        traffic.assert_flowing(lab);
+        assert_eq!(traffic.keep_alive_connections(), 2);
+
+        self.web.iter().for_each(|server| server.unthrottled.store(true, Ordering::SeqCst));
+        traffic.finish();
+        assert_processes(&self.released[0], &[]);
+        assert_runs(&master, &master_binary);
+        assert_runs(&backup, &backup_binary);
+        self.assert_no_failover(since);
+        for (node, before) in [&master, &backup].into_iter().zip(&before) {
+            assert_timeline(node, before);
+            self.assert_webhooks(node);
+        }
+        self.fail_over();
+    }
+
+    /// Two servers fail. One recovers; the other one stays down, and must get no request after the upgrade.
+    fn make_history(&self) {
+        let [_, recovered, broken] = &self.web;
+        for (server, failing, line) in [
+            (recovered, true, "app/recovered is DOWN"),
+            (recovered, false, "app/recovered is UP"),
+            (broken, true, "app/broken is DOWN"),
+        ] {
+            let since = self.lab().now();
+            server.failing.store(failing, Ordering::SeqCst);
+            self.nodes().iter().for_each(|node| node.wait_proxy_log(line, since));
+        }
+    }
+
+    /// Reloads both services while the webhook receiver is unavailable, so that the new version inherits
+    /// delivered and undelivered events. Returns the timeline.
+    fn queue_webhooks(&self, node: &Node<'_>) -> Entries {
+        self.assert_webhooks(node);
+        self.webhooks.pause(node.name());
+        for (service, old, new) in [
+            (node.daemon, "track_proxy", "track_proxy\n    garp_master_repeat 3"),
+            (node.proxy, "timeout server 60s", "timeout server 90s"),
+        ] {
+            let path = &service.subject().config;
+            let config = node.machine.read(path).replace(old, new);
+            node.machine.write(path, &config).expect("the file is written");
+        }
+        node.standfast("reload");
+        node.reload_proxy();
+        let postponed = self.webhooks.postponed.wait(LIMIT, |entries| {
+            by_role(entries_of(node, entries)).keys().eq(["failover", "proxy"]).then_some(())
+        });
+        assert!(postponed.is_some(), "{} did not post the events of its reloads", node.name());
+        let has_reload = |entries: &Vec<Value>| kinds(entries).contains(&"reloaded");
+        wait_until(LIMIT, || Some(node.timeline()).filter(|it| it.values().all(has_reload)))
+            .expect("both reloads are in the timeline")
+    }
+
+    /// Waits for more advertisements of the master than the backup may miss.
+    fn wait_adverts(&self) {
+        let since = self.lab().now();
+        let sent = wait_until(LIMIT, || (self.lab().adverts(1, since).len() > 4).then_some(()));
+        assert!(sent.is_some(), "n1 sends no advertisements");
+    }
+
+    fn assert_no_failover(&self, since: Duration) {
+        let lab = self.lab();
+        let changes = lab.changes().entries().into_iter().filter(|it| it.address == VIP);
+        let changes: Vec<_> = changes.map(|it| (it.node, it.added)).collect();
+        assert_eq!(changes, [("n1".to_owned(), true)], "additions and removals of the virtual IP");
+        let mut priorities: Vec<_> = lab.adverts(1, since).iter().map(|it| it.1.priority).collect();
+        priorities.dedup();
+        assert_eq!(priorities, [150], "priorities that n1 advertised");
+        assert_eq!(lab.adverts(2, Duration::ZERO).len(), 0, "advertisements of n2");
+        for node in self.nodes() {
+            let log = node.daemon.log().into_iter().filter(|line| line.at >= since);
+            let transitions: Vec<_> = log.filter(|line| line.text.contains("Entering ")).collect();
+            assert!(transitions.is_empty(), "{}: {transitions:?}", node.name());
+        }
+    }
+
+    /// Asserts that the receiver has accepted each event of the timeline once, in order.
+    fn assert_webhooks(&self, node: &Node<'_>) {
+        let compare = || {
+            let accepted = by_role(entries_of(node, &self.webhooks.accepted.entries()));
+            [accepted, node.timeline()].map(|entries| identities(&entries))
+        };
+        let [accepted, timeline] =
+            wait_until(LIMIT, || Some(compare()).filter(|[left, right]| left == right))
+                .unwrap_or_else(compare);
+        assert_eq!(accepted, timeline, "webhooks and timeline of {}", node.name());
+    }
+
+    /// The upgraded master still tracks its proxy, and the upgraded backup takes over and serves.
+    fn fail_over(&self) {
+        let lab = self.lab();
+        let since = lab.now();
+        Node::new(&self.cluster, 1).proxy.kill_tree();
+        assert!(lab.wait_address(2, VIP, true, since, LIMIT).is_some(), "n2 did not take over");
+        assert!(lab.wait_address(1, VIP, false, since, LIMIT).is_some(), "n1 kept the address");
+        // The client reaches n1 until the gratuitous ARP of n2 arrives.
+        let page = || lab.client().run(traffic::page);
+        assert!(wait_until(LIMIT, || page().ok()).is_some(), "n2 does not serve");
+        let mut pages = [(); 4].map(|()| page().expect("a page from n2"));
+        pages.sort();
+        assert_eq!(pages, ["recovered", "recovered", "steady", "steady"]);
+    }
+
+    fn print_logs(&self) {
+        for node in self.nodes() {
+            for service in [node.daemon, node.proxy] {
+                let (name, log) = (&service.subject().called, service.tail(60));
+                eprintln!("log of {name} on {}:\n{log}", node.name());
+            }
+        }
+    }
+
+    fn lab(&self) -> &Lab {
+        self.cluster.lab()
+    }
+
+    /// The master and the backup.
+    fn nodes(&self) -> [Node<'_>; 2] {
+        [1, 2].map(|number| Node::new(&self.cluster, number))
+    }
+}
+
+/// Waits until exactly the `expected` processes run the released binary.
+fn assert_processes(released: &Binary, expected: &[i32]) {
+    wait_until(LIMIT, || (released.processes() == expected).then_some(()));
+    assert_eq!(released.processes(), expected, "processes of the released binary");
+}
+
+/// Asserts that both services have kept their process ids, and run `binary` with their roles and workers.
+fn assert_runs(node: &Node<'_>, binary: &Binary) {
+    for service in [node.daemon, node.proxy] {
+        let name = format!("{} on {}", service.subject().called, node.name());
+        let (children, processes) = (service.roles(), binary.processes());
+        assert!(processes.contains(&service.pid()), "{name} does not run the current binary");
+        assert!(!children.is_empty(), "{name} has no child process");
+        for pid in children {
+            assert!(processes.contains(&pid), "child {pid} of {name} runs another binary");
+        }
+    }
+}
+
+/// Asserts that the timeline consists of the entries `before`, unchanged, and those of the upgrade.
+fn assert_timeline(node: &Node<'_>, before: &Entries) {
+    let after = node.timeline();
+    assert!(after.keys().eq(["failover", "proxy"]), "{after:#?}");
+    for (role, upgrade) in [("failover", &["upgraded", "resumed"][..]), ("proxy", &["upgraded"])] {
+        let name = format!("{role} journal of {}", node.name());
+        let (before, after) = (&before[role], &after[role]);
+        println!("{name}: {:?}", kinds(after));
+        let (kept, added) = after.split_at(before.len().min(after.len()));
+        assert_eq!(kept, before, "{name}");
+        assert_eq!(kinds(added), upgrade, "{name}");
+        let numbers: Vec<_> = after.iter().filter_map(|entry| entry["number"].as_u64()).collect();
+        assert_eq!(numbers, (1..=after.len() as u64).collect::<Vec<_>>(), "{name}");
+    }
+    println!("{}", node.standfast("timeline --all"));
+}
+
+fn entries_of(node: &Node<'_>, entries: &[Value]) -> Vec<Value> {
+    entries.iter().filter(|entry| entry["node"] == node.name()).cloned().collect()
+}
+
+fn kinds(entries: &[Value]) -> Vec<&str> {
+    entries.iter().map(|entry| entry["event"]["kind"].as_str().expect("a kind")).collect()
+}
+
+/// Role, number, time and kind of each entry. Webhooks omit the free text that the released version stored.
+fn identities(entries: &Entries) -> Vec<String> {
+    let identity = |entry: &Value| {
+        let event = &entry["event"];
+        format!("{} {} {} {}", entry["role"], entry["number"], event["time"], event["kind"])
+    };
+    entries.values().flatten().map(identity).collect()
+}
