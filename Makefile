@@ -14,11 +14,10 @@ PROGRAM = $(CARGO) build --workspace --locked --bin standfast --test any_program
 # Lints run beside the tests, and cargo lets only one command build in a folder. They need no fast dependencies.
 LINT = --locked --target-dir $(or $(CARGO_TARGET_DIR),target)/lints --config 'profile.dev.package."*".opt-level=0'
 
-# Tests that fail run once more, alone.
-AGAIN = --config 'target."cfg(all())".runner = ["$(CURDIR)/tools/again"]'
-
 .DEFAULT_GOAL := help
-.PHONY: help deps bare build demo test fmt clippy unit simulation load differential balancing proxy regressions tutorials packages monitoring soak docs deny bench bench-proxy bench-balancing fuzz deb static container install
+.PHONY: help deps bare build demo check test compare fmt shellcheck clippy compile unit daemon simulation load differential \
+	soak balancing proxy protocols changed regressions tutorials packages monitoring upgrade-test docs deny bench \
+	bench-proxy bench-balancing fuzz deb static container install
 
 help: ## This list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -26,8 +25,8 @@ help: ## This list
 deps: ## Install what building and testing need (Debian, Ubuntu), if it is missing
 	@tools/deps test
 
-bare: ## Does README hold on a Debian 12 with nothing but Rust, git and make? (minutes)
-	@tools/bare
+bare: ## `make test` in a new Debian 12 that has only Rust, git and make
+	@tools/bare .ci/run
 
 build: ## Build the release binary: target/release/standfast; PGO=1 builds twice, for a faster proxy
 ifeq ($(PGO),1)
@@ -42,11 +41,23 @@ demo: ## See failures with your own eyes: two nodes with virtual IP and proxy, w
 	$(CARGO) build --release --locked -p standfast
 	@target/release/standfast demo
 
-test: deps fmt ## Everything that CI runs
-	@tools/beside '$(MAKE) clippy docs deny' $(MAKE) unit simulation differential balancing proxy tutorials packages monitoring
+check: deps ## The inner loop: format, lints and unit tests
+	@tools/stages fmt shellcheck unit --idle clippy
+
+test: deps ## Everything that CI runs
+	@tools/stages fmt shellcheck compile unit daemon differential balancing proxy protocols changed tutorials packages monitoring \
+		--idle simulation clippy docs deny
+
+compare: deps ## The same tests with only Keepalived and HAProxy, to show that they expect what the originals do
+	@tools/deps lab
+	tests/proxy/run --record
+	STANDFAST_COMPARE=1 $(TEST) --no-fail-fast --test differential --test balancing --test scenarios --test http2
 
 fmt: ## Is everything formatted?
 	$(CARGO) fmt --all --check
+
+shellcheck: ## Lint the shell scripts
+	@grep -rnIE -m 1 '^#!.*\b(ba)?sh\b' .ci examples packaging tests tools --exclude-dir=fixtures | sed -n 's/:1:#!.*//p' | xargs shellcheck
 
 clippy: ## Lints; warnings are errors
 	$(CARGO) clippy --workspace --all-targets $(LINT) -- -D warnings
@@ -55,8 +66,14 @@ clippy: ## Lints; warnings are errors
 	@# Nothing is linked: the name only keeps libFuzzer from being compiled.
 	CUSTOM_LIBFUZZER_PATH=/libfuzzer.a $(CARGO) check --manifest-path fuzz/Cargo.toml $(LINT)
 
+compile: ## Build the program and all tests
+	$(CARGO) build --workspace --locked --bins --tests --test '*' --examples
+
 unit: ## Unit, property and integration tests of all crates
-	$(TEST) --no-fail-fast $(AGAIN)
+	$(TEST) --no-fail-fast
+
+daemon: ## The daemon with real processes, addresses and signals
+	$(TEST) --test daemon
 
 simulation: ## The cluster simulation, SEEDS=10000 of them
 	$(TEST) --example simulate -- --seeds $(SEEDS)
@@ -64,10 +81,10 @@ simulation: ## The cluster simulation, SEEDS=10000 of them
 load: ## Clusters under load in which nobody may take over, SEEDS=1000000 of them (hours of one core)
 	$(CARGO) run --release --locked -p standfast-vrrp --example simulate -- --load $(SEEDS)
 
-differential: ## The same scenarios with Keepalived and with Standfast on either side; classic incidents
+differential: ## Failover scenarios, also in a mixed pair with Keepalived; classic incidents
 	$(PROGRAM)
-	$(TEST) --test any_program --test differential --test bfd --test snmp --test incidents --test page --test many_nodes $(AGAIN)
-	$(TEST) --test soak $(AGAIN)
+	$(TEST) --no-fail-fast --test any_program --test differential --test bfd --test snmp --test incidents --test page --test many_nodes
+	$(TEST) --test soak
 
 soak: ## Random faults against each role for LONG=600 seconds; SEED=N plays a run again
 	$(PROGRAM)
@@ -76,19 +93,24 @@ soak: ## Random faults against each role for LONG=600 seconds; SEED=N plays a ru
 	STANDFAST_SOAK=$(LONG) STANDFAST_SEED=$(SEED) $(TEST) --test balancing -- soak::
 
 # The same in the machine that has IPVS.
-IN_VM = --config 'target."cfg(all())".runner = ["$(CURDIR)/tools/again", "$(CURDIR)/tools/vm", "--if-needed", "--memory", "2048"]'
+IN_VM = --config 'target."cfg(all())".runner = ["$(CURDIR)/tools/vm", "--if-needed", "--memory", "2048"]'
 
-balancing: ## The same servers, clients and failures with Keepalived and with Standfast, on IPVS
+balancing: ## Servers, clients and failures on IPVS
 	$(TEST) --test ipvs_kernel $(IN_VM)
 	$(PROGRAM)
-	$(TEST) --test balancing $(AGAIN)
+	$(TEST) --test balancing
 
-proxy: ## The same clients and servers with HAProxy and with Standfast: tests/proxy/*.vtc
+proxy: ## The proxy with scripted clients and servers: tests/proxy
 	$(PROGRAM)
 	@tests/proxy/run
+
+protocols: ## The proxy under HTTP/2, HTTP/3 and random faults; the cloud recipes
+	$(PROGRAM)
 	@tests/cloud/run
-	$(TEST) --test http2 $(AGAIN)
-	$(TEST) --test proxy_soak $(AGAIN)
+	$(TEST) --no-fail-fast --test http2 --test proxy_soak
+
+changed: ## Those scripts of tests/proxy with HAProxy that changed since the last `make compare`
+	@tests/proxy/run --changed
 
 regressions: ## HAProxy's own regression tests, from its source package, with our program (a minute)
 	@tools/deps test
@@ -98,7 +120,7 @@ regressions: ## HAProxy's own regression tests, from its source package, with ou
 tutorials: ## What tutorials promise, with real web servers and databases: `standfast lab --scenario`
 	@tools/deps lab
 	$(PROGRAM)
-	$(TEST) --test scenarios $(AGAIN)
+	$(TEST) --test scenarios
 
 packages: ## Debian packages, installed, reloaded, upgraded and removed in a system with systemd
 	$(PROGRAM)
@@ -107,6 +129,10 @@ packages: ## Debian packages, installed, reloaded, upgraded and removed in a sys
 monitoring: ## Alert rules and dashboard, with a real Prometheus
 	$(PROGRAM)
 	@tools/monitoring
+
+upgrade-test: deps ## A live upgrade of a pair under traffic, from release 0.1.0 to this build
+	$(PROGRAM)
+	@tools/upgrade-test
 
 docs: ## Build the documentation in target/lints/doc; warnings are errors
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --workspace --no-deps $(LINT)
