@@ -4,22 +4,17 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
+use e2e::Test;
 use lab::subject::{Ready, Subject};
 use lab::{Lab, LabError, Plan};
-use libtest_mimic::{Arguments, Trial};
 use nix::sys::signal::Signal;
 
 /// Nothing takes longer on a busy machine.
 const LIMIT: Duration = Duration::from_secs(20);
 
 fn main() -> ExitCode {
-    if let Err(error) = lab::enter() {
-        eprintln!("any_program: {error}");
-        return ExitCode::FAILURE;
-    }
-    let page = || serve_a_page().map_err(|error| error.to_string().into());
-    let trials = vec![Trial::test("nginx_serves_a_page_to_another_machine", page)];
-    libtest_mimic::run(&Arguments::from_args(), trials).exit_code()
+    let play = || Ok(serve_a_page()?);
+    e2e::run(1, || Ok(vec![Test::new("nginx_serves_a_page_to_another_machine", play)]))
 }
 
 fn serve_a_page() -> Result<(), LabError> {

@@ -1,17 +1,16 @@
 //! BFD with Keepalived and with FRR's bfdd: sessions come up, timers agree, and a path that is cut
 //! moves the address.
 
-use std::error::Error;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use lab::journal::wait_until;
+use e2e::{Outcome, Test};
+use lab::journal::{wait_slowly, wait_until};
 use lab::packet::{Bfd, Packet};
 use lab::subject::{Ready, Subject};
-use lab::{Lab, Plan, heartbeat, rootless};
-use libtest_mimic::{Arguments, Failed, Trial};
+use lab::{Lab, Plan};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -22,60 +21,43 @@ const VIP: [u8; 4] = [198, 51, 100, 100];
 const ADMIN_DOWN: u8 = 0;
 const UP: u8 = 3;
 
-type Outcome = Result<(), Box<dyn Error>>;
+/// Milliseconds between packets where a session must stay up with a multiplier of 3.
+const STEADY: u32 = 200;
+
+type Play = fn(&Subject) -> Outcome;
 
 fn main() -> ExitCode {
-    if let Err(error) = lab::enter() {
-        eprintln!("bfd: {error}");
-        return ExitCode::FAILURE;
-    }
-    let (Some(standfast), Some(keepalived)) = (Subject::standfast(), Subject::keepalived()) else {
-        eprintln!("bfd: Standfast or Keepalived is missing; `make deps` installs Keepalived");
-        return ExitCode::FAILURE;
+    e2e::run(3, tests)
+}
+
+fn tests() -> Outcome<Vec<Test>> {
+    let (standfast, keepalived) = (e2e::standfast()?, e2e::keepalived()?);
+    let alone = |name: &str, play: Play| {
+        let ours = standfast.clone();
+        Test::new(name, move || play(&ours))
     };
-    heartbeat::start();
-    let mut trials = Vec::new();
+    let mut tests = vec![
+        alone("reload_replaces_vmacs", replace_vmacs).exclusive(),
+        alone("standstill_costs_a_weight", stand_still),
+    ];
     for other in [standfast.clone(), keepalived.clone(), frr()] {
         let (ours, name) = (standfast.clone(), format!("session_with_{other}"));
         // It changes to a user of its own.
-        let impossible = other.name == "bfdd" && rootless();
-        trials.push(trial(name, move || agree(&ours, &other)).with_ignored_flag(impossible));
+        let needs_root = other.name == "bfdd";
+        tests.push(Test::new(name, move || agree(&ours, &other)).needs_root(needs_root));
     }
     for first in [keepalived.clone(), standfast.clone()] {
         let (second, name) = (keepalived.clone(), format!("cut_path_with_{first}"));
-        trials.push(trial(name, move || cut(&first, &second)));
+        let has_standfast = first.is_standfast();
+        tests.push(Test::new(name, move || cut(&first, &second)).has_standfast(has_standfast));
     }
-    let ours = standfast.clone();
-    trials.push(trial("reload_changes_the_source".to_owned(), move || change_source(&ours)));
-    let ours = standfast.clone();
-    trials.push(trial("standstill_costs_a_weight".to_owned(), move || stand_still(&ours)));
-    let ours = standfast.clone();
-    trials.push(trial("many_sessions".to_owned(), move || read_many(&ours)));
-    let ours = standfast.clone();
-    trials.push(trial("many_addresses".to_owned(), move || take_many(&ours)));
-    let ours = standfast.clone();
-    trials.push(trial("many_instances".to_owned(), move || change_many(&ours)));
-    trials.push(trial("reload_replaces_vmacs".to_owned(), move || replace_vmacs(&standfast)));
-    let mut arguments = Arguments::from_args();
-    // 30 ms are little when others work beside.
-    arguments.test_threads.get_or_insert(1);
-    libtest_mimic::run(&arguments, trials).exit_code()
-}
-
-/// Sessions that live for 30 ms end when the machine stands still: then a failure says nothing, and
-/// the play begins again, a few times at most.
-fn trial(name: String, play: impl Fn() -> Outcome + Send + 'static) -> Trial {
-    Trial::test(name, move || {
-        let mut outcome = Ok(());
-        for _ in 0..4 {
-            let begin = Instant::now();
-            outcome = play().map_err(|error| Failed::from(error.to_string()));
-            if outcome.is_ok() || heartbeat::stalled(begin).is_zero() {
-                break;
-            }
-        }
-        outcome
-    })
+    tests.extend([
+        alone("many_sessions", read_many),
+        alone("reload_changes_the_source", change_source),
+        alone("many_addresses", take_many),
+        alone("many_instances", change_many),
+    ]);
+    Ok(tests)
 }
 
 /// FRR's bfdd without the other daemons, which it does not need here.
@@ -89,18 +71,19 @@ fn frr() -> Subject {
     }
 }
 
-/// A session of machine `number` with the other one over the second link: 10 ms, three times.
-fn session(subject: &Subject, number: usize) -> String {
+/// A session of machine `number` with the other one over the second link, with its interval in milliseconds.
+fn session(subject: &Subject, number: usize, interval: u32, multiplier: u8) -> String {
     let other = 3 - number;
     if subject.name == "bfdd" {
         return format!(
             "bfd\n peer 203.0.113.{other} local-address 203.0.113.{number}\n  \
-             detect-multiplier 3\n  receive-interval 10\n  transmit-interval 10\n  no shutdown\n"
+             detect-multiplier {multiplier}\n  receive-interval {interval}\n  \
+             transmit-interval {interval}\n  no shutdown\n"
         );
     }
     format!(
         "bfd_instance path {{\n  neighbor_ip 203.0.113.{other}\n  source_ip 203.0.113.{number}\n  \
-         min_rx 10\n  min_tx 10\n  multiplier 3\n}}\n"
+         min_rx {interval}\n  min_tx {interval}\n  multiplier {multiplier}\n}}\n"
     )
 }
 
@@ -122,9 +105,9 @@ fn last(lab: &Lab, number: usize, wanted: impl Fn(&Bfd) -> bool) -> Option<Durat
     })
 }
 
-/// Waits until both say that the session is up, with the fast timers.
+/// Waits until both say that the session is up, with the configured timers.
 fn both_up(lab: &Lab, since: Duration) -> Outcome {
-    let fast = |bfd: &Bfd| (bfd.state, bfd.min_tx, bfd.multiplier) == (UP, 10_000, 3);
+    let fast = |bfd: &Bfd| (bfd.state, bfd.min_tx, bfd.multiplier) == (UP, STEADY * 1000, 3);
     for number in [1, 2] {
         let up = || last(lab, number, fast).filter(|at| *at >= since);
         wait_until(LIMIT, up).ok_or_else(|| format!("n{number} is not up\n{}", lab.story()))?;
@@ -136,29 +119,34 @@ fn agree(ours: &Subject, other: &Subject) -> Outcome {
     let mut lab = Lab::build_for(Plan { nodes: 2, links: 2 }, &[ours, other])?;
     fs::set_permissions(lab.node(2).outside("/run"), Permissions::from_mode(0o777))?;
     for (number, subject) in [(1, ours), (2, other)] {
-        lab.start(number, subject, &session(subject, number))?;
+        lab.start(number, subject, &session(subject, number, STEADY, 3))?;
     }
     both_up(&lab, Duration::ZERO)?;
     let told = |timers: &str| {
         let status = || lab.node(1).command("/run/lab/standfast status").ok();
-        let found = wait_until(LIMIT, || status()?.contains(timers).then_some(()));
+        let found = wait_slowly(LIMIT, || status()?.contains(timers).then_some(()));
         found.ok_or_else(|| format!("no {timers:?} in {:?}\n{}", status(), lab.story()))
     };
-    told("every 10ms, down after 30ms")?;
+    told("every 200ms, down after 600ms")?;
     // A reload changes the timers, and the session stays up.
     let changed = lab.now();
-    lab.write(1, &ours.config, &session(ours, 1).replace(" 10\n", " 20\n"))?;
+    lab.write(1, &ours.config, &session(ours, 1, 250, 3))?;
     lab.daemon(1).reload();
-    told("every 20ms, down after 60ms")?;
+    told("every 250ms, down after 750ms")?;
     if (1..=2).any(|number| last(&lab, number, |bfd| bfd.state != UP) > Some(changed)) {
         return Err(format!("the reload ended the session\n{}", lab.story()).into());
     }
-    // Nor does an upgrade end it, for which the neighbour is asked to wait.
+    // Nor does an upgrade end it, for which the neighbour is asked to wait two seconds: eight packets.
     let upgraded = lab.now();
     lab.node(1).command("/run/lab/standfast upgrade")?;
-    told("every 20ms, down after 60ms")?;
-    let asked = last(&lab, 1, |bfd| bfd.multiplier == 100) > Some(upgraded);
-    if !asked || last(&lab, 2, |bfd| bfd.state != UP) > Some(upgraded) {
+    told("every 250ms, down after 750ms")?;
+    let asked = last(&lab, 1, |bfd| bfd.multiplier == 8).filter(|at| *at > upgraded);
+    // By the usual multiplier the wait is over, and the neighbour's next packet shows its state.
+    let resumed = || last(&lab, 1, |bfd| bfd.multiplier == 3).filter(|at| Some(*at) > asked);
+    let resumed = wait_until(LIMIT, resumed).ok_or_else(|| lab.story())?;
+    wait_until(LIMIT, || last(&lab, 2, |_| true).filter(|at| *at > resumed))
+        .ok_or_else(|| lab.story())?;
+    if asked.is_none() || last(&lab, 2, |bfd| bfd.state != UP) > Some(upgraded) {
         return Err(format!("the neighbour has not waited\n{}", lab.story()).into());
     }
     let mut multipliers: Vec<_> = lab.frames().look(|frames| {
@@ -170,7 +158,7 @@ fn agree(ours: &Subject, other: &Subject) -> Outcome {
         .collect()
     });
     multipliers.dedup();
-    if multipliers.windows(3).any(|it| matches!(it, [100, 3, 100])) {
+    if multipliers.windows(3).any(|it| matches!(it, [8, 3, 8])) {
         return Err(format!("the new process ended the wait early\n{}", lab.story()).into());
     }
     // After a stop the path has failed for the neighbour, and they find each other again.
@@ -179,7 +167,7 @@ fn agree(ours: &Subject, other: &Subject) -> Outcome {
         return Err(format!("the neighbour counts on a node that is gone\n{}", lab.story()).into());
     }
     let again = lab.now();
-    lab.start(1, ours, &session(ours, 1))?;
+    lab.start(1, ours, &session(ours, 1, STEADY, 3))?;
     both_up(&lab, again)?;
     // A session that is taken out of the file says that it ends on purpose.
     lab.write(1, &ours.config, &router(100, ""))?;
@@ -191,7 +179,7 @@ fn agree(ours: &Subject, other: &Subject) -> Outcome {
 /// For the neighbour it is the same session, and no failure of the path.
 fn change_source(ours: &Subject) -> Outcome {
     let mut lab = Lab::build_for(Plan { nodes: 2, links: 2 }, &[ours, ours])?;
-    let path = |number| session(ours, number).replace("multiplier 3", "multiplier 200");
+    let path = |number| session(ours, number, 10, 200);
     lab.start(1, ours, &path(1).replace("source_ip 203.0.113.1", ""))?;
     lab.start(2, ours, &path(2))?;
     let told = |text, since| lab.daemon(2).wait_line(text, since, LIMIT).ok_or_else(|| lab.story());
@@ -209,10 +197,10 @@ fn change_source(ours: &Subject) -> Outcome {
 fn stand_still(ours: &Subject) -> Outcome {
     let mut lab = Lab::build_for(Plan { nodes: 2, links: 2 }, &[ours, ours])?;
     for (number, priority, weight) in [(1, 110, -20), (2, 100, -1)] {
-        let path = session(ours, number).replace(" 10\n", " 900\n");
+        let path = session(ours, number, 900, 2);
         let tracks = format!("fast_takeover on\n  track_bfd {{\n    path weight {weight}\n  }}");
         let router = router(priority, &tracks);
-        let conf = format!("{path}{router}").replace("multiplier 3", "multiplier 2");
+        let conf = format!("{path}{router}");
         lab.start(number, ours, &conf.replace("advert_int 0.2", "advert_int 1"))?;
         let ready = if number == 1 { "Entering MASTER STATE" } else { "is watched by BFD" };
         lab.daemon(number).wait_line(ready, Duration::ZERO, LIMIT).ok_or_else(|| lab.story())?;
@@ -240,7 +228,9 @@ fn stand_still(ours: &Subject) -> Outcome {
     let yielded = told(2, "Entering BACKUP STATE", stopped)?.at;
     let later = yielded + Duration::from_millis(200);
     let advert = || lab.adverts(1, later).iter().find(|(_, it)| it.priority > 1).map(|(at, _)| *at);
-    if wait_until(LIMIT, advert).is_none_or(|at| at > later + Duration::from_secs(2)) {
+    if wait_until(LIMIT, advert)
+        .is_none_or(|at| at > later + Duration::from_secs(2) + e2e::stalled())
+    {
         return Err(format!("nobody was MASTER\n{}", lab.story()).into());
     }
     Ok(())
@@ -295,8 +285,9 @@ fn cut(first: &Subject, second: &Subject) -> Outcome {
     let tracks = "track_bfd {\n    path\n  }";
     // So that the time is the programs' and not that of others who want the processor.
     let head = "global_defs {\n  vrrp_rt_priority 50\n  bfd_rt_priority 50\n}\n";
-    let conf =
-        |subject, number, router: &str| format!("{head}{}{router}", session(subject, number));
+    let conf = |subject, number, router: &str| {
+        format!("{head}{}{router}", session(subject, number, STEADY, 3))
+    };
     lab.start(1, first, &conf(first, 1, &router(254, tracks)))?;
     lab.start(2, second, &conf(second, 2, &router(253, "")))?;
     both_up(&lab, Duration::ZERO)?;
@@ -317,8 +308,10 @@ fn cut(first: &Subject, second: &Subject) -> Outcome {
         farewell - silent,
         taken - silent,
     );
-    let early = Duration::from_millis(28);
-    if farewell - silent < early || taken - silent > Duration::from_secs(1) {
+    let detection = Duration::from_millis(u64::from(STEADY) * 3);
+    let early = detection - Duration::from_millis(2);
+    let late = detection + Duration::from_secs(1) + e2e::stalled();
+    if farewell - silent < early || taken - silent > late {
         return Err(lab.story().into());
     }
     Ok(())
@@ -329,7 +322,7 @@ fn cut(first: &Subject, second: &Subject) -> Outcome {
 fn replace_vmacs(ours: &Subject) -> Outcome {
     let mut lab = Lab::build_for(Plan { nodes: 2, links: 2 }, &[ours, ours])?;
     let watched = |priority| router(priority, "fast_takeover on").replace("int 0.2", "int 0.4");
-    let path = |number| session(ours, number).replace("multiplier 3", "multiplier 10");
+    let path = |number| session(ours, number, 10, 25);
     let with_vmacs = |name: &str| {
         let other = |vrid: u8| {
             format!(
@@ -343,9 +336,9 @@ fn replace_vmacs(ours: &Subject) -> Outcome {
     lab.wait_address(1, VIP.into(), true, Duration::ZERO, LIMIT).ok_or_else(|| lab.story())?;
     lab.start(2, ours, &(path(2) + &watched(100)))?;
     let explained = || lab.node(2).command("/run/lab/standfast explain A").ok();
-    wait_until(LIMIT, || explained()?.contains("BFD misses it").then_some(()))
+    wait_slowly(LIMIT, || explained()?.contains("BFD misses it").then_some(()))
         .ok_or_else(|| lab.story())?;
-    let of_file = |bfd: &Bfd| bfd.multiplier == 10;
+    let of_file = |bfd: &Bfd| bfd.multiplier == 25;
     wait_until(LIMIT, || last(&lab, 1, |bfd| of_file(bfd) && bfd.state == UP))
         .ok_or_else(|| lab.story())?;
     let changed = lab.now();
@@ -385,7 +378,7 @@ fn change_many(ours: &Subject) -> Outcome {
 /// When the session that these routers track has come up, the multiplier is higher for a moment.
 fn asks_to_wait(ours: &Subject, routers: &str) -> Outcome {
     let mut lab = Lab::build_for(Plan { nodes: 2, links: 2 }, &[ours, ours])?;
-    let path = |number| session(ours, number).replace("multiplier 3", "multiplier 100");
+    let path = |number| session(ours, number, 10, 100);
     lab.start(1, ours, &(path(1) + routers))?;
     lab.start(2, ours, &path(2))?;
     let asked = wait_until(LIMIT, || last(&lab, 1, |bfd| bfd.multiplier == 200))

@@ -4,31 +4,25 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
+use e2e::Test;
 use lab::cluster::Cluster;
-use lab::journal::wait_until;
+use lab::journal::wait_slowly;
 use lab::scenario::{ALL, Scenario};
 use lab::subject::Subject;
 use lab::teller::Teller;
-use libtest_mimic::{Arguments, Trial};
 
 fn main() -> ExitCode {
-    if let Err(error) = lab::enter() {
-        eprintln!("incidents: {error}");
-        return ExitCode::FAILURE;
-    }
-    let Some(ours) = Subject::standfast() else {
-        eprintln!("incidents: Standfast is not built; `cargo build -p standfast` builds it");
-        return ExitCode::FAILURE;
-    };
-    let incidents = ALL.into_iter().filter(|it| !it.answers.is_empty());
-    let trials = incidents.map(|it| {
-        let ours = ours.clone();
-        Trial::test(it.name, move || play(&it, &ours).map_err(Into::into))
-    });
-    let mut arguments = Arguments::from_args();
     // They wait most of the time.
-    arguments.test_threads.get_or_insert(6);
-    libtest_mimic::run(&arguments, trials.collect()).exit_code()
+    e2e::run(7, || {
+        let ours = e2e::standfast()?;
+        // Those of the proxy, which are listed last, take longest.
+        let incidents = ALL.into_iter().rev().filter(|it| !it.answers.is_empty());
+        let tests = incidents.map(|it| {
+            let ours = ours.clone();
+            Test::new(it.name, move || Ok(play(&it, &ours)?))
+        });
+        Ok(tests.collect())
+    })
 }
 
 fn play(scenario: &Scenario, subject: &Subject) -> Result<(), String> {
@@ -46,7 +40,7 @@ fn answers_again(cluster: &Cluster) -> Result<(), String> {
         // The proxy tries to accept ten times a second.
         std::thread::sleep(Duration::from_millis(400));
         let ask = || cluster.lab().node(1).told(&["/run/lab/standfast", "explain", "web"]).ok();
-        wait_until(Duration::from_secs(15), || {
+        wait_slowly(Duration::from_secs(15), || {
             ask().filter(|it| it.contains("no file descriptors"))
         })
         .ok_or_else(|| format!("a later question: {:?}", ask()))?;

@@ -2,18 +2,18 @@
 //! switched off. What clients lost is printed. The routers' programs are FRR's, with the configuration of
 //! `docs/many-nodes.md` as it stands there.
 
-use std::io::{Read as _, Write as _};
+use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::process::ExitCode;
 use std::thread;
 use std::time::Duration;
 
+use e2e::Test;
 use lab::cluster::{Cluster, LIMIT};
 use lab::journal::wait_until;
 use lab::subject::{Ready, Subject};
 use lab::visitor::Visitor;
 use lab::{Lab, LabError, Namespace};
-use libtest_mimic::{Arguments, Trial};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -29,19 +29,11 @@ const PORT: u16 = 5300;
 const ANSWER: Duration = Duration::from_secs(1);
 
 fn main() -> ExitCode {
-    if let Err(error) = lab::enter() {
-        eprintln!("many_nodes: {error}");
-        return ExitCode::FAILURE;
-    }
-    let Some(ours) = Subject::standfast() else {
-        eprintln!("many_nodes: Standfast is not built; `cargo build -p standfast` builds it");
-        return ExitCode::FAILURE;
-    };
-    let play = move || play(&ours).map_err(|error| error.to_string().into());
-    // FRR's programs run as a user of their own.
-    let trial = Trial::test("clients_are_served_while_nodes_come_and_go", play)
-        .with_ignored_flag(lab::rootless());
-    libtest_mimic::run(&Arguments::from_args(), vec![trial]).exit_code()
+    e2e::run(1, || {
+        let play = || Ok(play(&e2e::standfast()?)?);
+        // FRR's programs run as a user of their own.
+        Ok(vec![Test::new("clients_are_served_while_nodes_come_and_go", play).needs_root(true)])
+    })
 }
 
 /// The first indented text after this heading of the page.
@@ -129,10 +121,15 @@ fn ask(server: SocketAddr) -> Result<String, String> {
             if server.is_ipv4() { ([0; 4], 0).into() } else { ([0; 16], 0).into() };
         let socket = UdpSocket::bind(any)?;
         socket.connect(server)?;
-        socket.set_read_timeout(Some(ANSWER))?;
+        socket.set_read_timeout(Some(ANSWER / 10))?;
         socket.send(b"?")?;
         let mut answer = [0; 16];
-        let length = socket.recv(&mut answer)?;
+        // A response that a stalled machine delays is not lost.
+        let received = wait_until(ANSWER, || match socket.recv(&mut answer) {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => None,
+            result => Some(result),
+        });
+        let length = received.ok_or(ErrorKind::TimedOut)??;
         Ok(String::from_utf8_lossy(&answer[..length]).into_owned())
     };
     answer().map_err(|error: std::io::Error| error.to_string())

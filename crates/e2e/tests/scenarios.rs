@@ -1,37 +1,26 @@
 //! What widely read tutorials promise, with real web servers and databases: the scenarios of
-//! `standfast lab --scenario`, played with Standfast, and with Keepalived and HAProxy.
-//! `make tutorials` fetches what they need.
+//! `standfast lab --scenario`, played with Standfast; with `STANDFAST_COMPARE=1`, with Keepalived
+//! and HAProxy. `make tutorials` fetches what they need.
 
 use std::process::ExitCode;
 
+use e2e::Test;
 use lab::scenario::Scenario;
 use lab::subject::Subject;
 use lab::teller::Teller;
-use libtest_mimic::{Arguments, Trial};
 
 fn main() -> ExitCode {
-    if let Err(error) = lab::enter() {
-        eprintln!("scenarios: {error}");
-        return ExitCode::FAILURE;
-    }
-    let Some(ours) = Subject::standfast() else {
-        eprintln!("scenarios: Standfast is not built; `cargo build -p standfast` builds it");
-        return ExitCode::FAILURE;
-    };
-    // Apache and MariaDB run as users of their own.
-    let hopeless = lab::rootless();
-    let subjects = [Some(ours), Subject::keepalived()];
-    let plays =
-        subjects.into_iter().flatten().flat_map(|it| [("apache", it.clone()), ("galera", it)]);
-    let trials = plays.map(|(name, subject)| {
-        let called = format!("{name} ({subject})");
-        Trial::test(called, move || play(name, &subject).map_err(Into::into))
-            .with_ignored_flag(hopeless)
-    });
-    let mut arguments = Arguments::from_args();
-    // They wait most of the time.
-    arguments.test_threads.get_or_insert(4);
-    libtest_mimic::run(&arguments, trials.collect()).exit_code()
+    e2e::run(2, || {
+        let daemon = e2e::daemon()?;
+        let tests = ["galera", "apache"].map(|name| {
+            let subject = daemon.clone();
+            Test::new(format!("{name} ({subject})"), move || Ok(play(name, &subject)?))
+                .has_standfast(daemon.is_standfast())
+                // Apache and MariaDB run as users of their own.
+                .needs_root(true)
+        });
+        Ok(tests.into())
+    })
 }
 
 fn play(name: &str, subject: &Subject) -> Result<(), String> {

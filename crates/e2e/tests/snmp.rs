@@ -2,60 +2,39 @@
 //! `snmpd`. What managers see and are told must be the same.
 
 use std::collections::BTreeMap;
-use std::error::Error;
 use std::process::ExitCode;
 use std::thread;
 use std::time::Duration;
 
+use e2e::{Outcome, Test};
 use lab::cluster::{Cluster, LIMIT};
-use lab::journal::wait_until;
+use lab::journal::wait_slowly;
 use lab::subject::{Ready, Subject};
-use libtest_mimic::{Arguments, Trial};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-
-type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 
 const VIP: [u8; 4] = [198, 51, 100, 100];
 
 /// KEEPALIVED-MIB, VRRP-MIB, VRRPv3-MIB.
 const MIBS: [&str; 3] = [".1.3.6.1.4.1.9586.100.5", ".1.3.6.1.2.1.68", ".1.3.6.1.2.1.207"];
 
+type Play = fn(&Subject) -> Outcome;
+
+const PLAYS: [(&str, Play); 8] = [
+    ("managers_see_and_hear_the_same", same_as_keepalived),
+    ("a_role_that_hangs_is_no_master", hanging),
+    ("the_master_agent_may_come_and_go", agent_comes_and_goes),
+    ("new_roles_repeat_no_old_traps", new_roles),
+    ("the_first_state_of_a_new_router_is_told", new_routers),
+    ("a_role_that_is_slow_in_a_reload_keeps_its_state", slow_reload),
+    ("a_signal_to_all_processes_is_told", all_signalled),
+    ("many_traps_do_not_stop_the_master_agent", many_traps),
+];
+
 fn main() -> ExitCode {
-    if let Err(error) = lab::enter() {
-        eprintln!("snmp: {error}");
-        return ExitCode::FAILURE;
-    }
-    let (Some(standfast), Some(keepalived)) = (Subject::standfast(), Subject::keepalived()) else {
-        eprintln!("snmp: Standfast or Keepalived is missing; `make deps` installs Keepalived");
-        return ExitCode::FAILURE;
-    };
-    let ours = standfast.clone();
-    let same = move || same_as_keepalived(&ours, &keepalived).map_err(|it| it.to_string().into());
-    let ours = standfast.clone();
-    let many = move || many_traps(&ours).map_err(|it| it.to_string().into());
-    let ours = standfast.clone();
-    let anew = move || new_roles(&ours).map_err(|it| it.to_string().into());
-    let ours = standfast.clone();
-    let hangs = move || hanging(&ours).map_err(|it| it.to_string().into());
-    let ours = standfast.clone();
-    let signalled = move || all_signalled(&ours).map_err(|it| it.to_string().into());
-    let ours = standfast.clone();
-    let added = move || new_routers(&ours).map_err(|it| it.to_string().into());
-    let ours = standfast.clone();
-    let slow = move || slow_reload(&ours).map_err(|it| it.to_string().into());
-    let away = move || agent_comes_and_goes(&standfast).map_err(|it| it.to_string().into());
-    let trials = vec![
-        Trial::test("managers_see_and_hear_the_same", same),
-        Trial::test("the_master_agent_may_come_and_go", away),
-        Trial::test("many_traps_do_not_stop_the_master_agent", many),
-        Trial::test("new_roles_repeat_no_old_traps", anew),
-        Trial::test("a_role_that_hangs_is_no_master", hangs),
-        Trial::test("a_signal_to_all_processes_is_told", signalled),
-        Trial::test("the_first_state_of_a_new_router_is_told", added),
-        Trial::test("a_role_that_is_slow_in_a_reload_keeps_its_state", slow),
-    ];
-    libtest_mimic::run(&Arguments::from_args(), trials).exit_code()
+    // They wait most of the time.
+    let test = |(name, play): (&str, Play)| Test::new(name, move || play(&e2e::standfast()?));
+    e2e::run(4, || Ok(PLAYS.map(test).into()))
 }
 
 /// A program of Net-SNMP that says on its console what it has to say.
@@ -253,7 +232,9 @@ const DIFFERENCES: [(&str, &str); 10] = [
     (".1.3.6.1.2.1.207.1.2.5.1.12.", "a time"),
 ];
 
-fn same_as_keepalived(standfast: &Subject, keepalived: &Subject) -> Outcome {
+/// Keepalived plays at the same time and is not recorded: object names contain this kernel's interface indexes.
+fn same_as_keepalived(standfast: &Subject) -> Outcome {
+    let keepalived = &e2e::keepalived()?;
     let (ours, theirs) = thread::scope(|scope| {
         let ours = scope.spawn(|| play(standfast, keepalived));
         (ours.join(), play(keepalived, keepalived))
@@ -301,10 +282,10 @@ fn agent_comes_and_goes(standfast: &Subject) -> Outcome {
                 log.iter().filter(|line| line.text.contains("SNMP: the master agent")).count();
             (told == 2 * round - 1).then_some(())
         };
-        wait_until(LIMIT, missing)
+        wait_slowly(LIMIT, missing)
             .ok_or_else(|| cluster.late("one line says that nobody is there"))?;
         cluster.start(1, &snmpd, SNMPD)?;
-        let found = wait_until(LIMIT, || {
+        let found = wait_slowly(LIMIT, || {
             let found = walk(&cluster, name).ok()?;
             found.values().any(|value| value == "STRING: \"lb1\"").then_some(())
         });
@@ -334,7 +315,7 @@ fn many_traps(standfast: &Subject) -> Outcome {
     }
     cluster.start(1, standfast, &text)?;
     told(&cluster, ".9586.100.5.3.3.1.23 = INTEGER: 1")?;
-    let found = wait_until(LIMIT, || {
+    let found = wait_slowly(LIMIT, || {
         let found = walk(&cluster, ".1.3.6.1.4.1.9586.100.5.1.2").ok()?;
         found.values().any(|value| value == "STRING: \"lb1\"").then_some(())
     });
@@ -394,7 +375,7 @@ fn hanging(standfast: &Subject) -> Outcome {
             let found = walk(&cluster, ".1.3.6.1.4.1.9586.100.5.2.1.1.3").ok()?;
             found.values().any(|value| value == state).then_some(())
         };
-        wait_until(LIMIT, is_shown).ok_or_else(|| cluster.late(&format!("the group is {state}")))
+        wait_slowly(LIMIT, is_shown).ok_or_else(|| cluster.late(&format!("the group is {state}")))
     };
     shows("INTEGER: 2")?;
     let failover = role(&cluster, "failover")?;
@@ -413,7 +394,7 @@ fn slow_reload(standfast: &Subject) -> Outcome {
                     .1.3.6.1.4.1.9586.100.5.1.2.0 .1.3.6.1.4.1.9586.100.5.2.1.1.3.1";
         let words: Vec<_> = line.split(' ').collect();
         let ask = || cluster.lab().node(1).told(&words).ok().filter(|it| it.contains(what));
-        wait_until(LIMIT, ask).ok_or_else(|| cluster.late(&format!("an answer has {what}")))
+        wait_slowly(LIMIT, ask).ok_or_else(|| cluster.late(&format!("an answer has {what}")))
     };
     answer_with("INTEGER: 2")?;
     let failover = role(&cluster, "failover")?;

@@ -15,8 +15,8 @@ use nix::sys::socket::{
     AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, send, socket,
 };
 
-/// A delay that the scenarios' time limits allow for.
-pub const TOLERATED: Duration = Duration::from_millis(80);
+/// Stalls extend a time limit by at most this multiple of it, so that every wait ends.
+const MAX_EXTENSION: u32 = 4;
 
 const BEAT: Duration = Duration::from_millis(10);
 
@@ -62,6 +62,19 @@ pub fn stalled(since: Instant) -> Duration {
     let list = LATE.lock().unwrap_or_else(PoisonError::into_inner);
     let later = list.iter().filter(|(began, late)| *began + *late >= since);
     later.map(|(_, late)| *late).chain(open).sum()
+}
+
+/// What is left of a time limit that started at `since`. Time for which the machine stalled does not count.
+///
+/// Without [`start`] no stall is measured, and this is the plain remainder.
+#[must_use]
+pub fn remaining(since: Instant, limit: Duration) -> Duration {
+    let elapsed = since.elapsed();
+    if elapsed < limit {
+        return limit - elapsed;
+    }
+    let extension = stalled(since).min(limit.saturating_mul(MAX_EXTENSION));
+    (limit + extension).saturating_sub(elapsed)
 }
 
 fn beat(number: usize, served: impl FnOnce()) {

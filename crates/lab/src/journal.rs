@@ -1,10 +1,13 @@
 //! A list that grows while others wait for something to appear in it.
 //!
 //! Captured packets, address changes, log lines and FIFO lines are all kept in journals, so that a
-//! test waits for a condition and never sleeps.
+//! test waits for a condition and never sleeps. Where the [`crate::heartbeat`] runs, the limit of each
+//! wait is extended by the time for which the machine stalled.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+
+use crate::heartbeat::remaining;
 
 /// A shared, growing list. Clones are the same list.
 #[derive(Debug)]
@@ -38,13 +41,13 @@ impl<T> Journal<T> {
 
     /// Waits until `probe` finds what it looks for, at most `limit`; `None` when it did not.
     pub fn wait<R>(&self, limit: Duration, mut probe: impl FnMut(&[T]) -> Option<R>) -> Option<R> {
-        let deadline = Instant::now() + limit;
+        let start = Instant::now();
         let mut entries = self.lock();
         loop {
             if let Some(found) = probe(&entries) {
                 return Some(found);
             }
-            let left = deadline.saturating_duration_since(Instant::now());
+            let left = remaining(start, limit);
             if left.is_zero() {
                 return None;
             }
@@ -69,15 +72,27 @@ impl<T: Clone> Journal<T> {
 /// Asks `probe` every few milliseconds until it answers, at most `limit`.
 ///
 /// For conditions that nobody announces, such as a file that appears or a process that ends.
-pub fn wait_until<R>(limit: Duration, mut probe: impl FnMut() -> Option<R>) -> Option<R> {
-    let deadline = Instant::now() + limit;
+pub fn wait_until<R>(limit: Duration, probe: impl FnMut() -> Option<R>) -> Option<R> {
+    poll(Duration::from_millis(5), limit, probe)
+}
+
+/// As [`wait_until`], ten times a second: for a probe that starts a program, and would otherwise take
+/// a whole processor from the daemons.
+pub fn wait_slowly<R>(limit: Duration, probe: impl FnMut() -> Option<R>) -> Option<R> {
+    poll(Duration::from_millis(100), limit, probe)
+}
+
+fn poll<R>(pause: Duration, limit: Duration, mut probe: impl FnMut() -> Option<R>) -> Option<R> {
+    let start = Instant::now();
     loop {
+        // Read first, so that the last probe starts after the limit.
+        let is_last = remaining(start, limit).is_zero();
         if let Some(found) = probe() {
             return Some(found);
         }
-        if Instant::now() >= deadline {
+        if is_last {
             return None;
         }
-        std::thread::sleep(Duration::from_millis(5));
+        std::thread::sleep(pause);
     }
 }

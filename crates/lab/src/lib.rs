@@ -63,6 +63,9 @@ pub enum LabError {
     /// A program that a scenario needs is not installed.
     #[error("{0} is missing; `tools/deps lab` fetches it without installing it")]
     NoPackage(String),
+    /// A program that the system should have is missing.
+    #[error("{0} is not installed; `make deps` installs it")]
+    NotInstalled(&'static str),
     /// A system call or file operation failed.
     #[error("cannot {what}: {source}")]
     Io {

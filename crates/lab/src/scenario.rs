@@ -9,7 +9,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use crate::cluster::Cluster;
-use crate::journal::wait_until;
+use crate::journal::wait_slowly;
 use crate::subject::Subject;
 use crate::teller::Teller;
 use crate::{LabError, demo};
@@ -131,7 +131,7 @@ fn next_second() -> String {
         Some(String::from_utf8_lossy(&output.stdout).trim().to_owned())
     };
     let before = shown();
-    wait_until(PROMPT, || shown().filter(|now| Some(now) != before.as_ref())).unwrap_or_default()
+    wait_slowly(PROMPT, || shown().filter(|now| Some(now) != before.as_ref())).unwrap_or_default()
 }
 
 /// The lines that somebody reads who was woken by a pager.
@@ -149,7 +149,7 @@ impl Answer {
         let words: Vec<&str> =
             ["/run/lab/standfast"].into_iter().chain(command.split(' ')).collect();
         let mut last = String::new();
-        let found = wait_until(PROMPT, || {
+        let found = wait_slowly(PROMPT, || {
             last = machine.told(&words).unwrap_or_else(|error| error.to_string());
             self.is_in(&last).then_some(())
         });

@@ -2,7 +2,7 @@
 //! file, when it is ready, how it reloads and stops.
 //!
 //! Keepalived, and Standfast called by that name, are here. Any other program is a value too:
-//! `tests/any_program.rs` has nginx.
+//! `crates/e2e/tests/any_program.rs` has nginx.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -50,6 +50,40 @@ pub enum Ready {
     File(String),
     /// It takes TCP connections at this address, asked from its own machine.
     Answer(SocketAddr),
+}
+
+/// Which plays a run of a test program includes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Mode {
+    /// The plays in which Standfast takes part, mixed pairs included. The default.
+    Standfast,
+    /// `STANDFAST_COMPARE=1`: the plays of Keepalived and HAProxy alone, which show that a scenario is right.
+    Compare,
+    /// `STANDFAST_COMPARE=record`: the same plays, and their results replace the expected files.
+    Record,
+}
+
+impl Mode {
+    /// The mode that `$STANDFAST_COMPARE` selects.
+    ///
+    /// # Panics
+    ///
+    /// When the variable has an unknown value: a typing error must not select other tests.
+    #[must_use]
+    pub fn current() -> Self {
+        match std::env::var("STANDFAST_COMPARE").unwrap_or_default().as_str() {
+            "" | "0" => Self::Standfast,
+            "1" => Self::Compare,
+            "record" => Self::Record,
+            other => panic!("STANDFAST_COMPARE must be 0, 1 or record, not {other:?}"),
+        }
+    }
+
+    /// Whether the run includes a play, given whether Standfast takes part in it.
+    #[must_use]
+    pub fn includes(self, has_standfast: bool) -> bool {
+        has_standfast == (self == Self::Standfast)
+    }
 }
 
 impl Subject {
@@ -110,10 +144,11 @@ impl Subject {
         }
         let named = std::env::var_os("HAPROXY_BIN").map(PathBuf::from);
         let usual = ["/usr/sbin/haproxy", "/usr/local/sbin/haproxy"].map(PathBuf::from);
-        let program = named.into_iter().chain(usual).find(|path| path.is_file());
+        let program = named.or_else(|| usual.into_iter().find(|path| path.is_file()));
         program
+            .filter(|path| path.is_file())
             .map(|program| Self::like_haproxy("haproxy", program))
-            .ok_or_else(|| LabError::Gone("HAProxy".into()))
+            .ok_or(LabError::NotInstalled("HAProxy"))
     }
 
     /// The VRRP daemon with its file where administrators have it, on a machine with its own `/etc`.
@@ -140,9 +175,6 @@ impl Subject {
     /// the running program. `None` when there is none that answers `--version`.
     #[must_use]
     pub fn standfast() -> Option<Self> {
-        if std::env::var("STANDFAST_BIN").is_ok_and(|value| value == "none") {
-            return None;
-        }
         let named = std::env::var_os("STANDFAST_BIN").map(PathBuf::from);
         let built = std::env::current_exe().ok().and_then(|exe| {
             // target/debug/deps/differential-… and target/debug/standfast-bench
@@ -169,15 +201,6 @@ impl Subject {
     #[must_use]
     pub fn this_program() -> Option<Self> {
         std::env::current_exe().ok().map(|program| Self::like_keepalived(STANDFAST, program))
-    }
-
-    /// Every ordered pair of what is installed, Keepalived with itself first.
-    #[must_use]
-    pub fn pairs() -> Vec<(Self, Self)> {
-        let all: Vec<Self> = Self::keepalived().into_iter().chain(Self::standfast()).collect();
-        all.iter()
-            .flat_map(|first| all.iter().map(move |second| (first.clone(), second.clone())))
-            .collect()
     }
 
     /// Ours, by whatever name it is called.

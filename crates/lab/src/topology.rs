@@ -15,6 +15,7 @@ use std::fmt::Write as _;
 use std::fs;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 use std::time::{Duration, SystemTime};
 
 use tempfile::TempDir;
@@ -88,8 +89,10 @@ pub struct Lab {
 /// The programs that are installed, inside of a machine: `/run/lab/keepalived`,
 /// `/run/lab/standfast`.
 pub(crate) fn binds() -> Vec<(PathBuf, String)> {
-    let installed = [Subject::keepalived(), Subject::standfast()];
-    binds_of(installed.iter().flatten())
+    // Finding Standfast runs it, which is slow in an emulated machine.
+    static INSTALLED: LazyLock<[Option<Subject>; 2]> =
+        LazyLock::new(|| [Subject::keepalived(), Subject::standfast()]);
+    binds_of(INSTALLED.iter().flatten())
 }
 
 /// Those of these subjects.

@@ -2,20 +2,23 @@
 //! Keepalived and with Standfast, on a kernel that has IPVS.
 //!
 //! The program runs itself again in a virtual machine (`tools/vm`), or on this machine when its
-//! kernel has IPVS and we are root; the inner run plays the scenarios, the outer one reports them.
-//! `cargo test -p standfast-e2e --test balancing -- checks::` plays a family; `STANDFAST_BIN`
-//! names the binary (`none`: leave ours out); `STANDFAST_CONFIGS` names a directory of further
-//! configurations whose tables are compared; `STANDFAST_NOTES=1` prints what the scenarios note
-//! and whatever else the inner run prints; `STANDFAST_VM=always` takes the machine although
-//! this kernel would do.
+//! kernel has IPVS and we are root; the inner run plays the scenarios, the outer one judges them.
+//! What a scenario notes must equal Keepalived's notes, which are recorded in `expected/`.
+//! `cargo test -p standfast-e2e --test balancing -- checks::` plays a family.
+//!
+//! | variable | effect |
+//! |---|---|
+//! | `STANDFAST_COMPARE=1` | Keepalived plays, and is compared with `expected/` |
+//! | `STANDFAST_COMPARE=record` | Keepalived plays, and `expected/` is rewritten |
+//! | `STANDFAST_CONFIGS` | a directory of further configurations, whose tables are compared with a running Keepalived's |
+//! | `STANDFAST_NOTES=1` | prints the inner run's output, with the notes and duration of each scenario |
+//! | `STANDFAST_VM=always` | uses the virtual machine although this kernel has IPVS |
 
 mod adopt;
 mod cases;
 mod checks;
-#[path = "../soak/dice.rs"]
-mod dice;
 mod drain;
-mod fifo;
+mod expected;
 mod marks;
 mod play;
 mod reload;
@@ -28,19 +31,17 @@ mod syncd;
 mod table;
 mod traffic;
 mod transitions;
-#[path = "../soak/usage.rs"]
-mod usage;
 mod vrf;
 
-use std::cell::RefCell;
-use std::panic::{self, AssertUnwindSafe};
 use std::process::{Command, ExitCode};
-use std::sync::{Arc, LazyLock, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use e2e::Outcome;
+use lab::heartbeat;
 use lab::journal::Journal;
-use lab::subject::Subject;
+use lab::subject::{Mode, Subject};
 use lab::vm::{self, Size};
 use libtest_mimic::{Arguments, Failed, Trial};
 use serde_json::json;
@@ -51,7 +52,7 @@ use crate::play::Play;
 const SIZE: Size = Size { memory: 2048, processors: 2, limit: Duration::from_secs(1800) };
 
 /// How many scenarios are played at a time.
-const THREADS: usize = 8;
+const THREADS: usize = 12;
 
 /// How long the outer run waits for one result: the machine is ended before.
 const PATIENCE: Duration = Duration::from_secs(1900);
@@ -63,90 +64,104 @@ const NOTES: &str = "STANDFAST_NOTES";
 const RESULT: &str = "@result ";
 
 /// A scenario: its play, and which programs play it.
-#[derive(Clone)]
 pub(crate) struct Scenario {
     name: String,
-    play: Arc<dyn Fn(&mut Play) + Send + Sync>,
-    /// Standfast must do it as Keepalived did it: [`Play::note`] is compared.
-    compared: bool,
-    /// Keepalived has nothing like it, or does it wrong.
-    standfast_only: bool,
+    play: Box<dyn Fn(&mut Play) + Send + Sync>,
+    reference: Reference,
+}
+
+/// What the notes of a scenario ([`Play::note`]) are compared with.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reference {
+    /// Keepalived's notes in `expected/`.
+    Recorded,
+    /// Those of a Keepalived that plays after Standfast.
+    Live,
+    /// Nothing: Keepalived has nothing like it, or does it wrong.
+    None,
 }
 
 impl Scenario {
-    /// Both programs play it; what they note must be equal.
+    /// Either program plays it, and must note what is recorded.
     pub(crate) fn new(
         name: impl Into<String>,
         play: impl Fn(&mut Play) + Send + Sync + 'static,
     ) -> Self {
-        Self { name: name.into(), play: Arc::new(play), compared: true, standfast_only: false }
+        Self { name: name.into(), play: Box::new(play), reference: Reference::Recorded }
     }
 
     /// Only ours plays it.
-    pub(crate) fn standfast_only(mut self) -> Self {
-        self.standfast_only = true;
-        self
+    pub(crate) fn standfast_only(self) -> Self {
+        Self { reference: Reference::None, ..self }
+    }
+
+    /// It is not in the repository, so nothing is recorded for it.
+    pub(crate) fn unrecorded(self) -> Self {
+        Self { reference: Reference::Live, ..self }
     }
 }
 
-fn scenarios() -> Vec<(&'static str, Vec<Scenario>)> {
-    vec![
+/// The scenarios of this [`Mode`], named with their families. The longest come first.
+fn scenarios() -> Vec<Scenario> {
+    let families = [
         ("soak", soak::scenarios()),
-        ("adopt", adopt::scenarios()),
-        ("checks", checks::scenarios()),
-        ("drain", drain::scenarios()),
-        ("marks", marks::scenarios()),
-        ("reload", reload::scenarios()),
         ("snmp", snmp::scenarios()),
-        ("stop", stop::scenarios()),
+        ("checks", checks::scenarios()),
         ("strangers", strangers::scenarios()),
-        ("syncd", syncd::scenarios()),
-        ("table", table::scenarios()),
-        ("traffic", traffic::scenarios()),
         ("transitions", transitions::scenarios()),
+        ("stop", stop::scenarios()),
+        ("marks", marks::scenarios()),
+        ("drain", drain::scenarios()),
+        ("reload", reload::scenarios()),
+        ("adopt", adopt::scenarios()),
+        ("traffic", traffic::scenarios()),
+        ("syncd", syncd::scenarios()),
         ("vrf", vrf::scenarios()),
-    ]
+        ("table", table::scenarios()),
+    ];
+    let is_default = Mode::current() == Mode::Standfast;
+    let named = families.into_iter().flat_map(|(family, list)| {
+        list.into_iter().map(move |it| Scenario { name: format!("{family}::{}", it.name), ..it })
+    });
+    named.filter(|it| is_default || it.reference == Reference::Recorded).collect()
 }
 
 fn main() -> ExitCode {
-    if Subject::keepalived().is_none() {
-        eprintln!("balancing: Keepalived is not installed; `make deps` installs it");
-        return ExitCode::FAILURE;
-    }
-    // Without ours nothing is compared: that must be wanted.
-    let left_out = std::env::var("STANDFAST_BIN").is_ok_and(|value| value == "none");
-    if Subject::standfast().is_none() && !left_out {
-        eprintln!(
-            "balancing: there is no standfast in the target directory: cargo build -p standfast"
-        );
-        return ExitCode::FAILURE;
-    }
-    let arguments = Arguments::from_args();
-    if vm::inside() { inner(arguments) } else { outer(arguments) }
+    let run = if vm::inside() { inner } else { outer };
+    run(Arguments::from_args()).unwrap_or_else(|error| {
+        eprintln!("balancing: {error}");
+        ExitCode::FAILURE
+    })
 }
 
 /// Every scenario as a test that waits for the inner run to tell its result.
-fn outer(mut arguments: Arguments) -> ExitCode {
+fn outer(mut arguments: Arguments) -> Outcome<ExitCode> {
+    // A missing program fails before the machine is booted.
+    e2e::daemon()?;
     arguments.test_threads = Some(1);
     let run = Arc::new(OnceLock::new());
-    let mut trials = Vec::new();
-    for (family, list) in scenarios() {
-        for scenario in list {
-            let name = format!("{family}::{}", scenario.name);
-            let (run, wanted) = (Arc::clone(&run), name.clone());
-            trials.push(Trial::test(name, move || {
-                let results: &Journal<Told> = run.get_or_init(start);
-                await_result(results, &wanted)
-            }));
-        }
-    }
-    libtest_mimic::run(&arguments, trials).exit_code()
+    let trials = scenarios().into_iter().map(|Scenario { name, reference, .. }| {
+        let run = Arc::clone(&run);
+        Trial::test(name.clone(), move || {
+            let notes = await_result(run.get_or_init(start), &name)?;
+            match (reference, Mode::current()) {
+                (Reference::Recorded, Mode::Record) => Ok(expected::record(&name, &notes)?),
+                (Reference::Recorded, _) => Ok(expected::check(&name, &notes)?),
+                (Reference::Live | Reference::None, _) => Ok(()),
+            }
+        })
+    });
+    Ok(libtest_mimic::run(&arguments, trials.collect()).exit_code())
 }
 
 /// What the inner run tells.
 #[derive(Clone)]
 enum Told {
-    Result { name: String, failure: Option<String> },
+    /// The notes of a scenario, or why it failed.
+    Result {
+        name: String,
+        notes: Result<String, String>,
+    },
     Ended(String),
 }
 
@@ -182,67 +197,48 @@ fn start() -> Journal<Told> {
 
 fn read(text: &str) -> Option<Told> {
     let value: serde_json::Value = serde_json::from_str(text).ok()?;
-    Some(Told::Result {
-        name: value["name"].as_str()?.to_owned(),
-        failure: value["failure"].as_str().map(str::to_owned),
-    })
+    let field = |name: &str| value[name].as_str().map(str::to_owned);
+    let notes = field("notes").map(Ok).or_else(|| field("failure").map(Err))?;
+    Some(Told::Result { name: field("name")?, notes })
 }
 
-fn await_result(results: &Journal<Told>, wanted: &str) -> Result<(), Failed> {
+fn await_result(results: &Journal<Told>, wanted: &str) -> Result<String, String> {
     let answer = results.wait(PATIENCE + soak::duration(), |all| {
         all.iter().find_map(|told| match told {
-            Told::Result { name, failure } if name == wanted => Some(failure.clone()),
-            Told::Ended(how) => Some(Some(how.clone())),
+            Told::Result { name, notes } if name == wanted => Some(notes.clone()),
+            Told::Ended(how) => Some(Err(how.clone())),
             Told::Result { .. } => None,
         })
     });
-    match answer {
-        Some(None) => Ok(()),
-        Some(Some(failure)) => Err(failure.into()),
-        None => Err("no result".into()),
-    }
+    answer.unwrap_or_else(|| Err("no result".to_owned()))
 }
 
 /// Plays the scenarios and prints a line for each result.
-fn inner(mut arguments: Arguments) -> ExitCode {
-    load_modules();
-    if let Err(error) = lab::enter() {
-        eprintln!("balancing: {error}");
-        return ExitCode::FAILURE;
-    }
+fn inner(mut arguments: Arguments) -> Outcome<ExitCode> {
+    e2e::enter()?;
+    // Before anything waits for them. A module that this kernel lacks shows in the scenarios.
+    let _ = Command::new("modprobe").arg("-qa").args(MODULES).status();
     arguments.test_threads = Some(THREADS);
-    panic::set_hook(Box::new(|info| {
-        let place = info.location().map(ToString::to_string).unwrap_or_default();
-        let text = info.payload_as_str().unwrap_or("panicked");
-        COMPLAINT.set(format!("{place}: {text}"));
-    }));
-    let mut trials = Vec::new();
-    for (family, list) in scenarios() {
-        for scenario in list {
-            let name = format!("{family}::{}", scenario.name);
-            trials.push(Trial::test(name.clone(), move || {
-                let begin = Instant::now();
-                let result = attempt(&scenario);
-                let took = begin.elapsed().as_secs_f64();
-                let failure = result.as_ref().err();
-                let line = json!({ "name": name, "failure": failure, "seconds": took });
-                println!("{RESULT}{line}");
-                result.map_err(Failed::from)
-            }));
-        }
-    }
-    libtest_mimic::run(&arguments, trials).exit_code()
-}
-
-/// Once and before anybody waits for them. What this kernel has not, it has not: the scenarios
-/// see it.
-fn load_modules() {
-    if lab::enclosed() {
-        return;
-    }
-    for module in MODULES {
-        let _ = Command::new("modprobe").args(["-q", module]).status();
-    }
+    let subject = e2e::daemon()?;
+    let trials = scenarios().into_iter().map(|scenario| {
+        let subject = subject.clone();
+        Trial::test(scenario.name.clone(), move || {
+            let start = Instant::now();
+            let result = notes(&scenario, &subject).map_err(|error| {
+                format!("{error}\n(the machine stalled for {:.1?})", heartbeat::stalled(start))
+            });
+            let line = json!({
+                "name": scenario.name,
+                "seconds": start.elapsed().as_secs(),
+                "notes": result.as_ref().ok(),
+                "failure": result.as_ref().err(),
+            });
+            println!("{RESULT}{line}");
+            // The line above has the reason.
+            result.map(drop).map_err(|_| Failed::without_message())
+        })
+    });
+    Ok(libtest_mimic::run(&arguments, trials.collect()).exit_code())
 }
 
 const MODULES: &[&str] = &[
@@ -272,79 +268,18 @@ const MODULES: &[&str] = &[
     "ip_vs_pe_sip",
 ];
 
-thread_local! {
-    /// What the scenario of this thread panicked with.
-    static COMPLAINT: RefCell<String> = const { RefCell::new(String::new()) };
+/// Plays the scenario, and returns its notes.
+fn notes(scenario: &Scenario, subject: &Subject) -> Outcome<String> {
+    let notes = played(scenario, subject)?;
+    if scenario.reference == Reference::Live {
+        expected::compare(&played(scenario, &e2e::keepalived()?)?, &notes)?;
+    }
+    Ok(notes)
 }
 
-/// What is played with.
-static SUBJECTS: LazyLock<(Option<Subject>, Option<Subject>)> =
-    LazyLock::new(|| (Subject::keepalived(), Subject::standfast()));
-
-/// Both programs play at the same time; then their notes are compared.
-fn attempt(scenario: &Scenario) -> Result<(), String> {
-    let (keepalived, standfast) = &*SUBJECTS;
-    let keepalived = keepalived.as_ref().filter(|_| !scenario.standfast_only);
-    let (theirs, ours) = thread::scope(|scope| {
-        let theirs = keepalived.map(|subject| scope.spawn(|| played(scenario, subject)));
-        let ours = standfast.as_ref().map(|subject| scope.spawn(|| played(scenario, subject)));
-        let gone = |_| Err("the play's thread died".to_owned());
-        (
-            theirs.map(|it| it.join().unwrap_or_else(gone)),
-            ours.map(|it| it.join().unwrap_or_else(gone)),
-        )
-    });
-    let (theirs, ours) = (theirs.transpose()?, ours.transpose()?);
-    if std::env::var_os(NOTES).is_some() {
-        for (who, notes) in [("keepalived", &theirs), ("standfast", &ours)] {
-            let notes = notes.iter().flatten().map(|note| format!("    {note}\n"));
-            println!("{} ({who}):\n{}", scenario.name, notes.collect::<String>());
-        }
-    }
-    let (Some(theirs), Some(ours)) = (theirs, ours) else { return Ok(()) };
-    if !scenario.compared || theirs == ours {
-        return Ok(());
-    }
-    Err(format!("the notes differ (- keepalived, + standfast):\n{}", differences(&theirs, &ours)))
-}
-
-fn played(scenario: &Scenario, subject: &Subject) -> Result<Vec<String>, String> {
-    let told = |story: &str| format!("({subject}) {}\n{story}", COMPLAINT.take());
-    let mut play = panic::catch_unwind(|| Play::new(subject)).map_err(|_| told(""))?;
-    panic::catch_unwind(AssertUnwindSafe(|| (scenario.play)(&mut play)))
-        .map_err(|_| told(&play.story()))?;
+fn played(scenario: &Scenario, subject: &Subject) -> Result<String, String> {
+    let mut play = Play::new(subject);
+    e2e::catch(|| (scenario.play)(&mut play))
+        .map_err(|message| format!("({subject}) {message}\n{}", play.story()))?;
     Ok(play.into_notes())
-}
-
-/// Common lines with a blank, others with a sign: the shortest edit between two short texts.
-fn differences(theirs: &[String], ours: &[String]) -> String {
-    // The length of the longest common subsequence of what follows each pair of places.
-    let mut common = vec![vec![0_usize; ours.len() + 1]; theirs.len() + 1];
-    for left in (0..theirs.len()).rev() {
-        for right in (0..ours.len()).rev() {
-            common[left][right] = if theirs[left] == ours[right] {
-                common[left + 1][right + 1] + 1
-            } else {
-                common[left + 1][right].max(common[left][right + 1])
-            };
-        }
-    }
-    let (mut left, mut right, mut text) = (0, 0, String::new());
-    while left < theirs.len() || right < ours.len() {
-        let (sign, line) =
-            if left < theirs.len() && right < ours.len() && theirs[left] == ours[right] {
-                (left, right) = (left + 1, right + 1);
-                (' ', &ours[right - 1])
-            } else if right == ours.len()
-                || (left < theirs.len() && common[left + 1][right] >= common[left][right + 1])
-            {
-                left += 1;
-                ('-', &theirs[left - 1])
-            } else {
-                right += 1;
-                ('+', &ours[right - 1])
-            };
-        text += &format!("  {sign} {line}\n");
-    }
-    text
 }

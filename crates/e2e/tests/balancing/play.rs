@@ -3,17 +3,17 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use e2e::fifo::Fifo;
 use lab::farm::Farm;
+use lab::journal::wait_slowly;
 use lab::subject::Subject;
 use nix::sys::signal::Signal;
-
-use crate::fifo::Fifo;
 
 /// How long anything may take: the machine is emulated and other scenarios run beside.
 pub(crate) const LIMIT: Duration = Duration::from_secs(90);
 
 /// Between two looks at something that nobody announces.
-const PAUSE: Duration = Duration::from_millis(50);
+const PAUSE: Duration = Duration::from_millis(100);
 
 /// Nothing has changed for so long: at rest.
 pub(crate) const REST: Duration = Duration::from_millis(600);
@@ -192,10 +192,7 @@ impl Play {
 
     /// The calls of notify scripts once there are `count` of them, or after some patience.
     pub(crate) fn called_about(&self, count: usize) -> Vec<String> {
-        let deadline = Instant::now() + LIMIT / 10;
-        while self.scripts().len() < count && Instant::now() < deadline {
-            thread::sleep(PAUSE);
-        }
+        wait_slowly(LIMIT / 10, || (self.scripts().len() >= count).then_some(()));
         self.scripts()
     }
 
@@ -262,8 +259,13 @@ impl Play {
         self.notes.extend(facts.into_iter().map(|fact| format!("  {fact}")));
     }
 
-    pub(crate) fn into_notes(self) -> Vec<String> {
+    /// The notes as a text, without trailing blanks.
+    pub(crate) fn into_notes(self) -> String {
         self.notes
+            .iter()
+            .flat_map(|note| note.lines())
+            .flat_map(|it| [it.trim_end(), "\n"])
+            .collect()
     }
 
     /// What happened, for a report about a failure.

@@ -10,11 +10,9 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     let further = std::env::var_os("STANDFAST_CONFIGS")
         .map(|directory| cases::of(Path::new(&directory)))
         .unwrap_or_default();
-    cases::all()
-        .into_iter()
-        .chain(further)
-        .map(|Case { name, steps }| Scenario::new(name, move |play| follow(play, &steps)))
-        .collect()
+    let scenario = |Case { name, steps }| Scenario::new(name, move |play| follow(play, &steps));
+    let further = further.into_iter().map(scenario).map(Scenario::unrecorded);
+    cases::all().into_iter().map(scenario).chain(further).collect()
 }
 
 /// Starts with the first text, reloads with the others, stops; notes the table after each.
@@ -67,7 +65,7 @@ fn settle(play: &Play, index: usize) {
         matches!(marks.as_slice(), [only] if only.starts_with(&mark))
             && lines.iter().any(|line| line.starts_with("-> CB0071FE:"))
     };
-    // A long table may lack lines while the other program has its own (`Farm::glimpse`).
+    // A long table may lack lines while other scenarios have their own (`Farm::glimpse`).
     play.until("the table is complete, and rests", || {
         complete(&play.farm().glimpse()).then_some(())?;
         complete(&play.rest(|play| play.farm().glimpse())).then_some(())

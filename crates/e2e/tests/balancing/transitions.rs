@@ -71,6 +71,11 @@ fn serve(play: &Play, number: usize) -> Tcp {
     Tcp::serve(play.farm().real(number), "0.0.0.0:80", Manner::Greets("ok"))
 }
 
+/// The lines of the FIFO once neither they nor the table change: a transition has several steps.
+fn fifo_at_rest(play: &Play) -> Vec<String> {
+    play.rest(|play| (play.fifo(), play.farm().glimpse())).0
+}
+
 /// Notes what was told since the last time; scripts run side by side, so their order is nobody's.
 #[derive(Default)]
 struct Seen {
@@ -82,9 +87,8 @@ struct Seen {
 impl Seen {
     /// As [`Seen::note`] when the order is chance; the log counts what was first, so it is left out.
     fn note_sorted(&mut self, play: &mut Play, title: &str) {
-        let table = play.table();
-        play.note_all(&format!("table when {title}"), table);
-        let fifo = play.rest(Play::fifo);
+        let fifo = fifo_at_rest(play);
+        play.note_all(&format!("table when {title}"), play.table());
         let mut told = [play.called_about(fifo.len()), fifo].concat();
         told.sort();
         play.note_all("told, sorted", told);
@@ -107,9 +111,8 @@ impl Seen {
     }
 
     fn note(&mut self, play: &mut Play, title: &str) {
-        let table = play.table();
-        play.note_all(&format!("table when {title}"), table);
-        let fifo = play.rest(Play::fifo);
+        let fifo = fifo_at_rest(play);
+        play.note_all(&format!("table when {title}"), play.table());
         // Each line of the FIFO has its script, which is slower.
         let calls = play.called_about(fifo.len());
         let mut scripts: Vec<String> = calls[self.scripts.min(calls.len())..].to_vec();

@@ -47,7 +47,12 @@ fn with_an_interface(play: &mut Play) {
     });
     play.note_all("table", routes);
     let addresses = play.run("ip -br -4 address show master blue");
-    play.note_all("addresses", addresses.lines().map(str::to_owned).collect::<Vec<_>>());
+    // Without the `@if5` of a veth: that index depends on the kernel's modules.
+    let words = |line: &str| {
+        let words = line.split_whitespace().map(|word| word.split("@if").next().unwrap_or(word));
+        words.collect::<Vec<_>>().join(" ")
+    };
+    play.note_all("addresses", addresses.lines().map(words));
     play.stop();
     let left = table(play);
     play.note_all("table after the end", left);

@@ -290,7 +290,7 @@ fn statics(stage: &mut Stage) {
     stage.start(2, &conf);
     for node in [1, 2] {
         stage.gets(node, STATIC, started, s(0.5));
-        let limit = s(1.0);
+        let limit = s(1.0) + SLACK;
         let has = |command: &str, key: &str, value: Value| {
             let found = lab::journal::wait_until(limit, || {
                 kernel(stage, node, command).iter().any(|it| it[key] == value).then_some(())

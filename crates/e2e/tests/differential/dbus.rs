@@ -4,14 +4,14 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use lab::Namespace;
-use lab::journal::wait_until;
+use lab::journal::wait_slowly;
 use lab::packet::Packet;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 
 use crate::Scenario;
-use crate::conf::{Conf, VIP, rootless};
+use crate::conf::{Conf, VIP};
 use crate::stage::{Stage, s};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
@@ -72,7 +72,7 @@ fn spawn(machine: &Namespace, line: &str, output: &str) -> Reaped {
     let child = machine.run(move || {
         Command::new(&words[0]).args(&words[1..]).stdin(Stdio::null()).stdout(output).spawn()
     });
-    Reaped(child.expect("a process"))
+    Reaped(child.unwrap_or_else(|error| panic!("cannot run `{line}`: {error}")))
 }
 
 /// The system bus of n1, and who listens to its signals.
@@ -91,14 +91,14 @@ impl Bus {
         let line = "dbus-daemon --nofork --nopidfile --config-file=/run/dbus/bus.conf";
         let daemon = spawn(machine, line, "/run/dbus/log");
         let answers = || machine.command("busctl --system list").ok();
-        assert!(wait_until(s(10.0), answers).is_some(), "the bus does not answer");
+        assert!(wait_slowly(s(10.0), answers).is_some(), "the bus does not answer");
         let monitor = spawn(machine, "busctl --system --json=short monitor", SIGNALS);
         // It hears who comes and goes.
         let listens = || {
             let _ = machine.command("busctl --system list");
             machine.read(SIGNALS).contains("NameOwnerChanged").then_some(())
         };
-        assert!(wait_until(s(10.0), listens).is_some(), "the monitor hears nothing");
+        assert!(wait_slowly(s(10.0), listens).is_some(), "the monitor hears nothing");
         Self { passed: 0, _monitor: monitor, _daemon: daemon }
     }
 
@@ -106,7 +106,7 @@ impl Bus {
     #[track_caller]
     fn hears(&mut self, stage: &Stage, signal: &str) {
         let place = || signals(stage).iter().skip(self.passed).position(|it| it == signal);
-        let Some(place) = wait_until(s(15.0), place) else {
+        let Some(place) = wait_slowly(s(15.0), place) else {
             panic!("no {signal:?} after {} of {:#?}", self.passed, signals(stage));
         };
         self.passed += place + 1;
@@ -219,7 +219,7 @@ fn service(stage: &mut Stage) {
     let before = announcements(stage);
     told(stage, &format!("call {NAME} {INSTANCE} {OF_INSTANCE} SendGarp"));
     let once_more = || (announcements(stage) > before).then_some(());
-    assert!(wait_until(s(5.0), once_more).is_some(), "no announcement");
+    assert!(wait_slowly(s(5.0), once_more).is_some(), "no announcement");
     told(stage, &order("PrintData"));
     stage.file(1, "/tmp/keepalived.data", s(5.0), |text| text.contains("VRRP Topo").then_some(()));
     let sent = |text: &str| {
@@ -232,7 +232,7 @@ fn service(stage: &mut Stage) {
     told(stage, &order("PrintStats"));
 
     // Everybody may look, and only root may give orders.
-    if !rootless() {
+    if !e2e::lacks_root() {
         let machine = stage.lab.node(1);
         let nobody = "setpriv --reuid=65534 --regid=65534 --clear-groups busctl --system";
         for order in ["PrintData", "ReloadConfig"].map(order) {
@@ -296,7 +296,7 @@ fn restarts(stage: &mut Stage) {
     for (signal, is_told) in [(Signal::SIGSTOP, false), (Signal::SIGCONT, true)] {
         others.iter().for_each(|other| kill(*other, signal).expect("the role runs"));
         let is_so = || (busctl(stage, &state).is_ok() == is_told).then_some(());
-        assert!(wait_until(s(20.0), is_so).is_some(), "{signal}");
+        assert!(wait_slowly(s(20.0), is_so).is_some(), "{signal}");
     }
 
     kill(Pid::from_raw(role), Signal::SIGKILL).expect("the role runs");

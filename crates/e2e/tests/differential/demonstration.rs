@@ -14,7 +14,8 @@ fn tells(stage: &mut Stage) {
     let begin = Instant::now();
     let mut text = Vec::new();
     let report = demo::run(&stage.first, &stage.second, &mut text).expect("the demonstration");
-    assert!(begin.elapsed() < s(60.0), "took {:?}", begin.elapsed());
+    let stall = e2e::stalled();
+    assert!(begin.elapsed() < s(60.0) + stall, "took {:?}", begin.elapsed());
     let text = String::from_utf8(text).expect("text");
     for line in text.lines() {
         assert!(line.chars().count() <= 80, "wider than a terminal: {line}");
@@ -30,18 +31,18 @@ fn tells(stage: &mut Stage) {
     // Version 2, one second, priority 100: between two and four intervals, and the skew.
     let cable = report.cable.silent;
     let (least, most) = if stage.watches() { (s(0.0), s(2.0)) } else { (s(2.0), s(6.0)) };
-    assert!(cable > least && cable < most, "{report:?}");
-    assert!(report.comeback.silent < s(0.5), "{report:?}");
+    assert!(cable > least && cable < most + stall, "{report:?}");
+    assert!(report.comeback.silent < s(0.5) + stall, "{report:?}");
     let stop = report.stop.silent;
     if shows(&stage.first, Difference::MakesBeforeBreak) {
-        assert!(stop < s(0.3), "{report:?}");
+        assert!(stop < s(0.3) + stall, "{report:?}");
     } else {
-        assert!(stop > s(0.3) && stop < s(3.0), "{report:?}");
+        assert!(stop > s(0.3) && stop < s(3.0) + stall, "{report:?}");
     }
     // A web server that dies takes the page along that it was asked for, and no other; a reload costs none. A proxy that
     // dies costs a second or two.
     assert!(report.server.failed <= 1, "{report:?}");
     assert_eq!(report.reload.failed, 0, "{report:?}");
-    assert!(report.worker.is_none_or(|it| it.without < s(1.5)), "{report:?}");
-    assert!(report.proxy.without < s(5.0), "{report:?}");
+    assert!(report.worker.is_none_or(|it| it.without < s(1.5) + stall), "{report:?}");
+    assert!(report.proxy.without < s(5.0) + stall, "{report:?}");
 }

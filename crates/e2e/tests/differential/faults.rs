@@ -1,6 +1,6 @@
 //! What breaks: cables, silent networks, processes, addresses that somebody else removes.
 
-use lab::journal::wait_until;
+use lab::journal::{wait_slowly, wait_until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -95,7 +95,7 @@ fn await_watch(stage: &Stage) {
             let status = stage.lab.node(2).command("/run/lab/standfast status").ok()?;
             status.contains("s (BFD): A").then_some(())
         };
-        assert!(wait_until(s(10.0), watched).is_some(), "{}", stage.lab.story());
+        assert!(wait_slowly(s(10.0), watched).is_some(), "{}", stage.lab.story());
     }
 }
 
@@ -254,7 +254,7 @@ fn fast_takeover(stage: &mut Stage) {
     let last = stage.last_advert(1, pulled);
     let taken = stage.gets(2, VIP, pulled, low.down());
     if stage.watches() {
-        assert!(taken - pulled < s(1.0), "taken over after {:?}", taken - pulled);
+        assert!(taken - pulled < s(1.0) + e2e::stalled(), "taken over after {:?}", taken - pulled);
     } else {
         took(taken - last, low.down());
     }
@@ -359,7 +359,7 @@ fn address_deleted(stage: &mut Stage) {
     let (high, _) = pair(stage, &Conf::v3(), VIP);
     let deleted = stage.lab.now();
     stage.lab.node(1).command(&format!("ip addr del {VIP}/32 dev eth0")).expect("ip");
-    stage.loses(1, VIP, deleted, s(0.0));
+    let lost = stage.loses(1, VIP, deleted, s(0.0));
     let back = stage.gets(1, VIP, deleted, high.down() + high.interval());
     stage.pass(1, 3, high.interval());
     stage.holds(1, VIP, true);
@@ -367,7 +367,7 @@ fn address_deleted(stage: &mut Stage) {
     let farewell = stage.lab.adverts(1, deleted).into_iter().any(|(_, it)| it.priority == 0);
     if shows(&stage.first, Difference::PutsBack) {
         took(back - deleted, s(0.0));
-        assert!(back - deleted < high.skew() * 4, "put back after {:?}", back - deleted);
+        assert!(back - lost < high.skew() * 4 + e2e::stalled(), "put back after {:?}", back - lost);
         assert!(!farewell, "a farewell although it went on");
         stage.quiet(2, VIP, deleted);
     } else {
@@ -436,7 +436,10 @@ fn planned_stop(stage: &mut Stage) {
     assert!(meter.wait_answer(taken + s(0.02), s(3.0)).is_some(), "the successor answers");
     let outage = meter.outage_since(stopping).longest;
     if shows(&stage.first, Difference::MakesBeforeBreak) {
-        assert!(outage < low.skew(), "make before break, yet an outage of {outage:?}");
+        assert!(
+            outage < low.skew() + e2e::stalled(),
+            "make before break, yet an outage of {outage:?}"
+        );
     } else {
         // The address goes before the farewell is sent or just after it, and the backup waits.
         took(outage, low.skew());

@@ -67,7 +67,8 @@ fn not_silenced(stage: &mut Stage) {
     }
     let sent = stage.lab.adverts(1, since).into_iter().filter(|(at, _)| *at < end).count();
     if stage.first.is_standfast() {
-        assert!(sent >= 8, "only {sent} advertisements in 2 s");
+        let missed = e2e::stalled().div_duration_f64(conf.interval()) as usize;
+        assert!(sent + missed >= 8, "only {sent} advertisements in 2 s");
     }
     stage.pass(1, 2, conf.interval());
     stage.quiet(1, VIP, since);

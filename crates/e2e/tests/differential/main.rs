@@ -1,11 +1,10 @@
 //! Differential scenarios: the same configuration and the same events, with Debian's Keepalived
 //! and with Standfast on either side.
 //!
-//! Every scenario is written once and runs with every pair of programs that is there: Keepalived
-//! on both sides shows that the scenario is right, the mixed pairs that the two understand each
-//! other. `cargo test -p standfast-e2e --test differential -- election` runs a family;
-//! `STANDFAST_BIN` names the binary (default: the one in the target directory; `none`: leave
-//! ours out).
+//! Every scenario is written once and runs with every pair of programs. The mixed pairs show that the
+//! two understand each other. Keepalived on both sides shows that the scenario is right; that pair
+//! runs with `STANDFAST_COMPARE=1`. `cargo test -p standfast-e2e --test differential -- election`
+//! runs a family.
 
 mod addresses;
 mod conf;
@@ -24,15 +23,11 @@ mod reload;
 mod stage;
 mod tracking;
 
-use std::cell::RefCell;
-use std::panic::{self, AssertUnwindSafe};
 use std::process::ExitCode;
-use std::sync::{PoisonError, RwLock};
-use std::time::{Duration, Instant};
 
+use e2e::{Outcome, Test};
+use lab::Plan;
 use lab::subject::Subject;
-use lab::{Plan, heartbeat};
-use libtest_mimic::{Arguments, Failed, Trial};
 
 use crate::stage::Stage;
 
@@ -66,7 +61,7 @@ impl Scenario {
     }
 
     /// n1 runs scripts. Keepalived cannot run them in a user namespace, where the kernel refuses
-    /// it to set groups; there the scenario is ignored.
+    /// it to set groups; there the scenario is ignored unless `CI` is set.
     pub(crate) const fn scripts(mut self) -> Self {
         self.scripts = true;
         self
@@ -91,93 +86,49 @@ impl Scenario {
     }
 }
 
+/// The families with the longest scenarios come first.
+const FAMILIES: [(&str, &[Scenario]); 13] = [
+    ("demonstration", demonstration::SCENARIOS),
+    ("monitoring", monitoring::SCENARIOS),
+    ("dbus", dbus::SCENARIOS),
+    ("election", election::SCENARIOS),
+    ("faults", faults::SCENARIOS),
+    ("packets", packets::SCENARIOS),
+    ("tracking", tracking::SCENARIOS),
+    ("groups", groups::SCENARIOS),
+    ("reload", reload::SCENARIOS),
+    ("notify", notify::SCENARIOS),
+    ("addresses", addresses::SCENARIOS),
+    ("hostile", hostile::SCENARIOS),
+    ("outputs", outputs::SCENARIOS),
+];
+
 fn main() -> ExitCode {
-    if let Err(error) = lab::enter() {
-        eprintln!("differential: {error}");
-        return ExitCode::FAILURE;
-    }
-    if Subject::keepalived().is_none() {
-        eprintln!("differential: Keepalived is not installed; `make deps` installs it");
-        return ExitCode::FAILURE;
-    }
-    let mut arguments = Arguments::from_args();
     // The scenarios wait most of the time.
-    arguments.test_threads.get_or_insert(8);
-    panic::set_hook(Box::new(|info| {
-        let place = info.location().map(ToString::to_string).unwrap_or_default();
-        let text = info.payload_as_str().unwrap_or("panicked");
-        COMPLAINT.set(format!("{place}: {text}"));
-    }));
-    let families: [(&str, &'static [Scenario]); 13] = [
-        ("addresses", addresses::SCENARIOS),
-        ("dbus", dbus::SCENARIOS),
-        ("demonstration", demonstration::SCENARIOS),
-        ("election", election::SCENARIOS),
-        ("faults", faults::SCENARIOS),
-        ("groups", groups::SCENARIOS),
-        ("hostile", hostile::SCENARIOS),
-        ("monitoring", monitoring::SCENARIOS),
-        ("notify", notify::SCENARIOS),
-        ("outputs", outputs::SCENARIOS),
-        ("packets", packets::SCENARIOS),
-        ("reload", reload::SCENARIOS),
-        ("tracking", tracking::SCENARIOS),
-    ];
-    heartbeat::start();
-    let pairs = Subject::pairs();
-    let mut trials = Vec::new();
-    for (first, second) in &pairs {
-        for (family, scenarios) in families {
-            for scenario in scenarios.iter().filter(|it| (it.pairs)(first, second)) {
+    e2e::run(14, tests)
+}
+
+fn tests() -> Outcome<Vec<Test>> {
+    let programs = [e2e::standfast()?, e2e::keepalived()?];
+    let pairs = || programs.iter().flat_map(|first| programs.iter().map(move |it| (first, it)));
+    let mut tests = Vec::new();
+    for (family, scenarios) in FAMILIES {
+        for scenario in scenarios {
+            for (first, second) in pairs().filter(|(first, it)| (scenario.pairs)(first, it)) {
                 let name = format!("{family}::{} ({first}, {second})", scenario.name);
-                let (first, second) = (first.clone(), second.clone());
-                let hopeless = scenario.scripts && conf::rootless() && !first.is_standfast();
-                let trial = Trial::test(name, move || perform(scenario, &first, &second));
-                trials.push(trial.with_ignored_flag(hopeless));
+                let pair = (first.clone(), second.clone());
+                let test = Test::new(name, move || play(scenario, &pair.0, &pair.1))
+                    .has_standfast(first.is_standfast() || second.is_standfast())
+                    .needs_root(scenario.scripts && !first.is_standfast());
+                tests.push(test);
             }
         }
     }
-    libtest_mimic::run(&arguments, trials).exit_code()
+    Ok(tests)
 }
 
-thread_local! {
-    /// What the scenario of this thread panicked with.
-    static COMPLAINT: RefCell<String> = const { RefCell::new(String::new()) };
-}
-
-/// A failure counts when the machine served us meanwhile. A scenario that failed while it stood
-/// still says nothing; it is played again without others beside it, a few times at most.
-fn perform(scenario: &Scenario, first: &Subject, second: &Subject) -> Result<(), Failed> {
-    static STAGES: RwLock<()> = RwLock::new(());
-    let mut failure = {
-        let _beside_others = STAGES.read().unwrap_or_else(PoisonError::into_inner);
-        attempt(scenario, first, second)
-    };
-    for _ in 0..3 {
-        let Err((text, stall)) = failure else { return Ok(()) };
-        if stall < heartbeat::TOLERATED {
-            return Err(format!("{text}\n(the machine stood still for {stall:?})").into());
-        }
-        let _alone = STAGES.write().unwrap_or_else(PoisonError::into_inner);
-        eprintln!("{}: the machine stood still for {stall:?}, once more", scenario.name);
-        failure = attempt(scenario, first, second);
-    }
-    failure.map_err(|(text, _)| text.into())
-}
-
-/// Plays the scenario; a failure comes with the time for which the machine stood still.
-fn attempt(
-    scenario: &Scenario,
-    first: &Subject,
-    second: &Subject,
-) -> Result<(), (String, Duration)> {
-    let begin = Instant::now();
-    play(scenario, first, second).map_err(|text| (text, heartbeat::stalled(begin)))
-}
-
-fn play(scenario: &Scenario, first: &Subject, second: &Subject) -> Result<(), String> {
-    let mut stage = panic::catch_unwind(|| Stage::build(scenario.plan, first, second))
-        .map_err(|_| COMPLAINT.take())?;
-    panic::catch_unwind(AssertUnwindSafe(|| (scenario.play)(&mut stage)))
-        .map_err(|_| format!("{}\n{}", COMPLAINT.take(), stage.lab.story()))
+fn play(scenario: &Scenario, first: &Subject, second: &Subject) -> Outcome {
+    let mut stage = Stage::build(scenario.plan, first, second)?;
+    let played = e2e::catch(|| (scenario.play)(&mut stage));
+    Ok(played.map_err(|message| format!("{message}\n{}", stage.lab.story()))?)
 }

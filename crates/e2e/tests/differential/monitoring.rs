@@ -1,6 +1,6 @@
 //! What `standfast status --check` says beside a Keepalived that rejects our adverts, takes the address and falls silent.
 
-use lab::journal::wait_until;
+use lab::journal::wait_slowly;
 use lab::packet::Packet;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -38,7 +38,7 @@ fn split(stage: &mut Stage, ours: &Conf, theirs: &Conf) {
 fn says(stage: &Stage, wanted: &str) {
     let check = ["/run/lab/standfast", "status", "--check"];
     let said = || stage.lab.node(1).told(&check).expect("it runs");
-    let is_told = wait_until(s(20.0), || said().contains(wanted).then_some(()));
+    let is_told = wait_slowly(s(20.0), || said().contains(wanted).then_some(()));
     assert!(is_told.is_some(), "not `{wanted}`: {}", said());
 }
 

@@ -1,10 +1,8 @@
 //! What scripts and FIFOs are told: arguments, lines, order.
 
-use std::fs::OpenOptions;
-use std::io::Read;
-use std::os::unix::fs::OpenOptionsExt;
 use std::time::Duration;
 
+use e2e::fifo::Fifo;
 use lab::voice::Call;
 
 use crate::Scenario;
@@ -72,60 +70,16 @@ fn each_state(stage: &mut Stage) {
     told(stage, 1, s(1.0), &[&five[..], &["stop arg"]].concat());
 }
 
-/// A FIFO that was made before the daemon starts, and what came out of it so far.
-struct Fifo {
-    lines: std::sync::mpsc::Receiver<String>,
-    seen: Vec<String>,
+/// These are the first lines of the FIFO.
+#[track_caller]
+fn expect_lines(fifo: &Fifo, limit: Duration, expected: &[&str]) {
+    assert_eq!(first_lines(fifo, limit, expected.len()), expected, "lines of the FIFO");
 }
 
-impl Fifo {
-    fn make(stage: &Stage, node: usize, path: &str) -> Self {
-        let outside = stage.lab.node(node).outside(path);
-        nix::unistd::mkfifo(&outside, nix::sys::stat::Mode::from_bits_truncate(0o600))
-            .expect("a FIFO");
-        // Read and write: never an end of file, whoever closes it.
-        let mut file = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .custom_flags(nix::libc::O_NONBLOCK)
-            .open(&outside)
-            .expect("open the FIFO");
-        let (sender, lines) = std::sync::mpsc::channel();
-        std::thread::spawn(move || {
-            let mut text = Vec::new();
-            let mut chunk = [0_u8; 4096];
-            loop {
-                match file.read(&mut chunk) {
-                    Ok(length) => text.extend(&chunk[..length]),
-                    Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {
-                        std::thread::sleep(Duration::from_millis(2));
-                    }
-                    Err(_) => return,
-                }
-                while let Some(end) = text.iter().position(|byte| *byte == b'\n') {
-                    let line: Vec<u8> = text.drain(..=end).collect();
-                    let line = String::from_utf8_lossy(&line[..end]).into_owned();
-                    if sender.send(line).is_err() {
-                        return;
-                    }
-                }
-            }
-        });
-        Self { lines, seen: Vec::new() }
-    }
-
-    #[track_caller]
-    fn expect(&mut self, limit: Duration, expected: &[&str]) {
-        let deadline = std::time::Instant::now() + limit + SLACK;
-        while self.seen.len() < expected.len() {
-            let left = deadline.saturating_duration_since(std::time::Instant::now());
-            match self.lines.recv_timeout(left) {
-                Ok(line) => self.seen.push(line),
-                Err(_) => break,
-            }
-        }
-        assert_eq!(self.seen, expected, "lines of the FIFO");
-    }
+/// Waits for `count` lines; returns fewer if they do not come.
+fn first_lines(fifo: &Fifo, limit: Duration, count: usize) -> Vec<String> {
+    let lines = fifo.lines.wait(limit + SLACK, |all| all.get(..count).map(<[String]>::to_vec));
+    lines.unwrap_or_else(|| fifo.lines.entries())
 }
 
 fn with_fifo(extra: &str) -> String {
@@ -134,20 +88,20 @@ fn with_fifo(extra: &str) -> String {
 
 fn fifo(stage: &mut Stage) {
     let conf = Conf::v3().priority(150).after(with_fifo(""));
-    let mut fifo = Fifo::make(stage, 1, "/tmp/fifo");
+    let fifo = Fifo::make(stage.lab.node(1), "/tmp/fifo");
     let started = stage.start(1, &conf);
     stage.gets(1, VIP, started, conf.down());
     let backup = "INSTANCE \"A\" BACKUP 150";
     let master = "INSTANCE \"A\" MASTER 150";
-    fifo.expect(s(0.5), &[backup, master]);
+    expect_lines(&fifo, s(0.5), &[backup, master]);
     stage.lab.pull(1, 0).expect("pull");
     let fault = "INSTANCE \"A\" FAULT 150";
-    fifo.expect(s(0.5), &[backup, master, fault]);
+    expect_lines(&fifo, s(0.5), &[backup, master, fault]);
     stage.lab.plug(1, 0).expect("plug");
     let five = [backup, master, fault, backup, master];
-    fifo.expect(conf.down(), &five);
+    expect_lines(&fifo, conf.down(), &five);
     stage.stop(1);
-    fifo.expect(s(0.5), &[&five[..], &["INSTANCE \"A\" STOP 150"]].concat());
+    expect_lines(&fifo, s(0.5), &[&five[..], &["INSTANCE \"A\" STOP 150"]].concat());
 }
 
 fn group_lines(stage: &mut Stage) {
@@ -156,7 +110,7 @@ fn group_lines(stage: &mut Stage) {
         .after(with_fifo(""))
         .after("vrrp_sync_group G {\n  group {\n    A\n    B\n  }\n}");
     let b = Conf::v3().priority(150).name("B", 52).on("eth1").vips(&["203.0.113.100"]);
-    let mut fifo = Fifo::make(stage, 1, "/tmp/fifo");
+    let fifo = Fifo::make(stage.lab.node(1), "/tmp/fifo");
     let started = stage.start_text(1, &format!("{a}{b}"));
     stage.gets(1, VIP, started, a.down());
     let lines = ["GROUP \"G\" BACKUP 0", "INSTANCE \"A\" BACKUP 150", "INSTANCE \"B\" BACKUP 150"];
@@ -169,17 +123,9 @@ fn group_lines(stage: &mut Stage) {
             "GROUP \"G\" MASTER 0".to_owned(),
         ]
     };
-    let deadline = std::time::Instant::now() + s(1.0) + SLACK;
-    while fifo.seen.len() < 6 {
-        let left = deadline.saturating_duration_since(std::time::Instant::now());
-        fifo.seen.push(fifo.lines.recv_timeout(left).expect("six lines"));
-    }
-    assert_eq!(fifo.seen[..3], lines);
-    assert!(
-        fifo.seen[3..] == first("A") || fifo.seen[3..] == first("B"),
-        "lines of the FIFO: {:?}",
-        fifo.seen,
-    );
+    let seen = first_lines(&fifo, s(1.0), 6);
+    let is_complete = |member| seen.len() == 6 && seen[..3] == lines && seen[3..] == first(member);
+    assert!(is_complete("A") || is_complete("B"), "lines of the FIFO: {seen:?}");
 }
 
 fn priority_changes(stage: &mut Stage) {
@@ -189,13 +135,13 @@ fn priority_changes(stage: &mut Stage) {
         .after("track_file f {\n  file /tmp/track\n  weight 1\n}")
         .with("track_file {\n    f\n  }");
     stage.lab.write(1, "/tmp/track", "0\n").expect("write");
-    let mut fifo = Fifo::make(stage, 1, "/tmp/fifo");
+    let fifo = Fifo::make(stage.lab.node(1), "/tmp/fifo");
     let started = stage.start(1, &conf);
     stage.gets(1, VIP, started, conf.down());
     let two = ["INSTANCE \"A\" BACKUP 150", "INSTANCE \"A\" MASTER 150"];
-    fifo.expect(s(0.5), &two);
+    expect_lines(&fifo, s(0.5), &two);
     stage.lab.write(1, "/tmp/track", "-40\n").expect("write");
-    fifo.expect(s(0.5), &[&two[..], &["INSTANCE \"A\" MASTER_PRIORITY 110"]].concat());
+    expect_lines(&fifo, s(0.5), &[&two[..], &["INSTANCE \"A\" MASTER_PRIORITY 110"]].concat());
 }
 
 fn lower_priority(stage: &mut Stage) {
@@ -205,13 +151,14 @@ fn lower_priority(stage: &mut Stage) {
         .after(global)
         .with("notify_master_rx_lower_pri \"/run/tell.sh arg\"");
     stage.lab.write(1, "/run/tell.sh", &telltale("lower")).expect("write");
-    let mut fifo = Fifo::make(stage, 1, "/tmp/fifo");
+    let fifo = Fifo::make(stage.lab.node(1), "/tmp/fifo");
     let started = stage.start(1, &conf);
     stage.gets(1, VIP, started, conf.down());
     let called = stage.calls(&Call::v3(51, 120, 20, "198.51.100.100".parse().expect("address")));
     stage.advert(1, called, s(0.0), "its priority", |it| it.priority == 150);
     told(stage, 1, s(1.0), &["lower arg"]);
-    fifo.expect(
+    expect_lines(
+        &fifo,
         s(1.0),
         &[
             "INSTANCE \"A\" BACKUP 150",
@@ -244,7 +191,7 @@ fn fault(stage: &mut Stage) {
 fn deleted(stage: &mut Stage) {
     let conf = Conf::v3().priority(150).after(with_fifo(""));
     let other = Conf::v3().priority(150).name("B", 52).vips(&["198.51.100.200"]);
-    let fifo = Fifo::make(stage, 1, "/tmp/fifo");
+    let fifo = Fifo::make(stage.lab.node(1), "/tmp/fifo");
     let started = stage.start_text(1, &format!("{conf}{other}"));
     stage.gets(1, VIP, started, conf.down());
     stage.gets(1, "198.51.100.200", started, conf.down());
@@ -252,15 +199,8 @@ fn deleted(stage: &mut Stage) {
     let reloaded = stage.lab.now();
     stage.lab.daemon(1).reload();
     stage.loses(1, "198.51.100.200", reloaded, s(0.5));
-    let deadline = std::time::Instant::now() + s(1.0) + SLACK;
-    let found = loop {
-        let left = deadline.saturating_duration_since(std::time::Instant::now());
-        match fifo.lines.recv_timeout(left) {
-            Ok(line) if line == "INSTANCE \"B\" FAULT 150" => break true,
-            Ok(_) => {}
-            Err(_) => break false,
-        }
-    };
-    assert!(found, "the FIFO was not told that B is gone");
+    let is_gone = |line: &String| line == "INSTANCE \"B\" FAULT 150";
+    let found = fifo.lines.wait(s(1.0) + SLACK, |all| all.iter().any(is_gone).then_some(()));
+    assert!(found.is_some(), "the FIFO was not told that B is gone");
     stage.quiet(1, VIP, reloaded);
 }

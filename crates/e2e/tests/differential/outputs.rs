@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::Scenario;
 use crate::conf::{Conf, VIP};
-use crate::stage::{Stage, ip, s};
+use crate::stage::{Stage, s};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("json_has_the_same_keys", json),
@@ -208,6 +208,6 @@ fn second_daemon(stage: &mut Stage) {
         stage.lab.node(1).feed(&["bash", "-c", &format!("({line}) || true")], "").expect("bash");
     assert!(output.to_lowercase().contains("already running"), "{output}");
     stage.pass(1, 3, conf.interval());
-    assert!(stage.lab.holds(1, ip(VIP)));
+    stage.holds(1, VIP, true);
     assert!(kill(Pid::from_raw(stage.lab.daemon(1).pid()), None).is_ok());
 }

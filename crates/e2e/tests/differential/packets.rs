@@ -143,9 +143,12 @@ fn rhythm(stage: &mut Stage) {
         let gaps: Vec<f64> =
             sent.windows(2).map(|pair| (pair[1].0 - pair[0].0).as_secs_f64()).collect();
         let mean = gaps.iter().sum::<f64>() / gaps.len() as f64;
-        assert!((0.19..0.23).contains(&mean), "mean interval of n{node}: {mean} s");
+        // A late advertisement makes one gap longer, and may make the next one shorter.
+        let stall = e2e::stalled().as_secs_f64();
+        let shift = stall / gaps.len() as f64;
+        assert!((0.19 - shift..0.23 + shift).contains(&mean), "mean interval of n{node}: {mean} s");
         let shortest = gaps.iter().copied().fold(f64::MAX, f64::min);
-        assert!(shortest > 0.1, "n{node} sent two within {shortest} s");
+        assert!(shortest + stall > 0.1, "n{node} sent two within {shortest} s");
     }
 }
 
@@ -188,7 +191,10 @@ fn announcements(stage: &mut Stage) {
             let soon = seen.iter().filter(|it| it.at < first + s(2.5)).count();
             assert_eq!(soon, 5, "announcements of n{node} for {vip} at once");
             let late = seen[5].at - first;
-            assert!((4.8..7.0).contains(&late.as_secs_f64()), "second block after {late:?}");
+            assert!(
+                (4.8..7.0 + e2e::stalled().as_secs_f64()).contains(&late.as_secs_f64()),
+                "second block after {late:?}"
+            );
         }
     }
     stage.pass(1, 3, s(0.2));
@@ -227,7 +233,11 @@ fn announcement_settings(stage: &mut Stage) {
         let seen = announced(stage, node, VIP, Duration::ZERO);
         assert_eq!(seen.len(), 4, "announcements of n{node}");
         let delay = seen[2].at - seen[1].at;
-        assert!((0.9..2.4).contains(&delay.as_secs_f64()), "second block after {delay:?}");
+        let stall = e2e::stalled().as_secs_f64();
+        assert!(
+            (0.9 - stall..2.4 + stall).contains(&delay.as_secs_f64()),
+            "second block after {delay:?}"
+        );
     }
 }
 
@@ -259,6 +269,7 @@ fn farewell(stage: &mut Stage) {
         assert_eq!(ordinary, bye);
         let after = sent.iter().filter(|(at, it)| *at > stopping && it.priority != 0).count();
         // One may have been due in the moment of the signal.
-        assert!(after <= 2, "{after} advertisements after the signal");
+        let delayed = e2e::stalled().div_duration_f64(s(0.2)) as usize;
+        assert!(after <= 2 + delayed, "{after} advertisements after the signal");
     }
 }

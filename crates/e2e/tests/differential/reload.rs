@@ -57,7 +57,7 @@ fn nothing(stage: &mut Stage) {
     // The rhythm goes on: at least one advertisement per interval, no pause.
     let sent = stage.lab.adverts(1, reloaded);
     let pause = sent.windows(2).map(|pair| pair[1].0 - pair[0].0).max().expect("several");
-    assert!(pause < high.interval() * 2 + s(0.2), "a pause of {pause:?}");
+    assert!(pause < high.interval() * 2 + s(0.2) + e2e::stalled(), "a pause of {pause:?}");
 }
 
 fn added(stage: &mut Stage) {
@@ -143,13 +143,13 @@ fn interval(stage: &mut Stage) {
     let (high, _) = pair(stage);
     let slower = Conf { advert: 0.4, ..high };
     let reloaded = reload(stage, 1, &slower.to_string());
-    stage.advert(1, reloaded, s(0.5), "interval 40", |it| it.interval == 40);
+    let (changed, _) = stage.advert(1, reloaded, s(0.5), "interval 40", |it| it.interval == 40);
     stage.pass(1, 6, slower.interval());
     stage.quiet(1, VIP, reloaded);
     stage.quiet(2, VIP, reloaded);
-    let sent = stage.lab.adverts(1, reloaded + s(0.6));
+    let sent = stage.lab.adverts(1, changed + s(0.5));
     let shortest = sent.windows(2).map(|pair| pair[1].0 - pair[0].0).min().expect("several");
-    assert!(shortest > s(0.3), "two within {shortest:?}");
+    assert!(shortest + e2e::stalled() > s(0.3), "two within {shortest:?}");
 }
 
 fn instances(stage: &mut Stage) {

@@ -2,12 +2,13 @@
 //! say what must happen.
 
 use std::net::{IpAddr, Ipv4Addr};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use lab::packet::{Advert, Packet};
 use lab::subject::Subject;
 use lab::voice::{self, Call};
-use lab::{Lab, Plan};
+use lab::{Lab, LabError, Plan};
 
 use crate::conf::Conf;
 use crate::differences::{Difference, shows};
@@ -26,9 +27,12 @@ pub(crate) struct Stage {
 }
 
 impl Stage {
-    pub(crate) fn build(plan: Plan, first: &Subject, second: &Subject) -> Self {
-        let lab = Lab::build(plan).expect("the laboratory");
-        Self { lab, first: first.clone(), second: second.clone() }
+    /// One stage is built at a time. That spreads the starts of the daemons, which take most of the
+    /// processor time, and slows them down on a busy machine.
+    pub(crate) fn build(plan: Plan, first: &Subject, second: &Subject) -> Result<Self, LabError> {
+        static BUILDING: Mutex<()> = Mutex::new(());
+        let _turn = BUILDING.lock().unwrap_or_else(PoisonError::into_inner);
+        Ok(Self { lab: Lab::build(plan)?, first: first.clone(), second: second.clone() })
     }
 
     /// The program that plays this machine.
@@ -100,10 +104,11 @@ impl Stage {
             .unwrap_or_else(|| panic!("n{node} did not lose {address} within {limit:?} + slack"))
     }
 
-    /// The machine has the address now, or has not.
+    /// The machine has the address now, or has not. The kernel is asked: the laboratory's journal may lag.
     #[track_caller]
     pub(crate) fn holds(&self, node: usize, address: &str, expected: bool) {
-        let holds = self.lab.holds(node, ip(address));
+        let shown = self.lab.node(node).command(&format!("ip -o address show to {address}"));
+        let holds = !shown.expect("ip").is_empty();
         assert_eq!(holds, expected, "whether n{node} holds {address}");
     }
 
@@ -222,11 +227,14 @@ impl Stage {
     }
 }
 
-/// `actual` is `ideal`, a little early or late by the slack.
+/// `actual` is `ideal`, a little early, or late by the slack and by the stalls of the machine.
 #[track_caller]
 pub(crate) fn took(actual: Duration, ideal: Duration) {
     assert!(actual + EARLY >= ideal, "took {actual:?}, must not be less than {ideal:?}");
-    assert!(actual <= ideal + SLACK, "took {actual:?}, the protocol says {ideal:?}");
+    assert!(
+        actual <= ideal + SLACK + e2e::stalled(),
+        "took {actual:?}, the protocol says {ideal:?}"
+    );
 }
 
 /// An address from its text.

@@ -141,10 +141,10 @@ fn rise_fall(stage: &mut Stage) {
     let broken = break_it(stage);
     let fault = stage.log(1, "Entering FAULT STATE", broken, s(4.0));
     // The third failure, so at least two intervals after the first.
-    assert!(fault - broken >= s(1.9), "FAULT after {:?}", fault - broken);
+    assert!(fault - broken + e2e::stalled() >= s(1.9), "FAULT after {:?}", fault - broken);
     let mended = mend_it(stage);
     let back = stage.log(1, "Entering BACKUP STATE", mended, s(3.0));
-    assert!(back - mended >= s(0.9), "back after {:?}", back - mended);
+    assert!(back - mended + e2e::stalled() >= s(0.9), "back after {:?}", back - mended);
 }
 
 fn script_timeout(stage: &mut Stage) {

@@ -7,11 +7,27 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crate::case::Case;
 use crate::subject::Subject;
 use crate::wire::{
     CONTINUATION, DATA, END_HEADERS, GOAWAY, HEADERS, PING, PRIORITY, Peer, RST_STREAM, SETTINGS,
     WHOLE, WINDOW_UPDATE, block, frame, headers, number, setting,
 };
+
+pub(crate) const CASES: &[Case] = &[
+    case!(floods_harm_nobody_else).exclusive(),
+    case!(who_gives_up_what_he_has_waited_for_may_stay),
+    case!(a_stream_that_is_made_to_fail_at_once_reaches_no_server),
+    case!(who_reads_nothing_costs_little),
+    case!(rules_take_little_of_the_uploads_of_a_crowded_connection),
+    case!(abortonclose_takes_nothing_of_an_upload_that_waits_in_a_queue).standfast_only(),
+    case!(who_reads_nothing_is_sent_away),
+    case!(who_reads_nothing_gains_no_time_by_talking).standfast_only(),
+    case!(a_connection_is_not_idle_while_the_system_sends_the_rest_of_an_answer).standfast_only(),
+    case!(a_client_that_has_said_goaway_gets_the_rest_of_its_answer).standfast_only(),
+    case!(streams_that_wait_for_their_turn_are_not_silent).standfast_only(),
+    case!(nor_are_those_that_the_proxy_answers_itself).standfast_only(),
+];
 
 const CONFIG: &str = "
 global
@@ -83,7 +99,6 @@ fn flood(port: u16, mut part: impl FnMut(u32) -> Vec<u8>) {
     }
 }
 
-#[test]
 fn floods_harm_nobody_else() {
     let subject = Subject::start("floods", &CONFIG.replace("SERVER", &origin().to_string()));
     let port = subject.port;
@@ -145,7 +160,10 @@ fn floods_harm_nobody_else() {
         });
         let memory = subject.memory().saturating_sub(before) >> 10;
         println!("{name}: others waited {slowest:?} at most, {memory} MB more");
-        assert!(slowest < Duration::from_secs(2), "{name}: somebody waited {slowest:?}");
+        assert!(
+            slowest < Duration::from_secs(2) + e2e::stalled(),
+            "{name}: somebody waited {slowest:?}"
+        );
         assert!(memory < 64, "{name}: {memory} MB");
     }
     let worked = subject.work();
@@ -155,7 +173,6 @@ fn floods_harm_nobody_else() {
 }
 
 /// As calls of gRPC do that run into their deadlines.
-#[test]
 fn who_gives_up_what_he_has_waited_for_may_stay() {
     let waits = "  http-request wait-for-body time 10s if METH_POST\n  default_backend";
     let config = CONFIG.replace("SERVER", "1").replace("  default_backend", waits);
@@ -177,7 +194,6 @@ fn who_gives_up_what_he_has_waited_for_may_stay() {
 }
 
 /// CVE-2025-8671, "MadeYouReset".
-#[test]
 fn a_stream_that_is_made_to_fail_at_once_reaches_no_server() {
     let server = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = server.local_addr().expect("its address").port();
@@ -191,7 +207,6 @@ fn a_stream_that_is_made_to_fail_at_once_reaches_no_server() {
     assert_eq!(first.as_deref(), Some(&b"GET /good"[..]));
 }
 
-#[test]
 fn who_reads_nothing_costs_little() {
     const CLIENTS: usize = 4;
     let subject = Subject::start("silent", &CONFIG.replace("SERVER", &origin().to_string()));
@@ -219,11 +234,10 @@ fn who_reads_nothing_costs_little() {
     let each = subject.memory().saturating_sub(before) / (CLIENTS as u64 * 100);
     println!("{each} kB for each answer that nobody reads");
     assert!(each < 60, "{each} kB for each of them");
-    assert!(wait_for_answer(subject.port) < Duration::from_secs(2));
+    assert!(wait_for_answer(subject.port) < Duration::from_secs(2) + e2e::stalled());
 }
 
 /// What rules have seen of a body stays in memory as long as its request waits, and the client may send so much more.
-#[test]
 fn rules_take_little_of_the_uploads_of_a_crowded_connection() {
     let config = "
 defaults
@@ -261,11 +275,7 @@ backend waits
     }
 }
 
-#[test]
 fn abortonclose_takes_nothing_of_an_upload_that_waits_in_a_queue() {
-    if crate::subject::is_other() {
-        return;
-    }
     let server = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = server.local_addr().expect("its address").port();
     let rest = format!("{port} maxconn 1\n  option abortonclose\n  timeout queue 60s");
@@ -287,7 +297,6 @@ fn abortonclose_takes_nothing_of_an_upload_that_waits_in_a_queue() {
     assert!(peer.until(deadline, |_| false).is_none() && Instant::now() < deadline, "it waits on");
 }
 
-#[test]
 fn who_reads_nothing_is_sent_away() {
     let config = CONFIG.replace("client 20s", "client 300ms");
     let subject = Subject::start("stuck", &config.replace("SERVER", &origin().to_string()));
@@ -297,17 +306,17 @@ fn who_reads_nothing_is_sent_away() {
     let began = Instant::now();
     while began.elapsed() < Duration::from_millis(1800) {
         let slowest = wait_for_answer(subject.port);
-        assert!(slowest < Duration::from_secs(1), "somebody else waited {slowest:?}");
+        assert!(
+            slowest < Duration::from_secs(1) + e2e::stalled(),
+            "somebody else waited {slowest:?}"
+        );
+        thread::sleep(Duration::from_millis(10));
     }
     let end = began + Duration::from_secs(10);
     assert!(peer.until(end, |_| false).is_none() && Instant::now() < end, "it is still served");
 }
 
-#[test]
 fn who_reads_nothing_gains_no_time_by_talking() {
-    if crate::subject::is_other() {
-        return;
-    }
     let config = CONFIG.replace("client 20s", "client 300ms");
     let subject = Subject::start("talks", &config.replace("SERVER", &origin().to_string()));
     let windows = [setting(4, 1 << 30), number(WINDOW_UPDATE, 0, 1 << 30)].concat();
@@ -320,11 +329,7 @@ fn who_reads_nothing_gains_no_time_by_talking() {
     assert!(is_closed);
 }
 
-#[test]
 fn a_connection_is_not_idle_while_the_system_sends_the_rest_of_an_answer() {
-    if crate::subject::is_other() {
-        return;
-    }
     let config = CONFIG.replace("mode http", "mode http\n  timeout http-keep-alive 50ms");
     let subject = Subject::start("rest", &config.replace("SERVER", &origin().to_string()));
     let windows = [setting(4, 1 << 30), number(WINDOW_UPDATE, 0, 1 << 30)].concat();
@@ -337,11 +342,7 @@ fn a_connection_is_not_idle_while_the_system_sends_the_rest_of_an_answer() {
     assert!(peer.until(deadline, |frame| frame.kind == DATA && frame.flags != 0).is_some());
 }
 
-#[test]
 fn a_client_that_has_said_goaway_gets_the_rest_of_its_answer() {
-    if crate::subject::is_other() {
-        return;
-    }
     let subject = Subject::start("leaving", &CONFIG.replace("SERVER", &origin().to_string()));
     let windows = [setting(4, 1 << 30), number(WINDOW_UPDATE, 0, 1 << 30)].concat();
     let mut peer = Peer::client(subject.port, &windows);
@@ -353,21 +354,16 @@ fn a_client_that_has_said_goaway_gets_the_rest_of_its_answer() {
     assert!(peer.until(deadline, |frame| frame.kind == DATA && frame.flags != 0).is_some());
 }
 
-#[test]
 fn streams_that_wait_for_their_turn_are_not_silent() {
     only_the_silent_stream_ends("turns", "");
 }
 
-#[test]
 fn nor_are_those_that_the_proxy_answers_itself() {
     let rule = format!("http-request return content-type a/b string {}", "x".repeat(12_000));
     only_the_silent_stream_ends("own-turns", &rule);
 }
 
 fn only_the_silent_stream_ends(name: &str, rule: &str) {
-    if crate::subject::is_other() {
-        return;
-    }
     let config = format!("{}\n{rule}\n", CONFIG.replace("client 20s", "client 1500ms"));
     let subject = Subject::start(name, &config.replace("SERVER", &origin().to_string()));
     let mut peer = Peer::client(subject.port, &setting(4, 0));

@@ -4,11 +4,22 @@
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
-use crate::subject::{Subject, is_other};
+use crate::case::Case;
+use crate::subject::Subject;
 use crate::wire::{
     ACK, DATA, END_HEADERS, END_STREAM, Frame, HEADERS, PREFACE, Peer, RST_STREAM, SETTINGS, WHOLE,
     frame, headers, number,
 };
+
+pub(crate) const CASES: &[Case] = &[
+    case!(grpc_one_question_and_one_answer),
+    case!(grpc_messages_both_ways_at_the_same_time),
+    case!(grpc_a_status_and_nothing_else),
+    case!(grpc_a_status_before_the_end_of_the_questions),
+    case!(grpc_a_status_ends_the_call_without_a_reset).standfast_only(),
+    case!(grpc_who_gives_up_is_heard),
+    case!(grpc_a_server_that_gives_up_is_heard),
+];
 
 const CONFIG: &str = "
 defaults
@@ -115,7 +126,6 @@ fn arrives(peer: &mut Peer, message: &[u8], flags: u8) {
     assert_eq!(got, message);
 }
 
-#[test]
 fn grpc_one_question_and_one_answer() {
     let mut call = Call::begin("unary");
     call.asks(b"\0\0\0\0\x03abc", END_STREAM);
@@ -124,7 +134,6 @@ fn grpc_one_question_and_one_answer() {
     call.ends("0");
 }
 
-#[test]
 fn grpc_messages_both_ways_at_the_same_time() {
     let mut call = Call::begin("streams");
     call.accept();
@@ -138,7 +147,6 @@ fn grpc_messages_both_ways_at_the_same_time() {
     call.ends("0");
 }
 
-#[test]
 fn grpc_a_status_and_nothing_else() {
     let mut call = Call::begin("trailers-only");
     let fields = [(":status", "200"), ("content-type", "application/grpc"), ("grpc-status", "4")];
@@ -149,7 +157,6 @@ fn grpc_a_status_and_nothing_else() {
     assert_eq!(head.flags & END_STREAM, END_STREAM);
 }
 
-#[test]
 fn grpc_a_status_before_the_end_of_the_questions() {
     let mut call = Call::begin("early");
     call.accept();
@@ -161,12 +168,8 @@ fn grpc_a_status_before_the_end_of_the_questions() {
     assert!(matches!(reset.number(0), 0 | 8), "{reset:?}");
 }
 
-#[test]
 fn grpc_a_status_ends_the_call_without_a_reset() {
     // HAProxy 2.6 keeps the stream, and its place, until a time-out.
-    if is_other() {
-        return;
-    }
     let mut call = Call::begin("early-unsaid");
     call.accept();
     call.asks(b"the rest never comes", 0);
@@ -176,7 +179,6 @@ fn grpc_a_status_ends_the_call_without_a_reset() {
     call.server.until(deadline(), |frame| frame.kind == RST_STREAM).expect("a reset");
 }
 
-#[test]
 fn grpc_who_gives_up_is_heard() {
     for begun in [false, true] {
         let mut call = Call::begin("cancel");
@@ -192,7 +194,6 @@ fn grpc_who_gives_up_is_heard() {
     }
 }
 
-#[test]
 fn grpc_a_server_that_gives_up_is_heard() {
     for dies in [false, true] {
         let mut call = Call::begin("broken");

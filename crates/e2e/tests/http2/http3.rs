@@ -1,23 +1,23 @@
 //! The same over QUIC: the rules of RFC 9114 and 9204 that a client can break, somebody else's client of HTTP/3 with
 //! somebody else's server of HTTP/2 behind the proxy, floods, and the end of the process.
 
-mod admission;
-mod flow;
-mod parting;
-mod repetition;
-mod resets;
+pub(crate) mod admission;
+pub(crate) mod flow;
+pub(crate) mod parting;
+pub(crate) mod repetition;
+pub(crate) mod resets;
 
 use std::collections::HashSet;
 use std::fs;
 use std::future::poll_fn;
 use std::io::{self, Write as _};
 use std::net::{SocketAddr, TcpStream, UdpSocket};
-use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
 use http_types::Request;
+use lab::journal::wait_until;
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, Connection, ConnectionError, Endpoint, ReadError, VarInt};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -31,7 +31,7 @@ use tokio::time::timeout;
 
 use crate::judge;
 use crate::strangers::{Failures, Plan, content, serve, trailers};
-use crate::subject::{Subject, is_other};
+use crate::subject::{FILES, Subject};
 use crate::wire::Field;
 
 const CONFIG: &str = "
@@ -59,20 +59,24 @@ fn start(name: &str, server: u16) -> Subject {
 }
 
 /// A file with a key and its certificate.
-fn pem(name: &str) -> PathBuf {
-    let pem = PathBuf::from(env!("CARGO_TARGET_TMPDIR"))
-        .join(format!("http3-{name}-{}.pem", std::process::id()));
+static PEM: LazyLock<String> = LazyLock::new(|| {
+    let path = format!("{FILES}/http3.pem");
     let text =
         [include_str!("../balancing/tls/key.pem"), include_str!("../balancing/tls/cert.pem")];
-    fs::write(&pem, text.concat()).expect("a file");
-    pem
-}
+    fs::write(&path, text.concat()).expect("a file");
+    path
+});
 
 fn start_with(name: &str, config: &str, server: u16) -> Subject {
-    let pem = pem(name);
-    let config = config.replace("PEM", &pem.display().to_string());
-    let subject = Subject::start(name, &config.replace("SERVER", &server.to_string()));
-    let _ = fs::remove_file(&pem);
+    let config = config.replace("PEM", &PEM).replace("SERVER", &server.to_string());
+    let subject = Subject::start(name, &config);
+    // The UDP socket may be bound after the TCP listener.
+    let local = format!(":{:04X} ", subject.port);
+    let is_bound = || {
+        let sockets = fs::read_to_string("/proc/thread-self/net/udp").ok()?;
+        sockets.contains(&local).then_some(())
+    };
+    wait_until(Duration::from_secs(20), is_bound).expect("a QUIC listener");
     subject
 }
 
@@ -182,7 +186,20 @@ enum Said {
     Stops,
 }
 
+use crate::case::Case;
 use Said::{Asks, Stops, Tells};
+
+pub(crate) const CASES: &[Case] = &[
+    case!(over_quic_it_keeps_to_the_rules).standfast_only(),
+    case!(what_comes_over_quic_arrives_unchanged).standfast_only(),
+    case!(whoever_gives_up_all_he_asks_for_is_sent_away).standfast_only(),
+    case!(whoever_gives_up_what_he_has_waited_for_may_stay).standfast_only(),
+    case!(a_soft_stop_ends_connections_when_their_requests_are_answered).standfast_only(),
+    case!(options_of_tcp_do_no_harm).standfast_only(),
+    case!(an_idle_timeout_of_0_is_none).standfast_only(),
+    case!(nobody_is_refused_for_what_others_ask_in_his_name).standfast_only(),
+    case!(only_who_ends_his_handshake_counts_for_the_rates_of_sessions).standfast_only(),
+];
 
 fn frame(kind: u8, payload: &[u8]) -> Vec<u8> {
     let length = 0x4000 | payload.len() as u16;
@@ -382,11 +399,7 @@ async fn play(endpoint: &Endpoint, port: u16, said: &[Said]) -> String {
     words.join(" ")
 }
 
-#[test]
 fn over_quic_it_keeps_to_the_rules() {
-    if is_other() {
-        return;
-    }
     let subject = start("http3-rules", NOWHERE);
     let rows = rows();
     let failures = run(async {
@@ -468,11 +481,7 @@ async fn ask(mut client: Client, plan: Plan) -> Result<(), String> {
     }
 }
 
-#[test]
 fn what_comes_over_quic_arrives_unchanged() {
-    if is_other() {
-        return;
-    }
     let failures = Failures::default();
     // This client does not know interim answers.
     let plans: Vec<_> =
@@ -506,11 +515,7 @@ fn what_comes_over_quic_arrives_unchanged() {
 
 // ---- floods, and the end ----------------------------------------------------------------------------
 
-#[test]
 fn whoever_gives_up_all_he_asks_for_is_sent_away() {
-    if is_other() {
-        return;
-    }
     let subject = start("http3-resets", NOWHERE);
     let ended = run(async {
         let endpoint = endpoint();
@@ -529,11 +534,7 @@ fn whoever_gives_up_all_he_asks_for_is_sent_away() {
     assert_eq!(ended.as_deref(), Ok("EXCESSIVE_LOAD"));
 }
 
-#[test]
 fn whoever_gives_up_what_he_has_waited_for_may_stay() {
-    if is_other() {
-        return;
-    }
     let subject = start("http3-deadlines", NOWHERE);
     let post = [
         (":method", "POST"),
@@ -580,11 +581,7 @@ fn others_hear(port: u16) -> usize {
     (0..50).take_while(|_| other.recv(&mut [0; 9]).is_ok()).count()
 }
 
-#[test]
 fn a_soft_stop_ends_connections_when_their_requests_are_answered() {
-    if is_other() {
-        return;
-    }
     let mut subject = start("http3-stop", NOWHERE);
     let (answered, ended) = run(async {
         let endpoint = endpoint();
@@ -615,31 +612,19 @@ fn a_soft_stop_ends_connections_when_their_requests_are_answered() {
     assert!(subject.ends());
 }
 
-#[test]
 fn options_of_tcp_do_no_harm() {
-    if is_other() {
-        return;
-    }
     let config = CONFIG.replace("PORT crt PEM", "PORT crt PEM tfo defer-accept mss 1400 tcp-ut 3s");
     let subject = start_with("http3-tcp", &config, NOWHERE);
     assert_eq!(run(async { play(&endpoint(), subject.port, &[]).await }), "alive");
 }
 
-#[test]
 fn an_idle_timeout_of_0_is_none() {
-    if is_other() {
-        return;
-    }
     let config = format!("global\n  tune.quic.frontend.max-idle-timeout 0{CONFIG}");
     let subject = start_with("http3-idle", &config, NOWHERE);
     assert_eq!(run(async { play(&endpoint(), subject.port, &[]).await }), "alive");
 }
 
-#[test]
 fn nobody_is_refused_for_what_others_ask_in_his_name() {
-    if is_other() {
-        return;
-    }
     let rules = "
   stick-table type ip size 10 expire 60s store conn_cnt
   tcp-request connection track-sc0 src
@@ -649,11 +634,7 @@ fn nobody_is_refused_for_what_others_ask_in_his_name() {
     is_served_after_forgeries(&start_with("http3-forged", &config, NOWHERE));
 }
 
-#[test]
 fn only_who_ends_his_handshake_counts_for_the_rates_of_sessions() {
-    if is_other() {
-        return;
-    }
     let config = format!("global\n  stats socket 127.0.0.1:PORT{CONFIG}");
     // The runtime API has the port of TCP, so that the look whether the proxy runs is no session.
     let config = config.replace("  bind 127.0.0.1:PORT ssl crt PEM alpn h2\n", "");

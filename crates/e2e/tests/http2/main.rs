@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! cargo build -p standfast && cargo test -p standfast-e2e --test http2
-//! HAPROXY_PROGRAM=/usr/sbin/haproxy cargo test …                   the same with HAProxy
+//! STANDFAST_COMPARE=1 cargo test …                                 the same with HAProxy
 //! ```
 
 /// Parts of bytes, one after the other.
@@ -12,9 +12,15 @@ macro_rules! say {
     ($($part:expr),* $(,)?) => { [$(&$part[..]),*].concat() };
 }
 
+/// A [`Case`] that is named after its function.
+macro_rules! case {
+    ($play:ident) => {
+        Case::new(concat!(module_path!(), "::", stringify!($play)), $play)
+    };
+}
+
 mod answers;
-#[path = "../soak/dice.rs"]
-mod dice;
+mod case;
 mod floods;
 mod grpc;
 mod http3;
@@ -28,14 +34,23 @@ mod wire;
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
+use std::process::ExitCode;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crate::case::Case;
 use crate::story::Story;
 use crate::subject::{Subject, is_other};
 use crate::wire::{
     ACK, END_HEADERS, GOAWAY, HEADERS, Heard, PING, PREFACE, Peer, SETTINGS, WHOLE, frame, headers,
 };
+
+const CASES: &[Case] = &[
+    case!(as_a_server_it_keeps_to_the_rules),
+    case!(who_says_nothing_more_still_gets_its_answer),
+    case!(who_waits_may_say_that_it_is_still_there),
+    case!(as_a_client_it_keeps_to_the_rules),
+];
 
 /// A case: its section and name, what is said, what comes of it (see [`story`]), and what comes of it with
 /// HAProxy, if that is something else.
@@ -47,6 +62,24 @@ pub(crate) const PAUSE: &[u8] = b"\0\0\x05\xee\0\0\0\0\0pause";
 
 /// HAProxy does not survive this case.
 pub(crate) const DIES: &str = "dies";
+
+fn main() -> ExitCode {
+    let modules = [
+        CASES,
+        floods::CASES,
+        strangers::CASES,
+        http3::CASES,
+        http3::flow::CASES,
+        http3::parting::CASES,
+        http3::admission::CASES,
+        http3::resets::CASES,
+        http3::repetition::CASES,
+        reuse::CASES,
+        grpc::CASES,
+    ];
+    // Most of them wait for timeouts.
+    e2e::run(4, || Ok(modules.concat().into_iter().map(Case::test).collect()))
+}
 
 /// The parts of a case between its pauses.
 fn parts(input: &[u8]) -> Vec<&[u8]> {
@@ -83,7 +116,6 @@ frontend fe
   http-request return status 200 content-type text/plain string \"hello\"
 ";
 
-#[test]
 fn as_a_server_it_keeps_to_the_rules() {
     let subject = Subject::start("server", SERVER);
     let rows: Vec<_> = requests::rows().into_iter().chain(messages::rows()).collect();
@@ -99,7 +131,6 @@ fn as_a_server_it_keeps_to_the_rules() {
     judge(&failures, rows.len());
 }
 
-#[test]
 fn who_says_nothing_more_still_gets_its_answer() {
     let subject = Subject::start("finished", SERVER);
     let ask = |path: &str, flags: u8| {
@@ -123,7 +154,6 @@ fn who_says_nothing_more_still_gets_its_answer() {
     assert_eq!(ask("/body", END_HEADERS).as_deref(), Some("200"), "what came is all there is");
 }
 
-#[test]
 fn who_waits_may_say_that_it_is_still_there() {
     let config =
         |more: &str| SERVER.replace("timeout client 10s", &format!("timeout client 1s{more}"));
@@ -201,7 +231,6 @@ fn ask(port: u16) -> String {
     words.join(" ")
 }
 
-#[test]
 fn as_a_client_it_keeps_to_the_rules() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = listener.local_addr().expect("its address").port();

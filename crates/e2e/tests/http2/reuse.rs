@@ -6,8 +6,16 @@ use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
+use crate::case::Case;
 use crate::subject::Subject;
 use crate::wire::{GOAWAY, HEADERS, PREFACE, Peer, SETTINGS, WHOLE, frame, headers};
+
+pub(crate) const CASES: &[Case] = &[
+    case!(connections_to_servers_are_shared_as_the_configuration_says),
+    case!(connections_that_nobody_can_use_end),
+    case!(a_dead_connection_is_noticed_also_if_no_request_waits_long),
+    case!(a_dead_connection_of_fastcgi_is_noticed_too),
+];
 
 /// Says over which connection it was asked.
 const SERVER: &str = "
@@ -30,6 +38,7 @@ defaults
   timeout server 10s
 listen fe
   bind 127.0.0.1:PORT
+  http-request return status 200 content-type text/plain string ok if { path /barrier }
   http-reuse MODE
   server s 127.0.0.1:SERVER proto h2 EXTRA
 ";
@@ -54,7 +63,6 @@ fn ask(client: &mut TcpStream, path: &str) -> String {
     }
 }
 
-#[test]
 fn connections_to_servers_are_shared_as_the_configuration_says() {
     let server = Subject::start("reuse-server", SERVER);
     // Clients by their letters, and for each request the connection that carries it.
@@ -83,8 +91,10 @@ fn connections_to_servers_are_shared_as_the_configuration_says() {
                 known.len() - 1
             });
             got += &(place + 1).to_string();
-            // What was used is free again a moment after its answer.
+            // What was used is free again a moment after its answer. The proxy has one thread, so a further
+            // response shows that it has run since then.
             std::thread::sleep(Duration::from_millis(20));
+            ask(&mut connect(), "/barrier");
         }
         assert_eq!(got, connections, "{mode} {extra}: {clients}");
     }
@@ -103,7 +113,6 @@ fn serve(listener: &TcpListener, answers: bool) -> Peer {
     server
 }
 
-#[test]
 fn connections_that_nobody_can_use_end() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = listener.local_addr().expect("its address").port();
@@ -164,12 +173,10 @@ fn silence_is_noticed(name: &str, config: &str, greeting: &[u8]) -> bool {
     accepted.len() == 2
 }
 
-#[test]
 fn a_dead_connection_is_noticed_also_if_no_request_waits_long() {
     assert!(silence_is_noticed("impatient", PROXY, &frame(SETTINGS, 0, 0, b"")));
 }
 
-#[test]
 fn a_dead_connection_of_fastcgi_is_noticed_too() {
     let config = PROXY.replace("proto h2", "proto fcgi")
         + "  use-fcgi-app app\nfcgi-app app\n  docroot /srv\n  option mpxs-conns\n  option max-reqs 100\n";

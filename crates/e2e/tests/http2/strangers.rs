@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use e2e::dice::Dice;
 use h2::server::SendResponse;
 use h2::{Reason, RecvStream, SendStream};
 use http_types::{HeaderMap, Request, Response};
@@ -14,9 +15,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::dice::Dice;
+use crate::case::Case;
 use crate::judge;
-use crate::subject::{Subject, is_other};
+use crate::subject::Subject;
+
+pub(crate) const CASES: &[Case] =
+    &[case!(what_strangers_say_to_each_other_arrives_unchanged).standfast_only()];
 
 const CONFIG: &str = "
 defaults
@@ -266,14 +270,8 @@ async fn visit(port: u16, number: u64, failures: Failures) {
     while asking.join_next().await.is_some() {}
 }
 
-#[test]
 fn what_strangers_say_to_each_other_arrives_unchanged() {
-    if is_other() {
-        println!(
-            "not with HAProxy 2.6: uploads on one connection wait for each other, some for ever"
-        );
-        return;
-    }
+    // HAProxy 2.6 fails: uploads on one connection wait for each other, some forever.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let failures = Failures::default();
     runtime.block_on(async {

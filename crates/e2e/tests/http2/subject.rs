@@ -1,45 +1,47 @@
-//! The proxy under test: ours or, with `HAPROXY_PROGRAM`, another one that reads the same file.
+//! The proxy under test: Standfast or, with `STANDFAST_COMPARE=1`, HAProxy.
 
-use std::fs;
-use std::net::{TcpListener, TcpStream};
-use std::path::PathBuf;
+use std::fs::{self, Permissions};
+use std::net::TcpStream;
+use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use lab::subject::Mode;
 use nix::sys::signal::{Signal, kill};
+use tempfile::TempDir;
+
+/// Where tests keep files. It is the enclosure's own, and vanishes with it.
+pub(crate) const FILES: &str = "/run";
 
 /// It runs until this is dropped.
 pub(crate) struct Subject {
-    folder: PathBuf,
+    folder: TempDir,
     process: Child,
     pub(crate) port: u16,
 }
 
 /// Another program than ours is tested.
 pub(crate) fn is_other() -> bool {
-    std::env::var_os("HAPROXY_PROGRAM").is_some()
+    Mode::current() != Mode::Standfast
 }
 
-/// The program that the build before the tests made.
-fn ours() -> PathBuf {
-    let tests = std::env::current_exe().unwrap_or_default();
-    tests.ancestors().nth(2).map(|target| target.join("standfast")).unwrap_or_default()
-}
+/// Free, because it is below the ephemeral range and each test has its own network.
+static NEXT_PORT: AtomicU16 = AtomicU16::new(10_000);
 
 impl Subject {
     /// Starts it with a file in which `PORT` stands for the port that clients ask.
     pub(crate) fn start(name: &str, config: &str) -> Self {
-        let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR"))
-            .join(format!("http2-{name}-{}", std::process::id()));
-        fs::create_dir_all(&folder).expect("a folder");
+        let prefix = format!("http2-{name}-");
+        let home = TempDir::with_prefix_in(prefix, FILES).expect("a folder");
+        let folder = home.path();
+        // A worker that has changed its user reads the file again.
+        fs::set_permissions(folder, Permissions::from_mode(0o755)).expect("a folder");
         let program = folder.join("haproxy");
-        let subject = std::env::var_os("HAPROXY_PROGRAM").map_or_else(ours, PathBuf::from);
-        let _ = fs::remove_file(&program);
+        let subject = e2e::proxy_program().unwrap_or_else(|error| panic!("{error}"));
         std::os::unix::fs::symlink(subject, &program).expect("a link");
-        // Free a moment ago: nobody else takes it in the meantime, as a rule.
-        let free = TcpListener::bind("127.0.0.1:0").and_then(|it| it.local_addr());
-        let port = free.expect("a free port").port();
+        let port = NEXT_PORT.fetch_add(1, Ordering::Relaxed);
         let file = folder.join("cfg");
         fs::write(&file, config.replace("PORT", &port.to_string())).expect("a file");
         let log = fs::File::create(folder.join("log")).expect("a log");
@@ -57,7 +59,7 @@ impl Subject {
             assert!(began.elapsed() < Duration::from_secs(20), "nobody listens: {}", said());
             thread::sleep(Duration::from_millis(10));
         }
-        Self { folder, process, port }
+        Self { folder: home, process, port }
     }
 
     /// Asks it to end when nobody is served any more.
@@ -72,7 +74,7 @@ impl Subject {
 
     /// Replaces some words of its file, and asks it to read that again. It must have `master-worker`.
     pub(crate) fn reload(&self, from: &str, to: &str) {
-        let file = self.folder.join("cfg");
+        let file = self.folder.path().join("cfg");
         let config = fs::read_to_string(&file).expect("its file");
         fs::write(file, config.replace(from, to)).expect("a file");
         self.signal(Signal::SIGUSR2);
@@ -116,6 +118,5 @@ impl Drop for Subject {
     fn drop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
-        let _ = fs::remove_dir_all(&self.folder);
     }
 }

@@ -49,9 +49,11 @@ impl Browser {
         });
         let complaints = Vec::new();
         let mut browser = Self { child, to, from, last: 0, session: Value::Null, complaints };
-        let targets = browser.call("Target.getTargets", json!({}));
-        let targets = targets["targetInfos"].as_array().expect("targets");
-        let page = targets.iter().find(|it| it["type"] == "page").expect("a page");
+        let page = wait_until(LIMIT, || {
+            let targets = browser.call("Target.getTargets", json!({}));
+            targets["targetInfos"].as_array()?.iter().find(|it| it["type"] == "page").cloned()
+        });
+        let page = page.expect("Chromium opens a page");
         let attach = json!({ "targetId": page["targetId"], "flatten": true });
         browser.session = browser.call("Target.attachToTarget", attach)["sessionId"].clone();
         for domain in ["Page", "Runtime", "Log"] {

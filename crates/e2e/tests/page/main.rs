@@ -7,9 +7,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
 
-use lab::subject::Subject;
+use e2e::{Outcome, Test};
 use lab::{Lab, LabError, Plan};
-use libtest_mimic::{Arguments, Trial};
 
 use crate::browser::Browser;
 
@@ -20,23 +19,7 @@ const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 const CHANGE_TOKEN: &str = "fedcba9876543210fedcba9876543210";
 
 fn main() -> ExitCode {
-    if let Err(error) = lab::enter() {
-        eprintln!("page: {error}");
-        return ExitCode::FAILURE;
-    }
-    let Some(subject) = Subject::standfast() else {
-        eprintln!("page: Standfast is not built; `cargo build -p standfast` builds it");
-        return ExitCode::FAILURE;
-    };
-    let version = Command::new("chromium").arg("--version").stderr(Stdio::null()).output();
-    let is_missing = !version.is_ok_and(|output| output.status.success());
-    if is_missing {
-        eprintln!("page: skipped, because there is no chromium; `tools/deps test` installs it");
-    }
-    let play = move || failover(&subject).map_err(|error| error.to_string().into());
-    let trial = Trial::test("states_change_live_during_a_failover", play);
-    let trials = vec![trial.with_ignored_flag(is_missing)];
-    libtest_mimic::run(&Arguments::from_args(), trials).exit_code()
+    e2e::run(1, || Ok(vec![Test::new("states_change_live_during_a_failover", failover)]))
 }
 
 fn config(number: usize, priority: u8) -> String {
@@ -64,7 +47,12 @@ fn config(number: usize, priority: u8) -> String {
     )
 }
 
-fn failover(subject: &Subject) -> Result<(), LabError> {
+fn failover() -> Outcome {
+    let version = Command::new("chromium").arg("--version").stderr(Stdio::null()).output();
+    if !version.is_ok_and(|output| output.status.success()) {
+        return Err(LabError::NotInstalled("Chromium").into());
+    }
+    let subject = &e2e::standfast()?;
     let mut lab = Lab::build_for(Plan { nodes: 2, links: 1 }, &[subject])?;
     for (number, priority) in [(1, 200), (2, 100)] {
         for (path, token) in [("/run/token", TOKEN), ("/run/change", CHANGE_TOKEN)] {

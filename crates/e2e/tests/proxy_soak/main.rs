@@ -8,11 +8,9 @@
 //! ```text
 //! cargo test -p standfast-e2e --test proxy_soak                    15 s with seed 1
 //! cargo test -p standfast-e2e --test proxy_soak -- --seconds 600   ten minutes, a seed by chance
-//! HAPROXY_PROGRAM=/usr/sbin/haproxy cargo test …                   the same with HAProxy
+//! STANDFAST_COMPARE=1 cargo test …                                 the same with HAProxy
 //! ```
 
-#[path = "../soak/dice.rs"]
-mod dice;
 mod origin;
 mod proxy;
 mod visitor;
@@ -23,7 +21,9 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use crate::dice::Dice;
+use e2e::dice::Dice;
+use lab::heartbeat;
+
 use crate::origin::Origin;
 use crate::proxy::Proxy;
 use crate::visitor::Visitors;
@@ -34,6 +34,10 @@ const VISITORS: u64 = 6;
 const MOMENT: Duration = Duration::from_secs(2);
 
 fn main() -> ExitCode {
+    if let Err(error) = e2e::enter().and_then(|()| e2e::private_network()) {
+        eprintln!("proxy soak: {error}");
+        return ExitCode::FAILURE;
+    }
     let mut words = std::env::args().skip(1);
     let (mut seconds, mut seed) = (None, None);
     while let Some(word) = words.next() {
@@ -129,7 +133,9 @@ fn soak(seed: u64, time: Duration) -> Result<String, String> {
     };
     for failure in &sums.failures {
         let excused = steps.iter().any(|step| {
-            step.at <= failure.at && failure.at <= step.at + step.excuses + failure.took
+            // A stall prolongs an outage, but excuses none.
+            let stall = heartbeat::stalled(step.at).min(step.excuses);
+            step.at <= failure.at && failure.at <= step.at + step.excuses + stall + failure.took
         });
         if failure.is_wrong || !excused {
             let near: Vec<_> = steps

@@ -22,8 +22,9 @@ pub(crate) struct Origin {
 
 impl Origin {
     pub(crate) fn start(number: usize) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let port = listener.local_addr().expect("its address").port();
+        // Below the ephemeral range, so that no client takes it while the server is dead.
+        let port = 8000 + u16::try_from(number).expect("few servers");
+        let listener = TcpListener::bind(("127.0.0.1", port)).expect("a free port");
         let mut origin = Self { number, port, dead: Flag::default(), open: Arc::default() };
         origin.live(listener);
         origin

@@ -2,21 +2,24 @@
 
 use std::fs;
 use std::io::{Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use e2e::dice::Dice;
+use lab::subject::Mode;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tempfile::TempDir;
 
-use crate::dice::Dice;
-
 /// How long anything may take on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(20);
+
+/// Free, because the test has its own network.
+const PORT: u16 = 8000;
 
 /// It runs until this is dropped.
 pub(crate) struct Proxy {
@@ -38,11 +41,9 @@ impl Proxy {
     pub(crate) fn start(origins: &[u16]) -> Result<Self, String> {
         let folder = TempDir::new().map_err(|error| error.to_string())?;
         let program = folder.path().join("haproxy");
-        let subject = std::env::var_os("HAPROXY_PROGRAM").map_or_else(ours, PathBuf::from);
+        let subject = e2e::proxy_program().map_err(|error| error.to_string())?;
         std::os::unix::fs::symlink(subject, &program).map_err(|error| error.to_string())?;
-        // Free a moment ago: nobody else takes it in the meantime, as a rule.
-        let free = TcpListener::bind("127.0.0.1:0").and_then(|it| it.local_addr());
-        let port = free.map_err(|error| error.to_string())?.port();
+        let port = PORT;
         let log = fs::File::create(folder.path().join("log")).map_err(|error| error.to_string())?;
         let file = folder.path().join("cfg");
         let mut text = String::new();
@@ -125,7 +126,7 @@ impl Proxy {
 
     /// It replaces a worker that dies. HAProxy's master ends with it.
     pub(crate) fn is_ours(&self) -> bool {
-        std::env::var_os("HAPROXY_PROGRAM").is_none()
+        Mode::current() == Mode::Standfast
     }
 
     /// The worker that was started last.
@@ -209,12 +210,6 @@ impl Drop for Proxy {
             let _ = kill(Pid::from_raw(worker), Signal::SIGKILL);
         }
     }
-}
-
-/// The program that the build before the tests made.
-fn ours() -> PathBuf {
-    let tests = std::env::current_exe().unwrap_or_default();
-    tests.ancestors().nth(2).map(|target| target.join("standfast")).unwrap_or_default()
 }
 
 fn wait(what: &str, mut happened: impl FnMut() -> bool) -> Result<(), String> {

@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use crate::dice::Dice;
+use e2e::dice::Dice;
+
 use crate::origin::byte;
 use crate::{Flag, is_set};
 

@@ -4,6 +4,8 @@ use std::fmt::Write as _;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use e2e::dice::Dice;
+use e2e::usage::{self, Usage};
 use lab::journal::wait_until;
 use lab::meter::Meter;
 use lab::subject::Subject;
@@ -11,10 +13,8 @@ use lab::{Lab, LabError, Plan, heartbeat};
 use serde_json::Value;
 
 use crate::conf::{self, CHECK, CHECKS, KEY, ROUTE, SIGNED, SIX, TABLE, WEB, WEB6};
-use crate::dice::Dice;
 use crate::fault::{Blow, Ill, Step};
 use crate::leftovers;
-use crate::usage::{self, Usage};
 
 /// What a service is allowed to go without exactly one holder after the last thing that happened:
 /// the check's interval (1 s), the longest down timer (0.8 s), a node that starts and waits for it
@@ -68,10 +68,8 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) fn build() -> Result<Self, String> {
-        let ours = Subject::standfast()
-            .ok_or("standfast is not built: cargo build -p standfast, or set STANDFAST_BIN")?;
-        let theirs =
-            Subject::keepalived().ok_or("Keepalived is not installed; `make deps` installs it")?;
+        let ours = e2e::standfast().map_err(|error| error.to_string())?;
+        let theirs = e2e::keepalived().map_err(|error| error.to_string())?;
         let lab = Lab::build(Plan { nodes: 3, links: 1 }).map_err(say)?;
         Ok(Self {
             lab,
@@ -229,7 +227,7 @@ impl Cluster {
     fn settle(&self) -> Result<(), String> {
         let begin = Instant::now();
         // The time for which the machine did not serve us is nobody's fault.
-        let late = || begin.elapsed() > LIMIT + heartbeat::stalled(begin);
+        let late = || heartbeat::remaining(begin, LIMIT).is_zero();
         let mut calm = Instant::now();
         while calm.elapsed() < CALM {
             if let Some(wrong) = self.wrong() {

@@ -5,12 +5,12 @@ use std::fs;
 use std::thread;
 use std::time::Duration;
 
+use e2e::dice::Dice;
 use lab::{Lab, LabError};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::conf::{self, CHECK, CHECKS, KEY, ROUTE, SIGNED, SIX, TABLE, WEB, WEB6};
-use crate::dice::Dice;
 
 /// A state that lasts until the node is healed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

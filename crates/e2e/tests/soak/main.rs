@@ -15,18 +15,16 @@
 
 mod cluster;
 mod conf;
-mod dice;
 mod fault;
 mod leftovers;
-mod usage;
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use lab::heartbeat;
+use e2e::dice::Dice;
+use lab::subject::Mode;
 
 use crate::cluster::Cluster;
-use crate::dice::Dice;
 
 /// What the command line asks for.
 struct Order {
@@ -43,11 +41,14 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    if let Err(error) = lab::enter() {
+    if let Err(error) = e2e::enter() {
         eprintln!("soak: {error}");
         return ExitCode::FAILURE;
     }
-    heartbeat::start();
+    if !Mode::current().includes(true) {
+        println!("test result: ok. soak: no play of Keepalived alone");
+        return ExitCode::SUCCESS;
+    }
     let seed = order.seed;
     println!("soak: seed {seed}, {} s", order.seconds);
     match soak(&order) {

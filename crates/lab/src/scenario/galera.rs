@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::start_node;
 use crate::cluster::{Cluster, LIMIT};
 use crate::demo::VIP;
-use crate::journal::wait_until;
+use crate::journal::wait_slowly;
 use crate::subject::{Ready, Subject};
 use crate::teller::{Teller, span};
 use crate::visitor::{Browser, Visitor};
@@ -79,7 +79,7 @@ pub(super) fn build(subjects: [&Subject; 2]) -> Result<Cluster, LabError> {
 /// Waits until a database has what the others have.
 fn synced(cluster: &Cluster, number: usize) -> Result<(), LabError> {
     let is_synced = || query(cluster, number, STATE).is_ok_and(|it| it.trim() == "Synced");
-    wait_until(LIMIT, || is_synced().then_some(()))
+    wait_slowly(LIMIT, || is_synced().then_some(()))
         .ok_or_else(|| cluster.late(&format!("the database on n{number} is synced")))
 }
 

@@ -1,5 +1,5 @@
 //! Ten incidents that everybody with two load balancers gets to know. Each is a play for the test that
-//! demands a good answer (`tests/incidents.rs`), and for whoever wants to see it: `standfast lab --scenario`.
+//! demands a good answer (`crates/e2e/tests/incidents.rs`), and for whoever wants to see it: `standfast lab --scenario`.
 
 mod machines;
 mod network;
@@ -11,7 +11,7 @@ use super::{Answer, Scenario};
 use crate::LabError;
 use crate::cluster::{Cluster, LIMIT};
 use crate::demo::VIP;
-use crate::journal::wait_until;
+use crate::journal::wait_slowly;
 use crate::subject::Subject;
 
 /// The incidents, in the order of the manual.
@@ -74,5 +74,5 @@ fn settled(cluster: &Cluster) -> Result<(), LabError> {
         let explained = lab.node(2).told(&["/run/lab/standfast", "explain", "WEB"]).ok()?;
         (!lab.holds(2, VIP.into()) && explained.contains("master       198.51.100.1")).then_some(())
     };
-    wait_until(LIMIT, only).ok_or_else(|| cluster.late("n2 hears n1"))
+    wait_slowly(LIMIT, only).ok_or_else(|| cluster.late("n2 hears n1"))
 }

@@ -13,15 +13,16 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use e2e::dice::Dice;
+use e2e::usage;
 use lab::farm::VIP;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use self::model::{Health, MACHINES, Model, Order, SERVICES, STEADY, address, port};
-use crate::dice::Dice;
+use crate::Scenario;
 use crate::play::{LIMIT, Play};
 use crate::server::{Manner, Tcp, http};
-use crate::{Scenario, usage};
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     let scenario = Scenario::new("random_faults", soak).standfast_only();

@@ -1,9 +1,9 @@
 //! What the soak has done so far, and the file and the kernel's table that follow from it.
 
+use e2e::dice::Dice;
 use lab::farm::VIP;
 
 use crate::cases::{real, server};
-use crate::dice::Dice;
 use crate::play::GLOBAL;
 
 /// Machines that serve; one more is the sorry server.

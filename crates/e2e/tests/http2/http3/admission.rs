@@ -7,15 +7,20 @@ use quinn::{ConnectionError, Endpoint, TransportErrorCode};
 use tokio::time::timeout;
 
 use super::{
-    CONFIG, Duration, GET, NOWHERE, POST, answer, client_config, connect, endpoint, fields,
-    is_other, pem, play, run, start_with,
+    CONFIG, Duration, GET, NOWHERE, POST, answer, client_config, connect, endpoint, fields, play,
+    run, start_with,
 };
+use crate::case::Case;
+use crate::subject::FILES;
 
-#[test]
+pub(crate) const CASES: &[Case] = &[
+    case!(rules_decide_on_the_first_packet).standfast_only(),
+    case!(rules_know_the_time_of_a_round_trip).standfast_only(),
+    case!(a_busy_client_that_a_reload_rejects_cannot_stay).standfast_only(),
+    case!(requests_that_outlast_their_streams_have_a_limit).standfast_only(),
+];
+
 fn rules_decide_on_the_first_packet() {
-    if is_other() {
-        return;
-    }
     let rules = "frontend fe
   quic-initial accept if { src 127.0.0.2 }
   quic-initial send-retry if { src 127.0.0.3 }
@@ -29,8 +34,8 @@ fn rules_decide_on_the_first_packet() {
             Some(endpoint.connect_with(client_config(), to, "a.example").expect("a name"))
         };
         let from = |host| begin(host, 0).expect("a port");
-        // Only root can have the port of a service.
-        let unheard = [Some(from(4)), begin(2, 1023)];
+        // The second one has the port of a service.
+        let unheard = [from(4), begin(2, 1023).expect("a privileged port")];
         from(2).await.expect("a handshake");
         from(3).await.expect("a handshake after a retry");
         let refused = from(5).await.expect_err("a refusal");
@@ -40,17 +45,13 @@ fn rules_decide_on_the_first_packet() {
             "{refused}"
         );
         // They have asked before the others.
-        for client in unheard.into_iter().flatten() {
+        for client in unheard {
             assert!(timeout(Duration::ZERO, client).await.is_err());
         }
     });
 }
 
-#[test]
 fn rules_know_the_time_of_a_round_trip() {
-    if is_other() {
-        return;
-    }
     let rules = "frontend fe
   tcp-request session reject unless { fc_rtt(us) gt 0 }
   http-request deny unless { fc_rtt(us) gt 0 } { fc_rtt lt 10000 }";
@@ -58,11 +59,7 @@ fn rules_know_the_time_of_a_round_trip() {
     assert_eq!(run(async { play(&endpoint(), subject.port, &[]).await }), "alive");
 }
 
-#[test]
 fn a_busy_client_that_a_reload_rejects_cannot_stay() {
-    if is_other() {
-        return;
-    }
     let global = "global\n  master-worker\n  tune.quic.frontend.max-streams-bidi 5";
     let subject = start_with("staying", &format!("{global}{CONFIG}"), NOWHERE);
     run(async {
@@ -72,10 +69,8 @@ fn a_busy_client_that_a_reload_rejects_cannot_stay() {
         let mut control = connection.accept_uni().await.expect("a control stream");
         let mut room = [0; 64];
         control.read(&mut room).await.expect("settings");
-        let pem = pem("staying");
         subject.reload("frontend fe", "frontend fe\n  tcp-request connection reject");
         let heard = timeout(Duration::from_secs(10), control.read(&mut room)).await;
-        let _ = fs::remove_file(pem);
         assert!(matches!(heard, Ok(Ok(Some(_)))) && room[0] == 7, "no GOAWAY: {heard:?}");
         tokio::time::sleep(Duration::from_millis(1500)).await;
         for expected in ["200", "200", "200", "200", "200", "REQUEST_REJECTED"] {
@@ -91,12 +86,8 @@ fn a_busy_client_that_a_reload_rejects_cannot_stay() {
     });
 }
 
-#[test]
 fn requests_that_outlast_their_streams_have_a_limit() {
-    if is_other() {
-        return;
-    }
-    let script = format!("{}/outlast-{}.lua", env!("CARGO_TARGET_TMPDIR"), std::process::id());
+    let script = format!("{FILES}/outlast.lua");
     let service = r#"core.register_service("late", "http", function(applet)
         applet:set_status(200)
         applet:add_header("content-length", "2")
@@ -108,7 +99,6 @@ fn requests_that_outlast_their_streams_have_a_limit() {
     let global = format!("global\n  lua-load {script}\n  tune.quic.frontend.max-streams-bidi 2");
     let config = CONFIG.replace("frontend fe", "frontend fe\n  http-request use-service lua.late");
     let subject = start_with("outlast", &format!("{global}{config}"), NOWHERE);
-    let _ = fs::remove_file(script);
     run(async {
         let connection = connect(&endpoint(), subject.port).await;
         for expected in ["200", "200", "200", "200", "REQUEST_REJECTED"] {

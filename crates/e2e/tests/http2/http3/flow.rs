@@ -11,7 +11,22 @@ use super::{
     CONFIG, GET, NOWHERE, client_config, connect, endpoint, fields, others_hear, run, start,
     start_with,
 };
-use crate::subject::is_other;
+use crate::case::Case;
+
+pub(crate) const CASES: &[Case] = &[
+    case!(who_is_slow_gets_everything).standfast_only(),
+    case!(a_download_that_is_cut_off_hears_of_it).standfast_only(),
+    case!(an_answer_may_come_later_than_timeout_client).standfast_only(),
+    case!(an_answer_that_is_not_taken_costs_no_other_one).standfast_only(),
+    case!(responses_share_a_narrow_way).standfast_only(),
+    case!(responses_that_wait_for_their_turn_are_not_silent).standfast_only(),
+    case!(an_upload_is_not_stopped_by_an_early_answer).standfast_only(),
+    case!(a_refusal_outlasts_the_end_of_its_upload).standfast_only(),
+    case!(uploads_that_wait_leave_room_for_others).standfast_only(),
+    case!(requests_go_on_while_nearly_all_streams_stay_open).standfast_only(),
+    case!(a_soft_stop_is_told_during_a_download).standfast_only(),
+    case!(requests_may_run_into_a_short_deadline_again_and_again).standfast_only(),
+];
 
 /// A client to which no more than `window` bytes may be under way.
 fn narrow_endpoint(window: u32) -> Endpoint {
@@ -32,11 +47,7 @@ async fn download(connection: &Connection) -> quinn::RecvStream {
     hearing
 }
 
-#[test]
 fn who_is_slow_gets_everything() {
-    if is_other() {
-        return;
-    }
     let times = "timeout client 10s\n  timeout http-keep-alive 100ms";
     let config = CONFIG.replace("timeout client 10s", times).replace("SERVER proto h2", "SERVER");
     let subject = start_with("http3-slow", &config, crate::floods::origin());
@@ -54,11 +65,7 @@ fn who_is_slow_gets_everything() {
     assert!(length > crate::floods::LARGE, "{length} bytes");
 }
 
-#[test]
 fn a_download_that_is_cut_off_hears_of_it() {
-    if is_other() {
-        return;
-    }
     let config =
         format!("global\n  hard-stop-after 1s{CONFIG}").replace("SERVER proto h2", "SERVER");
     let mut subject = start_with("http3-parted", &config, crate::floods::origin());
@@ -74,11 +81,7 @@ fn a_download_that_is_cut_off_hears_of_it() {
     assert!(matches!(end, Ok(quinn::ConnectionError::ApplicationClosed(_))), "{end:?}");
 }
 
-#[test]
 fn an_answer_may_come_later_than_timeout_client() {
-    if is_other() {
-        return;
-    }
     let config = CONFIG
         .replace("timeout client 10s", "timeout client 1s")
         .replace("SERVER proto h2", "SERVER\n  http-request pause 1200");
@@ -91,11 +94,7 @@ fn an_answer_may_come_later_than_timeout_client() {
     assert!(answer.expect("all of it").len() > crate::floods::LARGE);
 }
 
-#[test]
 fn an_answer_that_is_not_taken_costs_no_other_one() {
-    if is_other() {
-        return;
-    }
     let config = CONFIG
         .replace("timeout client 10s", "timeout client 1s")
         .replace("hello", &"x".repeat(10_000))
@@ -116,11 +115,7 @@ fn an_answer_that_is_not_taken_costs_no_other_one() {
     assert!(matches!(answer, Ok(Some(_))), "{answer:?}");
 }
 
-#[test]
 fn responses_share_a_narrow_way() {
-    if is_other() {
-        return;
-    }
     let config = CONFIG.replace("SERVER proto h2", "SERVER");
     let subject = start_with("http3-narrow", &config, crate::floods::origin());
     let lengths = run(async {
@@ -146,11 +141,7 @@ fn responses_share_a_narrow_way() {
     assert!(lengths.iter().all(|length| *length > crate::floods::LARGE / 8), "{lengths:?}");
 }
 
-#[test]
 fn responses_that_wait_for_their_turn_are_not_silent() {
-    if is_other() {
-        return;
-    }
     let config = CONFIG.replace("client 10s", "client 1s").replace("SERVER proto h2", "SERVER");
     let subject = start_with("http3-turns", &config, crate::floods::origin());
     let ended = run(async {
@@ -172,11 +163,7 @@ fn responses_that_wait_for_their_turn_are_not_silent() {
 }
 
 /// Chromium would wait without end.
-#[test]
 fn an_upload_is_not_stopped_by_an_early_answer() {
-    if is_other() {
-        return;
-    }
     let times = "timeout client 10s\n  timeout http-keep-alive 1s";
     let subject = start_with("http3-early", &CONFIG.replace("timeout client 10s", times), NOWHERE);
     run(async {
@@ -197,11 +184,7 @@ fn an_upload_is_not_stopped_by_an_early_answer() {
 }
 
 /// curl ends an upload short as soon as it is refused, and reads on.
-#[test]
 fn a_refusal_outlasts_the_end_of_its_upload() {
-    if is_other() {
-        return;
-    }
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let config = CONFIG.replace("SERVER proto h2", "SERVER");
     let subject = start_with("http3-cut", &config, listener.local_addr().expect("a port").port());
@@ -228,11 +211,7 @@ fn a_refusal_outlasts_the_end_of_its_upload() {
     });
 }
 
-#[test]
 fn uploads_that_wait_leave_room_for_others() {
-    if is_other() {
-        return;
-    }
     let config = CONFIG.replace("SERVER proto h2", "SERVER\n  http-request pause 60000");
     let subject = start_with("http3-waiting", &config, super::NOWHERE);
     run(async {
@@ -250,11 +229,7 @@ fn uploads_that_wait_leave_room_for_others() {
     });
 }
 
-#[test]
 fn requests_go_on_while_nearly_all_streams_stay_open() {
-    if is_other() {
-        return;
-    }
     let config = CONFIG.replace("SERVER proto h2", "SERVER\n  http-request pause 60000");
     let subject = start_with("http3-last-streams", &config, super::NOWHERE);
     run(async {
@@ -276,11 +251,7 @@ fn requests_go_on_while_nearly_all_streams_stay_open() {
     });
 }
 
-#[test]
 fn a_soft_stop_is_told_during_a_download() {
-    if is_other() {
-        return;
-    }
     let config = CONFIG.replace("SERVER proto h2", "SERVER");
     let subject = start_with("http3-busy-stop", &config, crate::floods::origin());
     run(async {
@@ -301,11 +272,7 @@ fn a_soft_stop_is_told_during_a_download() {
     });
 }
 
-#[test]
 fn requests_may_run_into_a_short_deadline_again_and_again() {
-    if is_other() {
-        return;
-    }
     let subject = start("http3-short-deadlines", NOWHERE);
     let head = |method, path| {
         fields(&[(":method", method), (":scheme", "https"), (":path", path), (":authority", "a")])

@@ -6,9 +6,18 @@ use quinn::{Connection, RecvStream};
 use tokio::time::{sleep, timeout};
 
 use super::{
-    CONFIG, NOWHERE, POST, answer, connect, ending, endpoint, fields, frame, is_other, others_hear,
-    pem, run, start_with,
+    CONFIG, NOWHERE, POST, answer, connect, ending, endpoint, fields, frame, others_hear, run,
+    start_with,
 };
+use crate::case::Case;
+
+pub(crate) const CASES: &[Case] = &[
+    case!(a_post_that_crosses_the_end_of_keep_alive_is_served).standfast_only(),
+    case!(a_post_that_crosses_a_reload_is_served).standfast_only(),
+    case!(a_request_outlasts_the_listener_of_a_process_with_another_user)
+        .standfast_only()
+        .needs_root(),
+];
 
 /// A connection that has had an answer, and the proxy's control stream behind its settings.
 async fn used(port: u16) -> (Connection, RecvStream) {
@@ -35,11 +44,7 @@ async fn cross(connection: &Connection, control: &mut RecvStream) {
     assert_eq!(ending(&ended), "NO_ERROR");
 }
 
-#[test]
 fn a_post_that_crosses_the_end_of_keep_alive_is_served() {
-    if is_other() {
-        return;
-    }
     let times = "timeout client 10s\n  timeout http-keep-alive 100ms";
     let subject = start_with("http3-expiry", &CONFIG.replace("timeout client 10s", times), NOWHERE);
     run(async {
@@ -48,13 +53,8 @@ fn a_post_that_crosses_the_end_of_keep_alive_is_served() {
     });
 }
 
-#[test]
 fn a_post_that_crosses_a_reload_is_served() {
-    if is_other() {
-        return;
-    }
     let subject = start_with("idle-reload", &format!("global\n  master-worker{CONFIG}"), NOWHERE);
-    let pem = pem("idle-reload");
     run(async {
         let (connection, mut control) = used(subject.port).await;
         // Any client that has spoken within a second may stay.
@@ -62,20 +62,14 @@ fn a_post_that_crosses_a_reload_is_served() {
         subject.reload("frontend fe", "frontend fe\n  tcp-request session set-var(sess.a) int(1)");
         cross(&connection, &mut control).await;
     });
-    let _ = std::fs::remove_file(pem);
 }
 
-#[test]
 fn a_request_outlasts_the_listener_of_a_process_with_another_user() {
-    if is_other() || !nix::unistd::geteuid().is_root() {
-        return;
-    }
     let renewing = "master-worker\n  setenv STANDFAST_RELOAD new-worker";
     for (name, global) in [("alone", ""), ("master", "master-worker"), ("replaced", renewing)] {
         let name = format!("http3-user-{name}");
         let subject =
             start_with(&name, &format!("global\n  uid 65534\n  {global}{CONFIG}"), NOWHERE);
-        let pem = pem(&name);
         run(async {
             let (connection, mut control) = used(subject.port).await;
             let (mut sending, hearing) = connection.open_bi().await.expect("a stream");
@@ -99,6 +93,5 @@ fn a_request_outlasts_the_listener_of_a_process_with_another_user() {
             sending.finish().expect("the end");
             assert_eq!(answer(hearing).await.ok().as_deref(), Some("200"), "{name}");
         });
-        let _ = std::fs::remove_file(pem);
     }
 }

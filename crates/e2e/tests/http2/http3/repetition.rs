@@ -3,13 +3,13 @@
 use std::io::{BufRead as _, BufReader, Write as _};
 
 use super::Said::Asks;
-use super::{CONFIG, POST, endpoint, fields, is_other, play, run, start_with};
+use super::{CONFIG, POST, endpoint, fields, play, run, start_with};
+use crate::case::Case;
 
-#[test]
+pub(crate) const CASES: &[Case] =
+    &[case!(a_post_that_a_server_has_read_is_not_called_rejected).standfast_only()];
+
 fn a_post_that_a_server_has_read_is_not_called_rejected() {
-    if is_other() {
-        return;
-    }
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = listener.local_addr().expect("its address").port();
     std::thread::spawn(move || {

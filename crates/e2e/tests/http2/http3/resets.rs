@@ -3,15 +3,23 @@
 
 use std::net::{Ipv4Addr, TcpStream, UdpSocket};
 use std::sync::Arc;
-use std::{fs, iter, thread};
+use std::{iter, thread};
 
 use quinn::{EndpointConfig, TokioRuntime};
 use tokio::time::timeout;
 
 use super::{
     CONFIG, Duration, Endpoint, NOWHERE, POST, Subject, client_config, connect, ending, endpoint,
-    fields, is_other, pem, run, start_with,
+    fields, run, start_with,
 };
+use crate::case::Case;
+
+pub(crate) const CASES: &[Case] = &[
+    case!(who_goes_leaves_the_clients_of_his_successor_alone).standfast_only().needs_root(),
+    case!(the_socket_that_a_connection_keeps_resets_no_other).standfast_only(),
+    case!(a_process_that_ends_at_once_tells_its_clients).standfast_only(),
+    case!(a_secret_that_a_reload_brings_counts).standfast_only(),
+];
 
 /// A socket for one port of the proxy.
 fn socket_to(port: u16, patience: Duration) -> UdpSocket {
@@ -46,12 +54,8 @@ fn stop(old: &Subject) {
     assert!(has_stopped);
 }
 
-#[test]
 fn who_goes_leaves_the_clients_of_his_successor_alone() {
     // Only a process that has changed its user goes on reading what is for all.
-    if is_other() || !nix::unistd::geteuid().is_root() {
-        return;
-    }
     let config = format!("global\n  nbthread 1\n  uid 65534\n  cluster-secret same{CONFIG}");
     let [old, new] = ["resets-old", "resets-new"].map(|name| start_with(name, &config, NOWHERE));
     run(async {
@@ -72,11 +76,7 @@ fn who_goes_leaves_the_clients_of_his_successor_alone() {
 }
 
 /// Until it is connected, such a socket gets datagrams of anybody.
-#[test]
 fn the_socket_that_a_connection_keeps_resets_no_other() {
-    if is_other() {
-        return;
-    }
     let config = format!("global\n  nbthread 1\n  cluster-secret same{CONFIG}");
     let [old, new] = ["parted-old", "parted-new"].map(|name| start_with(name, &config, NOWHERE));
     run(async {
@@ -104,11 +104,7 @@ fn the_socket_that_a_connection_keeps_resets_no_other() {
     });
 }
 
-#[test]
 fn a_process_that_ends_at_once_tells_its_clients() {
-    if is_other() {
-        return;
-    }
     for (name, is_stopping) in [("end-serving", false), ("end-stopping", true)] {
         let mut subject = start_with(name, CONFIG, NOWHERE);
         let ended = run(async {
@@ -127,11 +123,7 @@ fn a_process_that_ends_at_once_tells_its_clients() {
     }
 }
 
-#[test]
 fn a_secret_that_a_reload_brings_counts() {
-    if is_other() {
-        return;
-    }
     let config = format!("global\n  master-worker\n  nbthread 1\n  cluster-secret first{CONFIG}");
     let reloaded = start_with("secret-reloaded", &config, NOWHERE);
     let started = start_with("secret-started", &config.replace("first", "second"), NOWHERE);
@@ -140,7 +132,6 @@ fn a_secret_that_a_reload_brings_counts() {
     let datagram = run(datagram_of_client(other.port));
     // Its worker serves by now.
     run(datagram_of_client(reloaded.port));
-    let pem = pem("secret-reloaded");
     reloaded.reload("cluster-secret first", "cluster-secret second");
     let tokens = [&started, &reloaded].map(|subject| {
         let socket = socket_to(subject.port, Duration::from_millis(200));
@@ -150,6 +141,5 @@ fn a_secret_that_a_reload_brings_counts() {
             room[..length].last_chunk::<16>().copied()
         })
     });
-    let _ = fs::remove_file(pem);
     assert!(tokens[0].is_some() && tokens[0] == tokens[1], "{tokens:?}");
 }

@@ -72,7 +72,7 @@ fn own_clock(cluster: &Cluster) -> Result<(), LabError> {
         ["/usr/lib/x86_64-linux-gnu", "/usr/lib/aarch64-linux-gnu", "/usr/lib", "/usr/lib64"];
     let libraries = folders.map(|folder| format!("{folder}/faketime/libfaketimeMT.so.1"));
     let library = libraries.into_iter().find(|path| Path::new(path).is_file());
-    let library = library.ok_or_else(|| LabError::Gone("libfaketime (Debian: faketime)".into()))?;
+    let library = library.ok_or(LabError::NotInstalled("libfaketime (Debian: faketime)"))?;
     cluster.lab().write(1, OFFSET, "+0\n")?;
     cluster.lab().write(1, "/etc/ld.so.preload", &format!("{library}\n"))
 }

@@ -13,14 +13,14 @@ const SPARE: usize = 2;
 
 /// What a process uses.
 #[derive(Clone, Debug)]
-pub(crate) struct Usage {
+pub struct Usage {
     descriptors: usize,
     /// KiB that are in memory and not from a file.
     memory: u64,
 }
 
 /// What the parent process and its roles use, in this order.
-pub(crate) fn of(daemon: &Daemon) -> Vec<Usage> {
+pub fn of(daemon: &Daemon) -> Vec<Usage> {
     [daemon.pid()].into_iter().chain(daemon.roles()).map(process).collect()
 }
 
@@ -34,7 +34,7 @@ fn process(pid: i32) -> Usage {
 }
 
 /// What has grown from `before` to `after`, each by node and process.
-pub(crate) fn growth(before: &[Vec<Usage>], after: &[Vec<Usage>]) -> Option<String> {
+pub fn growth(before: &[Vec<Usage>], after: &[Vec<Usage>]) -> Option<String> {
     let grown = before.len() != after.len()
         || before.iter().zip(after).any(|(before, after)| {
             before.len() != after.len()

@@ -1,0 +1,83 @@
+//! What the end-to-end test programs share: the runner, a fixed environment, and helpers for soak tests.
+//!
+//! No test is ever repeated. A time limit is extended by the time for which the machine stalled
+//! ([`lab::heartbeat`]), and a missing program is a failure.
+//!
+//! | variable | effect |
+//! |---|---|
+//! | `STANDFAST_COMPARE` | `1`: run only the plays of Keepalived and HAProxy ([`lab::subject::Mode`]) |
+//! | `STANDFAST_BIN`, `KEEPALIVED_BIN`, `HAPROXY_BIN` | the programs under test |
+//! | `CI` | a test that needs real root fails without it, and is not ignored |
+#![forbid(unsafe_code)]
+
+pub mod dice;
+mod environment;
+pub mod fifo;
+mod runner;
+pub mod usage;
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use lab::LabError;
+use lab::subject::{Mode, Subject};
+use nix::sched::{CloneFlags, unshare};
+
+pub use environment::enter;
+pub use runner::{Test, catch, lacks_root, run, stalled};
+
+/// The result of a test, or of a step of one.
+pub type Outcome<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+/// Standfast, called `keepalived`.
+///
+/// # Errors
+///
+/// When it is not built.
+pub fn standfast() -> Outcome<Subject> {
+    let missing = "Standfast is not built: run `cargo build -p standfast`, or set STANDFAST_BIN";
+    Ok(Subject::standfast().ok_or(missing)?)
+}
+
+/// Keepalived.
+///
+/// # Errors
+///
+/// When it is not installed.
+pub fn keepalived() -> Outcome<Subject> {
+    Ok(Subject::keepalived().ok_or(LabError::NotInstalled("Keepalived"))?)
+}
+
+/// The VRRP daemon of this [`Mode`]: Standfast by default, Keepalived in a comparison.
+///
+/// # Errors
+///
+/// When it is missing.
+pub fn daemon() -> Outcome<Subject> {
+    if Mode::current() == Mode::Standfast { standfast() } else { keepalived() }
+}
+
+/// The proxy program of this [`Mode`]: Standfast by default, HAProxy in a comparison.
+///
+/// # Errors
+///
+/// When it is missing.
+pub fn proxy_program() -> Outcome<PathBuf> {
+    Ok(daemon()?.proxy()?.program)
+}
+
+/// Moves the calling thread, and all that it starts, into a new network that has only a loopback interface.
+/// There every port below the ephemeral range (32768) is free and stays free. Call [`enter`] first.
+///
+/// # Errors
+///
+/// When the kernel refuses the namespace, or `ip` is missing.
+pub fn private_network() -> Outcome {
+    unshare(CloneFlags::CLONE_NEWNET)
+        .map_err(|errno| format!("cannot make a network namespace: {errno}"))?;
+    let status = Command::new("ip")
+        .args(["link", "set", "lo", "up"])
+        .status()
+        .map_err(|error| format!("cannot run ip: {error}"))?;
+    if status.success() { Ok(()) } else { Err(format!("`ip link set lo up`: {status}").into()) }
+}

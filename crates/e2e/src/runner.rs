@@ -1,0 +1,159 @@
+//! Selects and runs the tests of a program, each once and on a thread of its own.
+
+use std::cell::{Cell, RefCell};
+use std::panic::{self, AssertUnwindSafe};
+use std::process::ExitCode;
+use std::sync::{Once, PoisonError, RwLock, mpsc};
+use std::time::{Duration, Instant};
+use std::{env, thread};
+
+use lab::heartbeat;
+use lab::subject::Mode;
+use libtest_mimic::{Arguments, Failed, Trial};
+
+use crate::Outcome;
+
+/// A test that takes longer hangs. Its processes end with the enclosure.
+const TIMEOUT: Duration = Duration::from_secs(400);
+
+const NEEDS_ROOT: &str = "this test needs real root, and CI is set";
+
+thread_local! {
+    /// When the test of this thread started.
+    static START: Cell<Option<Instant>> = const { Cell::new(None) };
+    /// Inside of [`catch`]: the message of the last panic.
+    static PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
+}
+
+/// A test. It fails by returning an error or by panicking.
+pub struct Test {
+    name: String,
+    play: Box<dyn FnOnce() -> Outcome + Send>,
+    has_standfast: bool,
+    needs_root: bool,
+    is_exclusive: bool,
+}
+
+impl Test {
+    /// A test in which Standfast takes part.
+    pub fn new(name: impl Into<String>, play: impl FnOnce() -> Outcome + Send + 'static) -> Self {
+        let (name, play) = (name.into(), Box::new(play));
+        Self { name, play, has_standfast: true, needs_root: false, is_exclusive: false }
+    }
+
+    /// Whether Standfast takes part. If not, the test runs only in a comparison ([`Mode`]).
+    #[must_use]
+    pub fn has_standfast(self, has_standfast: bool) -> Self {
+        Self { has_standfast, ..self }
+    }
+
+    /// Whether it needs real root, for programs that change their user. See [`lacks_root`].
+    #[must_use]
+    pub fn needs_root(self, needs_root: bool) -> Self {
+        Self { needs_root, ..self }
+    }
+
+    /// It runs before the others and alone: it loads the machine, or has timers too short to share it.
+    #[must_use]
+    pub fn exclusive(self) -> Self {
+        Self { is_exclusive: true, ..self }
+    }
+
+    fn into_trial(self) -> Trial {
+        let is_ignored = self.needs_root && lab::rootless() && !is_ci();
+        Trial::test(self.name.clone(), move || self.execute()).with_ignored_flag(is_ignored)
+    }
+
+    fn execute(self) -> Result<(), Failed> {
+        static MACHINE: RwLock<()> = RwLock::new(());
+        if self.needs_root && lab::rootless() && is_ci() {
+            return Err(NEEDS_ROOT.into());
+        }
+        let _exclusive =
+            self.is_exclusive.then(|| MACHINE.write().unwrap_or_else(PoisonError::into_inner));
+        let _shared =
+            (!self.is_exclusive).then(|| MACHINE.read().unwrap_or_else(PoisonError::into_inner));
+        let start = Instant::now();
+        let (sender, result) = mpsc::channel();
+        thread::spawn(move || {
+            START.set(Some(start));
+            let outcome = catch(self.play).and_then(|it| it.map_err(|error| error.to_string()));
+            let _ = sender.send(outcome);
+        });
+        let outcome = result.recv_timeout(TIMEOUT);
+        outcome.unwrap_or_else(|_| Err(format!("no result within {TIMEOUT:?}"))).map_err(|text| {
+            let (took, stall) = (start.elapsed(), heartbeat::stalled(start));
+            format!("{text}\n(after {took:.1?}, in which the machine stalled for {stall:.1?})")
+                .into()
+        })
+    }
+}
+
+/// The `main` of a test program: [`crate::enter`], then those of `tests` that this [`Mode`] includes,
+/// `threads` at a time and in their order. List the longest first.
+pub fn run(threads: usize, tests: impl FnOnce() -> Outcome<Vec<Test>>) -> ExitCode {
+    let mut tests = match crate::enter().and_then(|()| tests()) {
+        Ok(tests) => tests,
+        Err(error) => {
+            eprintln!("error: {error}");
+            return ExitCode::FAILURE;
+        }
+    };
+    let mode = Mode::current();
+    tests.retain(|test| mode.includes(test.has_standfast));
+    tests.sort_by_key(|test| !test.is_exclusive);
+    let mut arguments = Arguments::from_args();
+    arguments.test_threads.get_or_insert(threads);
+    libtest_mimic::run(&arguments, tests.into_iter().map(Test::into_trial).collect()).exit_code()
+}
+
+/// Runs `work`. Panics of other threads are printed as usual.
+///
+/// # Errors
+///
+/// When it panics: the location and the message.
+pub fn catch<T>(work: impl FnOnce() -> T) -> Result<T, String> {
+    static HOOK: Once = Once::new();
+    HOOK.call_once(|| {
+        let print = panic::take_hook();
+        panic::set_hook(Box::new(move |info| {
+            if PANIC.with_borrow(Option::is_none) {
+                return print(info);
+            }
+            let location = info.location().map(ToString::to_string).unwrap_or_default();
+            let message = info.payload_as_str().unwrap_or("panicked");
+            PANIC.set(Some(format!("{location}: {message}")));
+        }));
+    });
+    let outer = PANIC.replace(Some(String::new()));
+    let result = panic::catch_unwind(AssertUnwindSafe(work));
+    let message = PANIC.replace(outer);
+    result.map_err(|_| message.unwrap_or_default())
+}
+
+/// For how long the machine has stalled since the test of this thread started. Add it to the tolerance of
+/// every assertion about a duration.
+///
+/// # Panics
+///
+/// On a thread that is not a test's own.
+#[must_use]
+pub fn stalled() -> Duration {
+    heartbeat::stalled(START.get().expect("called on the thread of a test"))
+}
+
+/// Whether a step that needs real root has to be left out.
+///
+/// # Panics
+///
+/// When it would be, and `$CI` is set.
+#[must_use]
+#[track_caller]
+pub fn lacks_root() -> bool {
+    assert!(!(lab::rootless() && is_ci()), "{NEEDS_ROOT}");
+    lab::rootless()
+}
+
+fn is_ci() -> bool {
+    env::var_os("CI").is_some_and(|value| !value.is_empty())
+}

@@ -1,0 +1,80 @@
+//! Keepalived's notes, recorded in `expected/FAMILY/SCENARIO.txt`. A scenario without notes has no file.
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+/// Compares the notes of the scenario `FAMILY::SCENARIO` with its file.
+pub(crate) fn check(name: &str, notes: &str) -> Result<(), String> {
+    let path = path(name);
+    let expected = or_absent(fs::read_to_string(&path));
+    let expected = expected.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+    compare(&expected, notes).map_err(|text| {
+        format!("{text}STANDFAST_COMPARE=record rewrites {} from Keepalived", path.display())
+    })
+}
+
+/// Replaces the file of the scenario.
+pub(crate) fn record(name: &str, notes: &str) -> io::Result<()> {
+    let path = path(name);
+    if notes.is_empty() {
+        return or_absent(fs::remove_file(path));
+    }
+    path.parent().map_or(Ok(()), fs::create_dir_all)?;
+    fs::write(path, notes)
+}
+
+/// Fails with the differences, if there are any.
+pub(crate) fn compare(expected: &str, notes: &str) -> Result<(), String> {
+    let [expected, notes] = [expected, notes].map(|text| text.lines().collect::<Vec<_>>());
+    if expected == notes {
+        return Ok(());
+    }
+    Err(format!("the notes differ (- expected, + noted):\n{}", differences(&expected, &notes)))
+}
+
+fn path(name: &str) -> PathBuf {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/balancing/expected");
+    folder.join(format!("{}.txt", name.replace("::", "/")))
+}
+
+/// A missing file is no error.
+fn or_absent<T: Default>(result: io::Result<T>) -> io::Result<T> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(T::default()),
+        result => result,
+    }
+}
+
+/// Common lines with a blank, others with a sign: the shortest edit between two short texts.
+fn differences(theirs: &[&str], ours: &[&str]) -> String {
+    // The length of the longest common subsequence of what follows each pair of places.
+    let mut common = vec![vec![0_usize; ours.len() + 1]; theirs.len() + 1];
+    for left in (0..theirs.len()).rev() {
+        for right in (0..ours.len()).rev() {
+            common[left][right] = if theirs[left] == ours[right] {
+                common[left + 1][right + 1] + 1
+            } else {
+                common[left + 1][right].max(common[left][right + 1])
+            };
+        }
+    }
+    let (mut left, mut right, mut text) = (0, 0, String::new());
+    while left < theirs.len() || right < ours.len() {
+        let (sign, line) =
+            if left < theirs.len() && right < ours.len() && theirs[left] == ours[right] {
+                (left, right) = (left + 1, right + 1);
+                (' ', &ours[right - 1])
+            } else if right == ours.len()
+                || (left < theirs.len() && common[left + 1][right] >= common[left][right + 1])
+            {
+                left += 1;
+                ('-', &theirs[left - 1])
+            } else {
+                right += 1;
+                ('+', &ours[right - 1])
+            };
+        text += &format!("  {sign} {line}\n");
+    }
+    text
+}

@@ -1,0 +1,46 @@
+//! A test of this program, and under which conditions it runs.
+
+use e2e::Test;
+
+use crate::subject::is_other;
+
+/// A function that panics if the proxy misbehaves. `case!(function)` makes one.
+#[derive(Clone, Copy)]
+pub(crate) struct Case {
+    /// With the name of the crate in front.
+    path: &'static str,
+    play: fn(),
+    standfast_only: bool,
+    needs_root: bool,
+    is_exclusive: bool,
+}
+
+impl Case {
+    pub(crate) const fn new(path: &'static str, play: fn()) -> Self {
+        Self { path, play, standfast_only: false, needs_root: false, is_exclusive: false }
+    }
+
+    /// HAProxy 2.6 lacks the feature, or behaves differently.
+    pub(crate) const fn standfast_only(self) -> Self {
+        Self { standfast_only: true, ..self }
+    }
+
+    /// The proxy changes its user.
+    pub(crate) const fn needs_root(self) -> Self {
+        Self { needs_root: true, ..self }
+    }
+
+    /// It keeps the processors busy.
+    pub(crate) const fn exclusive(self) -> Self {
+        Self { is_exclusive: true, ..self }
+    }
+
+    /// The test, in a network of its own.
+    pub(crate) fn test(self) -> Test {
+        let name = self.path.split_once("::").map_or(self.path, |(_, name)| name);
+        let test = Test::new(name, move || e2e::private_network().map(|()| (self.play)()))
+            .has_standfast(self.standfast_only || !is_other())
+            .needs_root(self.needs_root);
+        if self.is_exclusive { test.exclusive() } else { test }
+    }
+}
