@@ -7,13 +7,14 @@ use status::journal::Journal;
 use status::timeline::{Choice, Timeline};
 
 pub fn run(data: &[u8]) {
-    let journal = Journal::read(data).expect("there is no disk that could fail");
+    // The only possible error is a later format version.
+    let Ok(journal) = Journal::read(data) else { return };
     let mut again = Vec::new();
     for entry in &journal.entries {
         again.extend(serde_json::to_vec(entry).expect("an entry is JSON"));
         again.push(b'\n');
     }
-    let read = Journal::read(&again[..]).expect("likewise");
+    let read = Journal::read(&again[..]).expect("it has the current version");
     assert_eq!((read.entries.len(), read.unreadable), (journal.entries.len(), 0));
 
     let names: BTreeSet<&str> = journal.entries.iter().map(|entry| &*entry.node).collect();

@@ -81,7 +81,7 @@ impl Store {
     /// Opens the store and reads the previous process's data; empty at the first start.
     ///
     /// # Errors
-    /// Writing failed: out of memory.
+    /// The store has a later format version, or writing failed: out of memory.
     pub(crate) fn open(file: File) -> io::Result<(Self, PreviousData)> {
         let (store, earlier) = role::Store::open(file)?;
         let kept = earlier.section(KEPT).next().and_then(|it| record::read(it).ok());
@@ -214,6 +214,23 @@ mod tests {
         let (store, found) = opened(&file);
         assert_eq!((store.resumed, found.kept.generation, found.services.len()), (true, 2, 1));
         let service = format!("{:?}", found.services[0]);
-        assert!(service.contains("Drain") && service.contains("127.0.0.1:9001"), "{service}");
+        let mut rest = service.as_str();
+        for part in [
+            "198.51.100.100:8080",
+            "up: false, begun: true",
+            "the servers that serve weigh 0, needed 1",
+            "Address(127.0.0.1), port: 9000",
+            "told_down: false",
+            "Drain",
+            "up: true, has_run: true",
+            "\"connected after 0 ms\", doubt: None, has_response: false",
+            "Address(127.0.0.1), port: 9001",
+            "told_down: true",
+            "order: None",
+            "up: false, has_run: true",
+            "\"connection refused by 127.0.0.1:9001 after 0 ms\", doubt: None, has_response: false",
+        ] {
+            rest = rest.split_once(part).unwrap_or_else(|| panic!("no {part} in {service}")).1;
+        }
     }
 }

@@ -224,7 +224,6 @@ pub struct Saved {
     /// The neighbour, if it was heard.
     pub neighbor: Option<Neighbor>,
     /// [`Session::neighbor_ended`](crate::Session::neighbor_ended).
-    #[serde(default)]
     pub neighbor_ended: bool,
 }
 

@@ -52,10 +52,8 @@ impl FromStr for Position {
     fn from_str(text: &str) -> Result<Self, ()> {
         let mut parts = text.split('-');
         let mut seen = [0; ROLES.len()];
-        for (place, seq) in seen.iter_mut().enumerate() {
-            // Positions of earlier versions have no proxies.
-            let part = parts.next().or((place == 2).then_some("0"));
-            *seq = u64::from_str_radix(part.ok_or(())?, 16).map_err(|_| ())?;
+        for seq in &mut seen {
+            *seq = u64::from_str_radix(parts.next().ok_or(())?, 16).map_err(|_| ())?;
         }
         parts.next().is_none().then_some(Self(seen)).ok_or(())
     }
@@ -315,8 +313,7 @@ mod tests {
         let position = Position([0x5_a1b2, 0, 0x1f]);
         assert_eq!(position.to_string(), "5a1b2-0-1f");
         assert_eq!("5a1b2-0-1f".parse(), Ok(position));
-        assert_eq!("5a1b2-0".parse(), Ok(Position([0x5_a1b2, 0, 0])));
-        for wrong in ["", "x", "5", "5-1-2-3", "5--2", "5-x"] {
+        for wrong in ["", "x", "5", "5-1", "5-1-2-3", "5--2", "5-x"] {
             assert_eq!(wrong.parse::<Position>(), Err(()), "{wrong}");
         }
     }

@@ -87,16 +87,17 @@ pub(crate) async fn timeline(
     let (since, until) = (time("since", since)?, time("until", until)?);
     let wanted = Wanted { since, until, most: None };
     let seen = link.status().await?;
-    let Excerpt { mut entries, mut left_out } = excerpt(link, wanted.clone()).await?;
+    let Excerpt { mut entries, mut left_out, mut errors } = excerpt(link, wanted.clone()).await?;
     let wanted = Wanted { most: Some(OF_OTHERS), ..wanted };
     for (address, mut other) in neighbours.journals(&seen.status, way, &wanted).await {
         status::journal::name_apart(&entries, &mut other.entries, &address.to_string());
         other.entries.iter_mut().for_each(Entry::withhold);
         entries.extend(other.entries);
         left_out += other.left_out;
+        errors.extend(other.errors.iter().map(|error| format!("node {address}, {error}")));
     }
     let choice = Choice { since, until, name, details: details.is_some() };
-    Ok(Timeline { left_out, ..Timeline::of(entries, &choice) })
+    Ok(Timeline { left_out, errors, ..Timeline::of(entries, &choice) })
 }
 
 fn time(name: &str, given: Option<String>) -> Result<Option<Timestamp>, Problem> {

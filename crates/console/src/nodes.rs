@@ -154,10 +154,6 @@ fn unannounced(nodes: &[Node], now: Timestamp) -> Vec<Problem> {
     if !nodes.iter().skip(1).any(|node| node.announcements.is_some() || node.silent.is_some()) {
         return Vec::new();
     }
-    // A node of an earlier version answers, but does not tell what it announces.
-    if nodes.iter().any(|node| has_answered(node) && node.announcements.is_none()) {
-        return Vec::new();
-    }
     let (weight, who) = match nodes.iter().all(|node| node.announcements.is_some()) {
         true => (Weight::Outage, "no node"),
         false => (Weight::Degraded, "no node that answers"),
@@ -273,12 +269,10 @@ mod tests {
     }
 
     #[test]
-    fn a_node_of_an_earlier_version_may_announce_what_the_others_do_not() {
+    fn an_address_that_no_node_announces_is_a_problem() {
         let announcements = Some(vec![Announced::default()]);
         let withdrawn = Node { version: "2".into(), announcements, ..Node::default() };
-        let earlier = Node { version: "1".into(), ..Node::default() };
-        let nodes = [withdrawn.clone(), withdrawn, earlier];
-        assert_eq!((found(&nodes[..2]).len(), found(&nodes).len()), (1, 0));
+        assert_eq!(found(&[withdrawn.clone(), withdrawn]), ["no node announces "]);
     }
 
     #[test]

@@ -50,28 +50,20 @@ pub(crate) struct GeneralData {
     /// Why the last reload was refused, if it was.
     pub(crate) reload_refused: Option<String>,
     /// Instances that are handed over because a proxy stops.
-    #[serde(default)]
     pub(crate) departing: Vec<String>,
     /// What each `announce_instance` is.
-    #[serde(default)]
     pub(crate) announcements: Vec<Standing>,
     /// Addresses that somebody has removed, for which scripts have yet to be told MASTER again.
-    #[serde(default)]
     pub(crate) lost: BTreeSet<IpAddr>,
     /// The interfaces of routes that name none.
-    #[serde(default)]
     pub(crate) ways: Ways,
     /// When the delay of the start ends, or has ended.
-    #[serde(default)]
     pub(crate) begins: Option<Time>,
     /// Our interfaces that are left without IPv6, with what to tell.
-    #[serde(default)]
     pub(crate) refused_ipv6: BTreeMap<String, String>,
     /// The highest `all/rp_filter` that other interfaces have got from us, and that somebody has replaced since.
-    #[serde(default)]
     pub(crate) replaced_filter: Option<u32>,
     /// Routers that may be MASTER without sending adverts.
-    #[serde(default)]
     pub(crate) suspects: Vec<Suspect>,
 }
 
@@ -103,7 +95,7 @@ impl Store {
     /// Opens the store and reads the previous process's data; empty at the first start.
     ///
     /// # Errors
-    /// Writing failed: out of memory.
+    /// The store has a later format version, or writing failed: out of memory.
     pub(crate) fn open(file: File) -> io::Result<(Self, PreviousData)> {
         let (store, earlier) = role::Store::open(file)?;
         let kept = all(&earlier, KEPT).next();
@@ -264,7 +256,6 @@ fn saved<'a>(
 fn routers_of(earlier: &Earlier) -> Vec<SavedRouter> {
     let mut routers: Vec<SavedRouter> = earlier.section(ROUTERS).filter_map(router_of).collect();
     for (place, sent) in all::<(usize, Time)>(earlier, ADVERTS) {
-        // A version that saves no such time has not renewed this one either.
         if let Some(last) = routers.get_mut(place).and_then(|it| it.last_advert.as_mut()) {
             *last = sent.max(*last);
         }
@@ -287,7 +278,7 @@ fn bring_up_to_date(routers: &mut [SavedRouter], trackers: &SavedTrackers) {
     let latest: HashMap<_, _> =
         trackers.iter().map(|(kind, name, it)| ((*kind, name.as_str()), it.state)).collect();
     for router in routers {
-        for (kind, name, state) in &mut router.trackers {
+        for (kind, name, state) in router.trackers.iter_mut().chain(&mut router.needs) {
             *state = latest.get(&(*kind, name.as_str())).copied().unwrap_or(*state);
         }
         if router.state == State::Fault {
@@ -306,6 +297,7 @@ fn all<T: DeserializeOwned>(earlier: &Earlier, section: Section) -> impl Iterato
 mod tests {
     use std::time::Duration;
 
+    use serde_json::{Value, json};
     use status::{Severity, Timestamp};
     use vrrp::{Family, Peer, RouterKey, Statistics};
 
@@ -331,6 +323,7 @@ mod tests {
             hmac_sent: 0,
             hmac_seen: Vec::new(),
             trackers: Vec::new(),
+            needs: Vec::new(),
             peers: Vec::new(),
             last_transition: None,
             statistics: Statistics::default(),
@@ -460,10 +453,21 @@ mod tests {
         let stored =
             include_bytes!("../../../tests/fixtures/format-1/failover-upgrade/failover.state");
         io::Write::write_all(&mut file, stored).unwrap();
-        let (store, found) = Store::open(file).unwrap();
+        let (_, raw) = role::Store::open(file.try_clone().unwrap()).unwrap();
+        let stored = |section| all::<Value>(&raw, section).collect::<Value>();
+        let (mut store, found) = Store::open(file).unwrap();
         let routers: Vec<_> = found.routers.iter().map(|it| (&*it.name, it.state)).collect();
         assert_eq!((store.kept.generation, routers), (2, vec![("WEB", State::Master)]));
-        assert_eq!(found.sessions.len(), 1);
-        assert!(serde_json::to_string(&found.trackers).unwrap().contains("app"));
+        let records = store.records();
+        assert_eq!((found.trackers.len(), found.sessions.len(), records.len()), (4, 1, 15));
+
+        // Every field has kept its value.
+        let mut routers = stored(ROUTERS);
+        routers[0]["last_advert"] = stored(ADVERTS)[0][1].clone();
+        assert_eq!(json!(found.routers), routers);
+        assert_eq!(json!([store.kept]), stored(KEPT));
+        assert_eq!(json!([found.trackers]), stored(TRACKERS));
+        assert_eq!(json!([found.sessions]), stored(SESSIONS));
+        assert_eq!(json!(records), stored(RECORDS));
     }
 }

@@ -18,13 +18,10 @@ pub(crate) struct TrackerStatus {
     pub(crate) detail: String,
     pub(crate) since: Timestamp,
     /// Details of the last failure.
-    #[serde(default)]
     pub(crate) failure: String,
     /// When it changed in the last [`LATELY`], oldest first.
-    #[serde(default)]
     changes: VecDeque<Timestamp>,
     /// A proxy that ran could not serve it, and it has been down since.
-    #[serde(default)]
     is_doubted: bool,
 }
 

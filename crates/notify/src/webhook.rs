@@ -37,6 +37,7 @@ use tokio::task::{AbortHandle, spawn_local};
 use tokio::time::sleep;
 
 use self::progress::Progress;
+pub use self::progress::remove_progress;
 pub use self::published::Published;
 use self::request::Failure;
 use crate::Pace;
@@ -89,17 +90,21 @@ pub struct Webhooks {
 }
 
 impl Webhooks {
-    /// Starts the thread. `state`: the file with the progress. `last`: the number of the last event so far,
+    /// Starts the thread. `state`: the file with the progress, if any. `last`: the number of the last event so far,
     /// after which a new URL begins. Returns the number after which events are to be posted again, because
     /// an earlier process did not deliver them.
     ///
     /// # Errors
     /// Out of threads or descriptors.
-    pub fn start(config: WebhookConfig, state: PathBuf, last: u64) -> io::Result<(Self, u64)> {
+    pub fn start(
+        config: WebhookConfig,
+        state: impl Into<Option<PathBuf>>,
+        last: u64,
+    ) -> io::Result<(Self, u64)> {
         let (messages, inbox) = unbounded_channel();
         let (end, ended) = sync_channel(0);
         let (begin, begun) = sync_channel::<io::Result<()>>(1);
-        let mut progress = Progress::open(state);
+        let mut progress = Progress::open(state.into());
         progress.begin(&config.settings.urls, last);
         let delivered = progress.least().unwrap_or(last);
         std::thread::Builder::new().name("webhooks".into()).stack_size(STACK).spawn(move || {

@@ -34,9 +34,7 @@ pub struct Backlog {
 struct Script {
     subject: Subject,
     program: PathBuf,
-    #[serde(default)]
     link: Option<PathBuf>,
-    #[serde(default)]
     is_guarded: bool,
     name: Option<String>,
     args: Vec<String>,

@@ -29,9 +29,10 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use notify::webhook::{Post, Published, WebhookConfig, Webhooks};
+use notify::webhook::{Post, Published, WebhookConfig, Webhooks, remove_progress};
 use status::control::Reason;
-use status::journal::{DIED, Entry, PROXY, STOPPED, STOPPING, What};
+use status::format::Format;
+use status::journal::{DIED, Entry, PROXY, STOPPED, STOPPING, What, check_version};
 use status::{Record, Severity, Timestamp};
 use vrrp::{Recorded, Step};
 
@@ -502,8 +503,10 @@ impl Writer {
             (Ok(Some(config)), None) => self.start_webhooks(config),
             (Ok(None), _) => {
                 (self.webhooks, self.unstarted) = (None, None);
-                // A URL that comes back is a new one. Mostly there is no such file.
-                let _ = std::fs::remove_file(self.progress());
+                // A URL that comes back is a new one.
+                if let Some(path) = self.progress() {
+                    remove_progress(&path);
+                }
             }
             (Err(error), _) => log::warn!("webhooks stay as they are: {error}"),
         }
@@ -530,9 +533,11 @@ impl Writer {
         }
     }
 
-    /// The file that keeps how far each webhook is.
-    fn progress(&self) -> PathBuf {
-        self.origin.path.with_extension("webhooks")
+    /// The file that keeps how far each webhook is. Its numbers are those of the journal, so it is left alone while that has a
+    /// later format version.
+    fn progress(&self) -> Option<PathBuf> {
+        let journal = &self.origin.path;
+        check_version(journal).is_ok().then(|| journal.with_extension("webhooks"))
     }
 
     fn write(&mut self, record: Record, up: Timestamp, routers: Routers, repeated: u64) {
@@ -580,7 +585,7 @@ impl Writer {
 
     fn put(&mut self, entry: &Entry) {
         let length = self.text.len();
-        match serde_json::to_writer(&mut self.text, entry) {
+        match serde_json::to_writer(&mut self.text, &Format::Journal.versioned(entry)) {
             Ok(()) => self.text.push(b'\n'),
             Err(error) => {
                 self.text.truncate(length);

@@ -2,8 +2,8 @@
 //! from which a role resumes after a crash, in sections of numbered entries.
 //!
 //! ```text
-//!   head (32 bytes): magic, begin, end          log: entry, entry, …, entry
-//!                                                    a later entry for the same place counts
+//!   head (32 bytes): magic, begin, end, version   log: entry, entry, …, entry
+//!                                                      a later entry for the same place counts
 //! ```
 //!
 //! The store is a log: a commit appends entries and then moves the end pointer, so that it is
@@ -18,9 +18,13 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 
+use status::format::{FIRST, Format};
+
 const MAGIC: [u8; 8] = *b"sf-state";
 /// Size of the header in bytes.
 const HEAD: u64 = 32;
+/// Offset of the format version in the header (u64, little endian). Zero stands for version 1.
+const VERSION_AT: usize = 24;
 /// Size of an entry's header in bytes: length (u32), section (u8), number (u32), little endian.
 const ENTRY: usize = 9;
 /// Instead of a length: entries with this and higher numbers are deleted.
@@ -77,8 +81,9 @@ impl Store {
     /// Opens the store and reads the previous process's entries; empty at the first start.
     ///
     /// # Errors
-    /// Writing failed: out of memory.
+    /// The store has a later format version, or writing failed: out of memory.
     pub fn open(file: File) -> io::Result<(Self, Earlier)> {
+        Format::RoleState.check(version(&file).unwrap_or(FIRST))?;
         let (begin, end, pending) = (HEAD, HEAD, Vec::new());
         let mut store = Self { file, begin, end, live: BTreeMap::new(), counting: 0, pending };
         let earlier = store.read();
@@ -209,6 +214,7 @@ impl Store {
         head[..8].copy_from_slice(&MAGIC);
         head[8..16].copy_from_slice(&self.begin.to_le_bytes());
         head[16..24].copy_from_slice(&self.end.to_le_bytes());
+        head[VERSION_AT..].copy_from_slice(&Format::RoleState.version().to_le_bytes());
         self.file.write_all_at(&head, 0)
     }
 }
@@ -219,6 +225,13 @@ impl Earlier {
         let places = (section, 0)..=(section, u32::MAX);
         self.entries.range(places).map(|(_, bytes)| &self.log[bytes.clone()])
     }
+}
+
+/// The format version in the header; `None`: the file is no store.
+fn version(file: &File) -> Option<u64> {
+    let mut head = [0; HEAD as usize];
+    file.read_exact_at(&mut head, 0).ok()?;
+    head.starts_with(&MAGIC).then_some(u64::from_le_bytes(*head[VERSION_AT..].first_chunk()?))
 }
 
 fn frame(log: &mut Vec<u8>, length: u32, (section, place): EntryKey) {
@@ -310,6 +323,29 @@ mod tests {
         store.put(0, 0, b"after").unwrap();
         store.write().unwrap();
         assert_eq!(kept(&file, 0), [b"before"]);
+    }
+
+    #[test]
+    fn a_later_format_version_is_refused_and_unchanged() {
+        let named = tempfile::NamedTempFile::new().unwrap();
+        let file = named.as_file();
+        let (mut store, _) = opened(file);
+        store.put(0, 0, b"x").unwrap();
+        store.commit().unwrap();
+        assert_eq!(version(file), Some(1));
+        file.write_all_at(&[0], VERSION_AT as u64).unwrap();
+        assert_eq!(kept(file, 0), [b"x"], "it has no version");
+
+        // In version 1 such a header would be reset.
+        file.write_all_at(&[0xff; 16], 8).unwrap();
+        file.write_all_at(&[2], VERSION_AT as u64).unwrap();
+        let before = std::fs::read(named.path()).unwrap();
+        assert_eq!(
+            Store::open(file.try_clone().unwrap()).unwrap_err().to_string(),
+            "role state format version 2 is newer than the supported version 1 \
+             (install the newer Standfast again, or restart the service)"
+        );
+        assert_eq!(std::fs::read(named.path()).unwrap(), before);
     }
 
     #[test]

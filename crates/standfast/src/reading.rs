@@ -25,7 +25,7 @@ pub(crate) struct Text {
     pub(crate) files: Vec<ConfigurationFile>,
     /// The files that each pattern of an `include` matched.
     matches: BTreeMap<String, Vec<String>>,
-    /// What `${_RANDOM}` was made from. Early versions left none.
+    /// What `${_RANDOM}` was made from; `None`: nothing was read yet.
     seed: Option<u64>,
 }
 

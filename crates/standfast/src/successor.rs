@@ -9,6 +9,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use status::format::{Format, Supported, TooNew};
 use sys::event_loop::{EventLoop, Interest, Token};
 use sys::process::{Child, Command, Stdio};
 use sys::signals::Signal;
@@ -18,6 +21,8 @@ use crate::{haproxy, supervisor};
 
 /// The last line of an answer: a program that knows nothing of the question might end with status 0.
 const YES: &str = "can run";
+/// Starts the line of an answer with the format versions that the program can take over, as JSON.
+const FORMATS: &str = "formats ";
 /// Time for the answer.
 const TRIAL: Duration = Duration::from_secs(30);
 /// Maximum size of the answer.
@@ -32,7 +37,7 @@ pub(crate) const TRIAL_WORD: &str = "trial";
 /// The variable that comes with the question: what the asking program misses on this machine, a line each.
 const MISSING: &str = "STANDFAST_MISSING";
 
-/// What the program that asks misses too. Early versions do not tell.
+/// What the program that asks misses too.
 pub(crate) fn missing_before() -> Vec<String> {
     std::env::var(MISSING).unwrap_or_default().lines().map(str::to_owned).collect()
 }
@@ -46,7 +51,7 @@ pub(crate) fn answer(name: &str, directory: &str, options: &[String]) -> u8 {
         _ => supervisor::upgrade::could_run(options),
     };
     if status == 0 {
-        println!("{YES}");
+        println!("{FORMATS}{}\n{YES}", serde_json::json!(Supported::OURS));
     }
     status
 }
@@ -134,11 +139,20 @@ impl Trial {
         }
         let said = sys::memfd::read_all(&self.said, MOST_BYTES).unwrap_or_default();
         match String::from_utf8_lossy(&said).trim() {
-            said if status.success() && said.ends_with(YES) => Ok(self.program.clone()),
+            said if status.success() && said.ends_with(YES) => {
+                supported(said).check(Supported::OURS).map_err(|error| error.to_string())?;
+                Ok(self.program.clone())
+            }
             "" => Err(format!("it gives no answer ({status})")),
             reason => Err(reason.to_owned()),
         }
     }
+}
+
+/// The format versions in an answer.
+fn supported(answer: &str) -> Supported {
+    let reported = |line: &str| serde_json::from_str(line.strip_prefix(FORMATS)?).ok();
+    answer.lines().find_map(reported).unwrap_or(Supported::UNREPORTED)
 }
 
 fn refusal(program: &Path, reason: &dyn Display) -> String {
@@ -151,9 +165,57 @@ pub(crate) fn again(program: &Path) -> Command {
     Command::new(program).name(crate::called::path()).args(args).keeps_variables()
 }
 
+/// Writes data for the next program into a sealed memfd, as JSON with its format version.
+pub(crate) fn seal(name: &str, format: Format, data: &impl Serialize) -> io::Result<File> {
+    sys::memfd::sealed_by(name, |to| Ok(serde_json::to_writer(to, &format.versioned(data))?))
+}
+
+/// Reads what the previous program has written with [`seal`].
+///
+/// # Errors
+/// It has a later format version, or is invalid.
+pub(crate) fn unseal<T: DeserializeOwned>(file: &File, format: Format) -> io::Result<T> {
+    let json = sys::memfd::Mapped::of(file)?;
+    format.check_json(&json)?;
+    Ok(serde_json::from_slice(&json)?)
+}
+
+/// The handover message in the memfd `name`, if another program has become this one.
+///
+/// # Errors
+/// It has a later format version: the program's file was replaced again after its [`Trial`]. The processes of the previous
+/// program are unknown then, so this one must not start others beside them.
+pub(crate) fn handover<T: DeserializeOwned>(name: &str, limit: u64) -> Result<Option<T>, TooNew> {
+    let file = sys::process::predecessor(name).map(File::from);
+    let json = file.and_then(|file| sys::memfd::read_all(&file, limit).ok());
+    let Some(json) = json else { return Ok(None) };
+    Format::Handover.check_json(&json)?;
+    let invalid = |error: &serde_json::Error| log::error!("invalid upgrade handover: {error}");
+    Ok(serde_json::from_slice(&json).inspect_err(invalid).ok())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn sealed_data_of_a_later_format_version_is_refused() {
+        #[derive(Debug, PartialEq, Serialize, serde::Deserialize)]
+        struct Data {
+            number: u8,
+        }
+        let read = |file: File| unseal::<Data>(&file, Format::Handover);
+        let sealed = |json: &str| sys::memfd::sealed("test", json.as_bytes()).unwrap();
+        let file = seal("test", Format::Handover, &Data { number: 7 }).unwrap();
+        assert_eq!(sys::memfd::read_all(&file, 100).unwrap(), br#"{"format":1,"number":7}"#);
+        assert_eq!(read(file).unwrap(), Data { number: 7 });
+        assert_eq!(read(sealed(r#"{"number":7}"#)).unwrap(), Data { number: 7 });
+        assert_eq!(
+            read(sealed(r#"{"format":2,"number":7}"#)).unwrap_err().to_string(),
+            "upgrade handover format version 2 is newer than the supported version 1 \
+             (install the newer Standfast again, or restart the service)"
+        );
+    }
 
     #[test]
     fn a_library_that_was_replaced_is_known_by_its_file() {

@@ -6,6 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use status::format::Format;
 use status::journal::{self, Entry, Journal, What};
 use status::timeline::{Choice, Timeline};
 use status::{Severity, Timestamp};
@@ -107,7 +108,7 @@ pub(crate) fn timeline(
 
 /// A timeline for people.
 pub(crate) fn text(timeline: &Timeline) -> String {
-    match timeline.incidents.is_empty() {
+    match timeline.incidents.is_empty() && timeline.errors.is_empty() {
         true => "no event was found\n".to_owned(),
         false => timeline.text(&local_time),
     }
@@ -121,7 +122,8 @@ fn lines(entries: &[Entry], choice: &Choice) -> String {
         let wanted = choice.since.is_none_or(|since| event.time >= since)
             && choice.until.is_none_or(|until| event.time <= until)
             && choice.name.as_ref().is_none_or(|name| event.is_about(name));
-        if let Some(text) = wanted.then(|| serde_json::to_string(entry).ok()).flatten() {
+        let line = Format::Journal.versioned(entry);
+        if let Some(text) = wanted.then(|| serde_json::to_string(&line).ok()).flatten() {
             out.push_str(&text);
             out.push('\n');
         }

@@ -4,8 +4,8 @@
 //! one [`Entry`] a line: `jq`, `grep` and people read it without us. When a file is full it becomes
 //! `….journal.1`, and a new one begins.
 //!
-//! Lines that are no entries are passed over: the last line of a machine that lost its power, or those of
-//! a later version. This is the reader; the crate `role` writes.
+//! Lines that are no entries are passed over: the last line of a machine that lost its power. Each line has its
+//! [format version](crate::format), and a later one is an error. This is the reader; the crate `role` writes.
 
 mod excerpt;
 
@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 pub use self::excerpt::{Excerpt, SHARE, Tail, Wanted, name_apart, name_proxies};
+use crate::format::{Format, TooNew};
 use crate::{Record, Timestamp};
 
 /// The role of proxies: each writes a journal, although it is no process of the supervisor's.
@@ -87,6 +88,15 @@ pub enum What {
 }
 
 impl Entry {
+    /// Reads a line of a journal; `None`: it is no entry.
+    ///
+    /// # Errors
+    /// It has a later format version.
+    pub fn parse(line: &[u8]) -> Result<Option<Self>, TooNew> {
+        Format::Journal.check_json(line)?;
+        Ok(serde_json::from_slice(line).ok())
+    }
+
     /// Removes the free text of an entry that an earlier version wrote, before it is published.
     pub fn withhold(&mut self) {
         if let What::Event(record) = &mut self.what
@@ -152,7 +162,7 @@ impl Journal {
     /// Reads entries, one a line.
     ///
     /// # Errors
-    /// The reader's.
+    /// The reader's, or a line has a later format version.
     pub fn read(from: impl io::Read) -> io::Result<Self> {
         let mut journal = Self::default();
         let mut reader = BufReader::with_capacity(64 << 10, from);
@@ -161,10 +171,10 @@ impl Journal {
             if read_line(&mut reader, &mut line)? == 0 {
                 return Ok(journal);
             }
-            match serde_json::from_slice(&line) {
-                Ok(entry) => journal.entries.push(entry),
-                Err(_) if line.trim_ascii().is_empty() => {}
-                Err(_) => journal.unreadable += 1,
+            match Entry::parse(&line)? {
+                Some(entry) => journal.entries.push(entry),
+                None if line.trim_ascii().is_empty() => {}
+                None => journal.unreadable += 1,
             }
         }
     }
@@ -172,11 +182,11 @@ impl Journal {
     /// Reads a file, after its older part if there is one.
     ///
     /// # Errors
-    /// The file does not exist, or may not be read.
+    /// The file does not exist, may not be read, or has a later format version.
     pub fn open(path: &Path) -> io::Result<Self> {
         let newer = Self::read(File::open(path)?)?;
         let mut journal = match File::open(older(path)) {
-            Ok(file) => Self::read(file)?,
+            Ok(file) => Self::read(file).map_err(|error| of_older(path, &error))?,
             Err(_) => Self::default(),
         };
         journal.add(newer);
@@ -188,6 +198,29 @@ impl Journal {
         self.entries.extend(other.entries);
         self.unreadable += other.unreadable;
     }
+}
+
+/// Checks that this build may append to a journal and rotate it. A part that cannot be read is no obstacle.
+///
+/// # Errors
+/// The file or its older part has a line of a later format version.
+pub fn check_version(path: &Path) -> io::Result<()> {
+    let check = |part: &Path| -> io::Result<()> {
+        let Ok(file) = File::open(part) else { return Ok(()) };
+        let mut reader = BufReader::with_capacity(64 << 10, file.take(FILE_SIZE + LONGEST_LINE));
+        let mut line = Vec::new();
+        while read_line(&mut reader, &mut line).is_ok_and(|length| length > 0) {
+            Format::Journal.check_json(&line)?;
+        }
+        Ok(())
+    };
+    check(path)?;
+    check(&older(path)).map_err(|error| of_older(path, &error))
+}
+
+/// Adds the name of the older part to its error: callers only know `path`.
+fn of_older(path: &Path, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("its older part {}: {error}", older(path).display()))
 }
 
 /// Reads the next line; 0: there is none.
@@ -329,6 +362,34 @@ mod tests {
                 "in force: a.cfg:3 maxconn / ",
             ]
         );
+    }
+
+    #[test]
+    fn every_reader_refuses_a_later_format_version() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = path(directory.path(), "failover", "");
+        let current = serde_json::to_string(&Format::Journal.versioned(&event(2))).unwrap() + "\n";
+        let known = lines(&[event(1)]) + &current;
+        std::fs::write(&path, &known).unwrap();
+        assert_eq!(Journal::open(&path).unwrap().entries, [event(1), event(2)]);
+        check_version(&path).unwrap();
+
+        let later = current.replace("\"format\":1", "\"format\":2").repeat(2);
+        let message = "journal format version 2 is newer than the supported version 1 \
+                       (install the newer Standfast again, or move the file away)";
+        std::fs::write(&path, known + &later).unwrap();
+        assert_eq!(Journal::open(&path).unwrap_err().to_string(), message);
+        assert_eq!(check_version(&path).unwrap_err().to_string(), message);
+        let excerpt = Excerpt::read(std::slice::from_ref(&path), &Wanted::default());
+        assert_eq!(excerpt.entries, [event(1), event(2)]);
+        assert_eq!(excerpt.errors, [format!("{}: {message}", path.display())]);
+        assert_eq!(Tail::whole(&path).news(), excerpt.entries);
+
+        std::fs::rename(&path, older(&path)).unwrap();
+        std::fs::write(&path, current).unwrap();
+        let message = format!("its older part {}: {message}", older(&path).display());
+        assert_eq!(Journal::open(&path).unwrap_err().to_string(), message);
+        assert_eq!(check_version(&path).unwrap_err().to_string(), message);
     }
 
     #[test]

@@ -17,6 +17,7 @@ pub mod balancing;
 pub mod control;
 pub mod daemon;
 pub mod dump;
+pub mod format;
 pub mod journal;
 pub mod latency;
 pub mod overview;

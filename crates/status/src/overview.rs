@@ -42,7 +42,7 @@ pub struct Node {
     /// Its virtual routers.
     #[serde(default)]
     pub routers: Vec<Router>,
-    /// The addresses of its `announce_instance` blocks; `None` if it does not answer, or is too old to tell.
+    /// The addresses of its `announce_instance` blocks; `None` if it does not answer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub announcements: Option<Vec<Announced>>,
     /// Everything that is wrong, worst first.

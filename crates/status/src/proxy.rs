@@ -137,7 +137,7 @@ pub enum ProxyReply {
     Status(ProxyStatus),
     /// To [`ProxyRequest::Watch`], now and after each change.
     Serving {
-        /// The parts that were asked for. Early versions do not say it.
+        /// The parts that were asked for.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         watched: Vec<Part>,
         /// Those of the watched parts that can serve.
@@ -239,7 +239,6 @@ pub struct ProxyStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maxconn: Option<u32>,
     /// What has passed since it started.
-    #[serde(default)]
     pub traffic: Traffic,
     /// Seconds since the last connection that could not be accepted, because the process has no descriptors
     /// left (`ulimit -n`), or the system no memory.
@@ -295,10 +294,8 @@ pub struct Backend {
     /// Sessions now.
     pub sessions: u32,
     /// Requests since the process started, and sessions in mode tcp.
-    #[serde(default)]
     pub requests: u64,
     /// Those that were answered with status 500 and above, and connections that failed.
-    #[serde(default)]
     pub errors: u64,
     /// How many requests took how long until the response began, in the classes of [`crate::latency`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -342,16 +339,12 @@ pub struct Server {
     /// Sessions now.
     pub sessions: u32,
     /// As those of a backend.
-    #[serde(default)]
     pub requests: u64,
     /// Likewise.
-    #[serde(default)]
     pub errors: u64,
     /// Seconds since the state last changed.
-    #[serde(default)]
     pub changed: u32,
     /// What the last check said; empty without checks.
-    #[serde(default)]
     pub check: String,
     /// The free text of that result: what the server sent, or what was expected. Only for root.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -381,21 +374,16 @@ pub enum Nature {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failures {
     /// How they ended, by the two letters of the log ([`crate::termination`]); empty: in the handshake.
-    #[serde(default)]
     pub ended: String,
     /// What was wrong with the last one, if that is known.
-    #[serde(default)]
     pub reason: String,
     /// What they say about the service.
-    #[serde(default)]
     pub nature: Nature,
     /// How many.
     pub count: u64,
     /// How many in the last one to two minutes.
-    #[serde(default)]
     pub recent: u64,
     /// Among how many requests or handshakes of that time.
-    #[serde(default)]
     pub among: u64,
     /// Seconds since the first one.
     pub first: u32,
@@ -556,8 +544,6 @@ mod tests {
             (Nature::Fault, 3, 30, outage),
             (Nature::Fault, 1, 1, outage),
             (Nature::Idle, 30, 30, None),
-            // A proxy of an earlier version tells no share.
-            (Nature::Fault, 0, 0, outage),
         ] {
             let failures = Failures { nature, count: 50, recent, among, ..Failures::default() };
             assert_eq!(failures.weight(), weight, "{failures:?}");

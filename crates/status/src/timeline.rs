@@ -42,6 +42,9 @@ pub struct Timeline {
     /// Number of older events that are not here, because there were too many.
     #[serde(default)]
     pub left_out: u64,
+    /// Why events are missing from journals of a later format version.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub errors: Vec<String>,
 }
 
 /// What the clock of a node differs from that of the first node. The times of its events are corrected.
@@ -114,7 +117,7 @@ impl Timeline {
         if !choice.details {
             incidents.iter_mut().for_each(|it| it.shorten(choice.name.as_deref()));
         }
-        Self { nodes, clocks, incidents, left_out: 0 }
+        Self { nodes, clocks, incidents, left_out: 0, errors: Vec::new() }
     }
 }
 

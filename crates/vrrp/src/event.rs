@@ -347,7 +347,7 @@ pub enum YieldReason {
     Handover,
 }
 
-/// Why a state changed. It is saved with the router, so after a downgrade a new variant costs the router its state.
+/// Why a state changed. It is saved with the router.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "because")]
 pub enum Cause {
@@ -489,7 +489,7 @@ pub enum FaultReason {
     },
     /// There is no source address for adverts.
     NoSourceAddress {
-        /// [`Input::Obstacle`](crate::Input::Obstacle). A field, because earlier versions skip that in a saved router.
+        /// [`Input::Obstacle`](crate::Input::Obstacle).
         #[serde(default, skip_serializing_if = "Option::is_none")]
         obstacle: Option<String>,
     },

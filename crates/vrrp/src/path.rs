@@ -88,12 +88,10 @@ struct Reminder {
 pub struct LostMaster {
     pub(crate) address: IpAddr,
     /// The priority in its last advert.
-    #[serde(default)]
     priority: u8,
     /// When adverts alone would have missed it. If it is back before, it has only stood still.
     pub(crate) missed_at: Time,
     /// Until then the router stays below that priority, although its own is not lower.
-    #[serde(default)]
     pub(crate) is_spared: bool,
 }
 

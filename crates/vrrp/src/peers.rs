@@ -38,7 +38,6 @@ pub struct Peer {
     /// Priority of its last advert (0: resigned).
     pub priority: Option<u8>,
     /// The highest priority of all its adverts; 0 if none was heard.
-    #[serde(default)]
     pub highest_priority: u8,
     /// Interval of its last advert.
     pub interval: Option<Duration>,
@@ -47,7 +46,6 @@ pub struct Peer {
     /// Whether it is a configured unicast peer.
     pub configured: bool,
     /// Whether it uses the checksum of Keepalived before 1.3.7.
-    #[serde(default)]
     pub old_checksum: bool,
 }
 

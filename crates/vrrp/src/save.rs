@@ -97,29 +97,26 @@ pub struct SavedRouter {
     pub hmac_seen: Vec<(IpAddr, u64)>,
     /// Routers heard, so that they are not reported as new.
     pub peers: Vec<Peer>,
-    /// States of tracked objects (its own, its group's, and what the node lacks), used until there are new ones.
+    /// States of tracked objects (its own and its group's), used until there are new ones.
     pub trackers: Vec<(TrackKind, String, TrackerState)>,
+    /// The same for what the node lacks. Release 0.1.0 could not read the router with [`TrackKind::Ipvs`] in `trackers`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub needs: Vec<(TrackKind, String, TrackerState)>,
     /// The last transition.
     pub last_transition: Option<TransitionRecord>,
     /// Counters.
     pub statistics: Statistics,
     /// How the path to the master is watched.
-    #[serde(default)]
     pub watch: Watch,
     /// It owns the addresses and is about to take them.
-    #[serde(default)]
     pub is_starting: bool,
     /// When it sent its last advert. A caller that does not save after each one keeps this up to date itself.
-    #[serde(default)]
     pub last_advert: Option<Time>,
     /// The highest priorities since it was handed over.
-    #[serde(default)]
     pub best: Option<BestPriorities>,
     /// When `preempt_delay` ends, or has ended.
-    #[serde(default)]
     pub preempt_at: Option<Time>,
     /// The master before, if it was missed by BFD.
-    #[serde(default)]
     pub lost_by_bfd: Option<LostMaster>,
     /// [`Input::Obstacle`](crate::Input::Obstacle): a FAULT for it lasts until the caller has looked again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -213,7 +210,7 @@ impl Engine {
             let same = |(kind, name, _): &&(TrackKind, String, TrackerState)| {
                 *kind == track.kind && *name == track.name
             };
-            if let Some((_, _, state)) = saved.trackers.iter().find(same) {
+            if let Some((_, _, state)) = saved.trackers.iter().chain(&saved.needs).find(same) {
                 self.trackers.entry(track.id).or_insert(*state);
             }
         }
@@ -279,7 +276,8 @@ impl Engine {
             hmac_sent: router.hmac_sent,
             hmac_seen: router.peers.marks().to_vec(),
             peers: router.peers.iter().cloned().collect(),
-            trackers: terms.chain(lacks).collect(),
+            trackers: terms.collect(),
+            needs: lacks.collect(),
             last_transition: router.last_transition.clone(),
             statistics: router.stats,
             watch: router.watch,

@@ -263,7 +263,7 @@ impl Connection {
                 };
                 self.has_spoken = true;
                 // The answer to a question from before a reload: the next one follows.
-                if !watched.is_empty() && !trackers.tracks(&watched) {
+                if !trackers.tracks(&watched) {
                     continue;
                 }
                 if stalled {

@@ -1,14 +1,17 @@
 //! Which events the servers have: a small file that the next process reads.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 
 use keepalived_conf::model::webhook::Url;
+use status::format::{self, Format};
 
 /// The number of the last event that each URL has taken.
 #[derive(Debug)]
 pub(super) struct Progress {
-    path: PathBuf,
+    /// `None`: it is kept in memory only.
+    path: Option<PathBuf>,
     /// By a digest: URLs may contain tokens.
     taken: BTreeMap<String, u64>,
     /// Whether it could not be written, which was said.
@@ -16,10 +19,11 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    /// Reads the file; without one nothing is known.
-    pub(super) fn open(path: PathBuf) -> Self {
-        let text = std::fs::read(&path).unwrap_or_default();
-        let taken = serde_json::from_slice(&text).unwrap_or_default();
+    /// Reads the file; without one, or with one of a later format version, nothing is known.
+    pub(super) fn open(path: Option<PathBuf>) -> Self {
+        let text = path.as_deref().and_then(|path| read(path).ok()).unwrap_or_default();
+        let mut taken: BTreeMap<String, u64> = serde_json::from_slice(&text).unwrap_or_default();
+        taken.remove(format::MEMBER);
         Self { path, taken, failed: false }
     }
 
@@ -53,19 +57,38 @@ impl Progress {
     }
 
     fn save(&mut self) {
-        let text = serde_json::to_vec(&self.taken).unwrap_or_default();
-        match sys::fsafe::replace(&self.path, &text, 0o600) {
+        let Some(path) = &self.path else { return };
+        let text =
+            serde_json::to_vec(&Format::WebhookProgress.versioned(&self.taken)).unwrap_or_default();
+        // Checked each time: a newer proxy may share the file.
+        match read(path).and_then(|_| sys::fsafe::replace(path, &text, 0o600)) {
             Ok(()) => self.failed = false,
-            Err(error) if self.failed => log::debug!("{}: {error}", self.path.display()),
+            Err(error) if self.failed => log::debug!("{}: {error}", path.display()),
             Err(error) => {
                 self.failed = true;
                 log::warn!(
                     "{}: {error}; after a restart webhooks may get events again, or miss some",
-                    self.path.display()
+                    path.display()
                 );
             }
         }
     }
+}
+
+/// Removes a file with the progress of webhooks, unless it has a later format version.
+pub fn remove_progress(path: &Path) {
+    match read(path) {
+        // Mostly there is no such file.
+        Ok(_) => drop(std::fs::remove_file(path)),
+        Err(error) => log::warn!("{}: {error}", path.display()),
+    }
+}
+
+/// The content of the file; empty if it cannot be read. The only error is a later format version.
+fn read(path: &Path) -> io::Result<Vec<u8>> {
+    let text = std::fs::read(path).unwrap_or_default();
+    Format::WebhookProgress.check_json(&text)?;
+    Ok(text)
 }
 
 fn key(url: &Url) -> String {
@@ -82,11 +105,11 @@ mod tests {
         let path = directory.path().join("failover.webhooks");
         let [a, b] =
             ["https://a.example/token", "https://b.example"].map(|it| Url::parse(it).unwrap());
-        let mut progress = Progress::open(path.clone());
+        let mut progress = Progress::open(Some(path.clone()));
         progress.begin(std::slice::from_ref(&a), 7);
         assert_eq!((progress.least(), progress.of(&a)), (Some(7), 7));
         progress.advance(&a, 9);
-        let mut progress = Progress::open(path.clone());
+        let mut progress = Progress::open(Some(path.clone()));
         // `b` is new, and gets nothing old.
         progress.begin(&[a.clone(), b.clone()], 12);
         assert_eq!((progress.of(&a), progress.of(&b), progress.least()), (9, 12, Some(9)));
@@ -99,7 +122,30 @@ mod tests {
     #[test]
     fn format_1_is_read() {
         let state = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/format-1/state");
-        let progress = Progress::open(format!("{state}/proxy.webhooks").into());
-        assert_eq!(progress.of(&Url::parse("http://127.0.0.1:9000/events").unwrap()), 6);
+        let url = Url::parse("http://127.0.0.1:9000/events").unwrap();
+        for (role, number) in [("failover", 15), ("balancer", 12), ("proxy", 6)] {
+            let progress = Progress::open(Some(format!("{state}/{role}.webhooks").into()));
+            assert_eq!(progress.taken, BTreeMap::from([(key(&url), number)]), "{role}");
+        }
+    }
+
+    #[test]
+    fn a_later_format_version_is_neither_used_nor_changed() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("failover.webhooks");
+        let url = Url::parse("https://a.example").unwrap();
+        let text = |version, number| format!("{{\"format\":{version},\"{}\":{number}}}", key(&url));
+        std::fs::write(&path, text(2, 3)).unwrap();
+        let mut progress = Progress::open(Some(path.clone()));
+        progress.begin(std::slice::from_ref(&url), 7);
+        assert_eq!(progress.of(&url), 7);
+        progress.advance(&url, 8);
+        remove_progress(&path);
+        assert_eq!(std::fs::read_to_string(&path).unwrap(), text(2, 3));
+
+        std::fs::remove_file(&path).unwrap();
+        progress.advance(&url, 9);
+        assert_eq!(std::fs::read_to_string(&path).unwrap(), text(1, 9));
+        assert_eq!(Progress::open(Some(path)).taken, progress.taken);
     }
 }

@@ -6,7 +6,7 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use status::journal::{Entry, FILE_SIZE, Journal, older};
+use status::journal::{Entry, FILE_SIZE, Journal, check_version, older};
 
 /// Pause before a file that cannot be written is tried again.
 const RETRY: Duration = Duration::from_secs(10);
@@ -119,12 +119,14 @@ impl Keeper {
         Ok(is_new)
     }
 
-    /// Opens the file for appending, with the directory if needed. A line that was torn is ended.
+    /// Opens the file for appending, with the directory if needed. A line that was torn is ended. A journal of a later
+    /// format version is refused.
     fn open(&mut self) -> io::Result<()> {
         let path = &self.path;
         make_directory(path)?;
         // What happened before a power failure is what people look for after it.
         let mut file = sys::fsafe::append_through(path, 0o600)?;
+        check_version(path)?;
         self.size = file.metadata()?.len();
         if self.size > 0 && last_byte(path, self.size)? != b'\n' {
             file.write_all(b"\n")?;
@@ -167,17 +169,17 @@ fn shorten(text: &mut Vec<u8>) {
     }
 }
 
-/// The last event in a journal.
+/// The last event in a journal, unless lines of a later format version follow it.
 pub(super) fn last_event(path: &Path) -> Option<Entry> {
-    [path.to_owned(), older(path)].iter().find_map(|path| {
+    let last = [path.to_owned(), older(path)].iter().find_map(|path| {
         let mut text = Vec::new();
         File::open(path).ok()?.take(2 * FILE_SIZE).read_to_end(&mut text).ok()?;
         let mut lines = text.rsplit(|byte| *byte == b'\n');
         lines.find_map(|line| {
-            let entry: Entry = serde_json::from_slice(line).ok()?;
-            entry.event().is_some().then_some(entry)
+            Entry::parse(line).map(|entry| entry.filter(|it| it.event().is_some())).transpose()
         })
-    })
+    });
+    last?.ok()
 }
 
 /// The events in a journal with greater numbers than this.

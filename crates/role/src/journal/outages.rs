@@ -53,7 +53,7 @@ impl Outages {
             for line in lines.map_while(Result::ok) {
                 if let Ok(line) = std::str::from_utf8(&line)
                     && (line.contains(BACKEND_DOWN) || line.contains(BACKEND_UP))
-                    && let Ok(entry) = serde_json::from_str::<Entry>(line)
+                    && let Ok(Some(entry)) = Entry::parse(line.as_bytes())
                     && let Some(record) = entry.event()
                 {
                     self.note(record);

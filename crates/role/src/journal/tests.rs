@@ -218,3 +218,46 @@ fn outages_are_read_only_for_a_backend_and_only_once() {
     outages.written_up_to(1);
     assert!(!outages.admit(&of_app("backend-up"), &path));
 }
+
+#[test]
+fn lines_with_a_format_version_follow_those_without() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("failover.journal");
+    life(&path, "b", &[STOPPED]);
+    let unversioned = fs::read_to_string(&path).unwrap().replace("\"format\":1,", "");
+    fs::write(&path, &unversioned).unwrap();
+    life(&path, "b", &["started"]);
+    let text = fs::read_to_string(&path).unwrap();
+    assert!(text.starts_with(&(unversioned + "{\"format\":1,\"number\":2,")), "{text}");
+    assert_eq!(events(&path), [(1, STOPPED.to_owned()), (2, "started".to_owned())]);
+}
+
+#[test]
+fn a_journal_of_a_later_format_version_is_neither_extended_nor_rotated() {
+    // Both parts are full, and the last line is torn.
+    let full = "x".repeat(FILE_SIZE as usize);
+    let later = format!("{{\"format\":2}}\n{full}");
+    for contents in [[&later, &full], [&full, &later]] {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("failover.journal");
+        let parts = [path.clone(), older(&path)];
+        parts.iter().zip(contents).for_each(|(part, text)| fs::write(part, text).unwrap());
+        let progress = path.with_extension("webhooks");
+        fs::write(&progress, "{}").unwrap();
+        let mut writer = Writer::new(origin(&path, "b", true), Arc::default(), Arc::default());
+        writer.take(Item::Webhooks(Box::new(|| Ok(None))));
+        writer.write(record("started", "x"), Timestamp::default(), Routers::default(), 0);
+        writer.flush();
+        assert!(
+            parts.iter().zip(contents).all(|(it, text)| fs::read(it).unwrap() == text.as_bytes())
+        );
+        assert!(progress.exists());
+
+        // The event has waited until the files are moved away.
+        parts.iter().for_each(|part| fs::remove_file(part).unwrap());
+        let now = Instant::now();
+        let retry = now + writer.keeper.retry_in(now).unwrap();
+        writer.keeper.write(&mut writer.text, retry);
+        assert_eq!(events(&path), [(1, "started".to_owned())]);
+    }
+}

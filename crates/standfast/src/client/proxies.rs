@@ -108,7 +108,7 @@ pub(super) fn configurations() -> io::Result<Vec<ProxyConfiguration>> {
     Ok(ask(&ProxyRequest::Configuration)?.into_iter().filter_map(configuration).collect())
 }
 
-/// Where a proxy differs from the files that it has loaded. `None`: it cannot be asked, or is an earlier version.
+/// Where a proxy differs from the files that it has loaded. `None`: it cannot be asked.
 pub(crate) fn runtime_changes(of: u32) -> Option<Vec<RuntimeChange>> {
     ask(&ProxyRequest::RuntimeChanges).ok()?.into_iter().find_map(|(_, reply)| match reply {
         ProxyReply::RuntimeChanges { pid, changes } if pid == of => Some(changes),

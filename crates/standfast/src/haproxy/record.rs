@@ -23,8 +23,6 @@ pub(super) struct Record {
     groups: BTreeMap<String, Option<u32>>,
     hosts: BTreeMap<String, Vec<IpAddr>>,
     host_name: String,
-    /// Earlier programs have none.
-    #[serde(default)]
     real_paths: BTreeMap<PathBuf, PathBuf>,
 }
 

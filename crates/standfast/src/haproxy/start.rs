@@ -200,7 +200,10 @@ pub(super) fn run(mut options: Options) -> u8 {
     }
     allow_descriptors();
     say::start(options.quiet && !options.verbose, options.debug);
-    let mut predecessor = Predecessor::take();
+    let Ok(mut predecessor) = Predecessor::take().inspect_err(|error| log::error!("{error}"))
+    else {
+        return 1;
+    };
     if let Some(predecessor) = &predecessor {
         // Its worker serves.
         crate::called::show();

@@ -12,7 +12,6 @@
 //! If the files cannot be read or an address cannot be bound, the installed master runs the configuration that was in
 //! force, and refuses the reload.
 
-use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd as _, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::path::{Path, PathBuf};
@@ -20,8 +19,8 @@ use std::path::{Path, PathBuf};
 use haproxy_cfg::model::bind::Network;
 use proxy::listen::{Listener, Listeners};
 use serde::{Deserialize, Serialize};
+use status::format::{Format, TooNew};
 use sys::channel::Channel;
-use sys::memfd::Mapped;
 use sys::process::{self, Child};
 use sys::signals::Signal;
 
@@ -42,7 +41,7 @@ const MESSAGE: &str = "haproxy-predecessor";
 const MOST_BYTES: u64 = 1 << 28;
 
 /// What a master leaves to the program that it becomes. Fields are added, never renamed.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Predecessor {
     /// The directory that it was started in: relative paths of the command line begin there.
     pub(super) directory: PathBuf,
@@ -51,21 +50,18 @@ pub(super) struct Predecessor {
     /// the channel for files.
     workers: Vec<(u32, RawFd, RawFd, RawFd)>,
     /// Those of them that are killed unless they answer their last reload soon.
-    #[serde(default)]
     silent: Vec<u32>,
     /// Sections `program`: name, pid, descriptor of the process.
     programs: Vec<(String, u32, RawFd)>,
-    /// What the worker knew of its servers.
-    #[serde(default)]
+    /// What the worker knew of its servers, as a server state file of HAProxy. A change of the columns that we add to it
+    /// needs a new version of [`Format::RoleState`].
     states: Option<RawFd>,
     /// The worker has not loaded the new files, so its states have what a reload resets.
     #[serde(default)]
     has_old_states: bool,
     /// The record of the configuration in force.
-    #[serde(default)]
-    record: Option<RawFd>,
+    record: RawFd,
     /// How many reloads there were, with this one: scripts wait until the number in `show proc` has grown.
-    #[serde(default)]
     pub(super) reloads: u32,
     /// Why that one stays in force, once [`Self::prepare`] has found a reason.
     #[serde(skip)]
@@ -77,13 +73,9 @@ pub(super) struct Predecessor {
 
 impl Predecessor {
     /// What was left to this program, if another one has become it.
-    pub(super) fn take() -> Option<Self> {
-        let file: File = process::predecessor(MESSAGE)?.into();
-        let bytes = sys::memfd::read_all(&file, MOST_BYTES).ok()?;
-        let left = serde_json::from_slice(&bytes)
-            .inspect_err(|error| log::error!("the program before left something else: {error}"))
-            .ok()?;
-        Some(Self { entered: std::env::current_dir().ok(), ..left })
+    pub(super) fn take() -> Result<Option<Self>, TooNew> {
+        let left: Option<Self> = successor::handover(MESSAGE, MOST_BYTES)?;
+        Ok(left.map(|left| Self { entered: std::env::current_dir().ok(), ..left }))
     }
 
     /// The configuration to go on with, and its sockets: that of the files, or else the one in force.
@@ -95,7 +87,7 @@ impl Predecessor {
         options: &Options,
     ) -> Result<(Read, Record, Listeners), String> {
         let held = self.listeners();
-        let running = self.record.and_then(|number| sys::inherited::take(number).ok());
+        let running = sys::inherited::take(self.record);
         let of_files = match start::enter_directory(options) {
             true => reload::prepare(options, Recorder::default(), &held),
             false => {
@@ -105,9 +97,11 @@ impl Predecessor {
             }
         };
         of_files.or_else(|reason| {
-            let bytes = running.and_then(|file| Mapped::of(&file.into()).ok());
-            let record = bytes.and_then(|bytes| serde_json::from_slice::<Record>(&bytes).ok());
-            let Some(record) = record else { return Err(reason) };
+            let record: Record = running
+                .and_then(|file| successor::unseal(&file.into(), Format::RoleState))
+                .map_err(|error| {
+                    format!("{reason}; the running configuration cannot be restored: {error}")
+                })?;
             self.refusal = Some(reason);
             reload::prepare(options, Recorder::new(record), &held)
         })
@@ -177,9 +171,7 @@ impl Master {
             (worker.child.id(), process, channel, files)
         };
         let workers = self.worker.iter().chain(&self.former).map(worker).collect();
-        let record = sys::memfd::sealed_by("haproxy-record", |to| {
-            serde_json::to_writer(to, &self.generation.record).map_err(io::Error::from)
-        });
+        let record = successor::seal("haproxy-record", Format::RoleState, &self.generation.record);
         let record = match record {
             Ok(file) => file,
             Err(error) => return error.to_string(),
@@ -194,15 +186,12 @@ impl Master {
             programs: self.programs.inheritance(),
             states: self.states.as_ref().map(AsRawFd::as_raw_fd),
             has_old_states,
-            record: Some(record.as_raw_fd()),
+            record: record.as_raw_fd(),
             reloads: orders::lock(&self.overview).reloads.0 + 1,
             refusal: None,
             entered: None,
         };
-        let written = sys::memfd::sealed_by(MESSAGE, |to| {
-            serde_json::to_writer(to, &predecessor).map_err(io::Error::from)
-        });
-        let file = match written {
+        let file = match successor::seal(MESSAGE, Format::Handover, &predecessor) {
             Ok(file) => file,
             Err(error) => return error.to_string(),
         };
@@ -222,18 +211,60 @@ impl Master {
 
 #[cfg(test)]
 mod tests {
+    use haproxy_cfg::{Environment as _, States};
+    use serde_json::{Value, json};
+
     use super::*;
 
+    fn fixture(name: &str) -> String {
+        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/format-1");
+        std::fs::read_to_string(format!("{folder}/{name}")).unwrap()
+    }
+
     #[test]
-    fn format_1_is_read() {
-        let message =
-            include_str!("../../../../tests/fixtures/format-1/proxy-upgrade/predecessor.json");
-        let left: Predecessor = serde_json::from_str(message).unwrap();
-        assert_eq!(
-            (left.sockets.len(), left.workers, left.reloads),
-            (3, vec![(36, 19, 12, 15)], 3)
-        );
-        let record = include_str!("../../../../tests/fixtures/format-1/proxy-upgrade/record.json");
-        serde_json::from_str::<Record>(record).unwrap();
+    fn format_1_message_is_read() {
+        let message = fixture("proxy-upgrade/predecessor.json");
+        let left: Predecessor = serde_json::from_str(&message).unwrap();
+        assert_eq!((left.sockets.len(), left.workers[0], left.reloads), (3, (36, 19, 12, 15), 3));
+        let mut stored: Value = serde_json::from_str(&message).unwrap();
+        stored["has_old_states"] = false.into();
+        assert_eq!(json!(left), stored);
+    }
+
+    #[test]
+    fn format_1_record_loads_with_its_certificates_and_keys() {
+        let stored = fixture("proxy-upgrade/record.json");
+        let record: Record = serde_json::from_str(&stored).unwrap();
+        assert_eq!(json!(record), serde_json::from_str::<Value>(&stored).unwrap());
+        for (path, name) in [
+            ("/etc/haproxy/haproxy.cfg", "configuration/haproxy.cfg"),
+            ("/etc/haproxy/ca.crt", "configuration/ca.crt"),
+            ("/etc/haproxy/site.pem", "acme/site.pem"),
+        ] {
+            assert_eq!(record.read(Path::new(path)).unwrap(), fixture(name).as_bytes(), "{name}");
+        }
+        let files = ["/etc/haproxy/haproxy.cfg".into()];
+        let config =
+            haproxy_cfg::load(&files, &haproxy_cfg::Options::default(), &record).config.unwrap();
+        let key = fixture("acme/test.account.key");
+        assert_eq!(config.authorities[0].account.as_deref(), Some(key.as_bytes()));
+        let app = config.proxies.iter().find(|it| &*it.name == "app").unwrap();
+        assert!(app.servers.iter().map(|it| &*it.name).eq(["a", "b", "c"]));
+    }
+
+    #[test]
+    fn format_1_server_states_are_read() {
+        let text = fixture("proxy-upgrade/servers.state");
+        let states = States::parse(&text);
+        assert_eq!(states.servers().count(), 3);
+        // Operational state, administrative state, configured address.
+        for (name, expected) in [
+            ("a", ["2", "0", "127.0.0.1:9000"]),
+            ("b", ["0", "0", "127.0.0.1:9001"]),
+            ("c", ["0", "1", "127.0.0.1:9000"]),
+        ] {
+            let line = states.line("app", name).unwrap();
+            assert_eq!([line[5], line[6], line[25]], expected, "{name}");
+        }
     }
 }

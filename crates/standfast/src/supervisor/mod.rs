@@ -151,12 +151,19 @@ pub(crate) struct Supervisor {
 pub(crate) fn run(mut options: Options) -> u8 {
     sys::signals::put_off(&[Signal::Reload, Signal::DumpData, Signal::DumpStats, Signal::DumpJson]);
     sys::limits::remember();
-    let predecessor = Predecessor::take();
+    let predecessor = match Predecessor::take() {
+        Ok(predecessor) => predecessor,
+        Err(error) => {
+            start_logging(&options, "Keepalived");
+            log::error!("{error}");
+            return farewell(exit::FATAL);
+        }
+    };
     if let Some(predecessor) = &predecessor {
         // Without it only relative paths go astray, and the error will name them.
         let _ = std::env::set_current_dir(&predecessor.directory);
         options.detail = predecessor.detail;
-        options.config_id = predecessor.config_id.clone().or(options.config_id);
+        options.config_id.clone_from(&predecessor.config_id);
     }
     // As in Keepalived, the file goes on meaning the same when the machine gets another name.
     options.config_id.get_or_insert_with(reading::host_id);

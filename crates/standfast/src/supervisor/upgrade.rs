@@ -20,8 +20,8 @@ use keepalived_conf::model::Model;
 use serde::{Deserialize, Serialize};
 use status::control::ToRole;
 use status::daemon::Upgrade;
+use status::format::{Format, TooNew};
 use sys::event_loop::{EventLoop, Token};
-use sys::memfd::Mapped;
 use sys::process::{self, Child};
 use sys::script::CHECK_ENDS_WITHIN;
 
@@ -74,7 +74,7 @@ impl Upgrading {
 }
 
 /// What a program leaves to the one that it becomes. Fields are added, never renamed.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Predecessor {
     /// Its version.
     pub(super) version: String,
@@ -84,18 +84,16 @@ pub(super) struct Predecessor {
     pub(super) directory: PathBuf,
     /// The level of detail in the log.
     pub(super) detail: u8,
-    /// Descriptor of the text of its configuration, which may be long. Early versions left none.
-    configuration: Option<RawFd>,
+    /// Descriptor of the text of its configuration, which may be long.
+    configuration: RawFd,
     /// The kernel's pattern of core dumps before `--core-dump-pattern`.
     pub(super) core_pattern: Option<String>,
-    /// Its id for `@ID` lines. Early versions left none.
+    /// Its id for `@ID` lines.
     pub(super) config_id: Option<String>,
-    /// Errors that a rollback may bring back. Early versions left none.
-    #[serde(default)]
+    /// Errors that a rollback may bring back.
     pub(super) accepted_errors: Vec<String>,
     roles: Vec<Left>,
-    /// Its other processes, which end by themselves: pid and descriptor. Early versions left none.
-    #[serde(default)]
+    /// Its other processes, which end by themselves: pid and descriptor.
     abandoned: Vec<(u32, RawFd)>,
 }
 
@@ -111,21 +109,14 @@ struct Left {
 
 impl Predecessor {
     /// What was left to this program, if another one has become it.
-    pub(super) fn take() -> Option<Self> {
-        let file = process::predecessor(MESSAGE)?.into();
-        let bytes = sys::memfd::read_all(&file, MOST_BYTES).ok()?;
-        serde_json::from_slice(&bytes)
-            .inspect_err(|error| log::error!("the program before left something else: {error}"))
-            .ok()
+    pub(super) fn take() -> Result<Option<Self>, TooNew> {
+        successor::handover(MESSAGE, MOST_BYTES)
     }
 
     /// The text of its configuration. Only the first call gets it.
     pub(super) fn configuration(&self) -> Option<Text> {
-        let read = |number| -> io::Result<_> {
-            let file = File::from(sys::inherited::take(number)?);
-            Ok(serde_json::from_slice(&Mapped::of(&file)?)?)
-        };
-        read(self.configuration?)
+        sys::inherited::take(self.configuration)
+            .and_then(|file| successor::unseal(&file.into(), Format::Handover))
             .inspect_err(|error| log::error!("the configuration is read anew: {error}"))
             .ok()
     }
@@ -289,9 +280,8 @@ impl Supervisor {
             let process = role.process.as_ref().map(Process::identity);
             Left { role: kind.word.to_owned(), store: role.store.as_raw_fd(), process }
         };
-        let configuration = sys::memfd::sealed_by("standfast-configuration", |to| {
-            serde_json::to_writer(to, self.orders.running()).map_err(io::Error::from)
-        });
+        let configuration =
+            successor::seal("standfast-configuration", Format::Handover, self.orders.running());
         let configuration = match configuration {
             Ok(file) => file,
             Err(error) => return error.to_string(),
@@ -306,17 +296,14 @@ impl Supervisor {
             generation: self.generation,
             directory: self.directory.clone(),
             detail: self.options.detail,
-            configuration: Some(configuration.as_raw_fd()),
+            configuration: configuration.as_raw_fd(),
             core_pattern: self.core_pattern.as_ref().map(|it| it.before.clone()),
             config_id: self.options.config_id.clone(),
             accepted_errors: accepted_errors.cloned().collect(),
             roles: Kind::all().into_iter().map(left).collect(),
             abandoned: abandoned.iter().map(|it| (it.id(), it.as_fd().as_raw_fd())).collect(),
         };
-        let written = sys::memfd::sealed_by(MESSAGE, |to| {
-            serde_json::to_writer(to, &predecessor).map_err(io::Error::from)
-        });
-        let file = match written {
+        let file = match successor::seal(MESSAGE, Format::Handover, &predecessor) {
             Ok(file) => file,
             Err(error) => return error.to_string(),
         };
@@ -361,17 +348,29 @@ fn misses_more(model: &Model) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
+    use crate::cli::keepalived::Options;
+
+    fn fixture(name: &str) -> String {
+        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/format-1");
+        std::fs::read_to_string(format!("{folder}/{name}")).unwrap()
+    }
 
     #[test]
     fn format_1_is_read() {
-        let message =
-            include_str!("../../../../tests/fixtures/format-1/failover-upgrade/predecessor.json");
-        let left: Predecessor = serde_json::from_str(message).unwrap();
-        assert_eq!((left.generation, left.configuration, left.roles.len()), (2, Some(8), 5));
+        let message = fixture("failover-upgrade/predecessor.json");
+        let left: Predecessor = serde_json::from_str(&message).unwrap();
+        assert_eq!((left.generation, left.configuration, left.roles.len()), (2, 8, 5));
         assert_eq!((left.roles[0].store, left.roles[0].process), (9, Some((40, 26, 20))));
-        let text =
-            include_str!("../../../../tests/fixtures/format-1/failover-upgrade/configuration.json");
-        assert_eq!(serde_json::from_str::<Text>(text).unwrap().files.len(), 1);
+        assert_eq!(json!(left), serde_json::from_str::<Value>(&message).unwrap());
+
+        let configuration = fixture("failover-upgrade/configuration.json");
+        let text: Text = serde_json::from_str(&configuration).unwrap();
+        assert_eq!(text.files[0].text, fixture("configuration/keepalived.conf"));
+        let read = reading::read_again(text, &Options::default()).unwrap();
+        assert_eq!((read.refusal(), read.model.vrrp[0].name.text.as_str()), (None, "WEB"));
+        assert_eq!(json!(Text::of(&read)), serde_json::from_str::<Value>(&configuration).unwrap());
     }
 }

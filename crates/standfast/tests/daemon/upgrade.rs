@@ -37,6 +37,8 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_program_that_vanishes_after_its_trial_is_refused", vanished),
     ("nobody_waits_for_a_program_that_cannot_be_executed", not_executable),
     ("a_program_that_misses_more_does_not_take_over", missing),
+    ("a_program_that_cannot_read_the_handover_does_not_take_over", earlier_format),
+    ("a_handover_of_a_later_format_version_ends_the_daemon", later_format),
     ("a_new_role_that_cannot_work_leaves_no_address", unable),
     ("a_stop_before_the_new_role_runs_leaves_no_address", no_process),
     ("a_role_that_had_no_work_begins_anew", idle),
@@ -372,6 +374,47 @@ exec /run/lab/keepalived \"$@\"
     stage.write("/run/knows", "");
     let told = stage.run("client", &["upgrade"]);
     assert!(told.status.success(), "{}", text(&told.stderr));
+}
+
+/// The installed program reports an earlier format version than ours, and then none, as release 0.1.0 does.
+fn earlier_format(stage: &mut Stage) {
+    const PROGRAM: &str = "#!/bin/sh
+[ \"$2\" = trial ] || exec /run/lab/keepalived \"$@\"
+/run/lab/keepalived \"$@\" | sed -f /run/edit
+";
+    stage.start(CONFIG);
+    let role = stage.wait_role(None);
+    install(stage, PROGRAM);
+    for (member, name) in [("handover", "upgrade handover"), ("role_state", "role state")] {
+        stage.write("/run/edit", &format!("s/\"{member}\":1/\"{member}\":0/\n"));
+        let refused = stage.run("client", &["upgrade"]);
+        let message = format!("{name} format version 1 is newer than the supported version 0");
+        assert_eq!(refused.status.code(), Some(1));
+        crate::journal::in_order(&text(&refused.stderr), &[&message]);
+    }
+    assert_eq!(stage.wait_role(None), role);
+    stage.write("/run/edit", "/^formats /d\n");
+    let upgraded = stage.run("client", &["upgrade"]);
+    assert!(upgraded.status.success(), "{}", text(&upgraded.stderr));
+    assert_eq!(stage.removals(), 0, "the address blinked");
+    assert_eq!(stage.stop(), 0);
+}
+
+/// The trial has passed, so only the program that gets the handover can refuse it.
+fn later_format(stage: &mut Stage) {
+    const PROGRAM: &str = "#!/bin/bash
+[ \"$2\" = trial ] || exec {STANDFAST_PREDECESSOR}< /run/handover
+exec /run/lab/keepalived \"$@\"
+";
+    stage.start(CONFIG);
+    let role = stage.wait_role(None);
+    stage.write("/run/handover", "{\"format\":2}");
+    install(stage, PROGRAM);
+    let _client = Reaped(stage.spawn("client", &["upgrade"], &[]));
+    stage.wait_line("upgrade handover format version 2 is newer than the supported version 1");
+    assert_ne!(stage.exit_status(), 0);
+    wait_gone(role);
+    stage.wait_no_vip();
 }
 
 fn unable(stage: &mut Stage) {

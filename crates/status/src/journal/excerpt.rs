@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Entry, LONGEST_LINE, PROXY, older, read_line};
 use crate::Timestamp;
+use crate::format::{Format, TooNew};
 
 /// Maximum number of events of each role in an answer.
 pub const SHARE: usize = 2000;
@@ -36,6 +37,9 @@ pub struct Excerpt {
     /// Number of older events that were wanted as well.
     #[serde(default)]
     pub left_out: u64,
+    /// One message for each file that was read only up to a line of a later format version.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub errors: Vec<String>,
 }
 
 impl Excerpt {
@@ -43,10 +47,10 @@ impl Excerpt {
     pub fn read(paths: &[PathBuf], wanted: &Wanted) -> Self {
         let most = wanted.most.unwrap_or(SHARE).clamp(1, SHARE);
         let mut shares: BTreeMap<String, VecDeque<Entry>> = BTreeMap::new();
-        let mut left_out = 0;
+        let (mut left_out, mut errors) = (0, Vec::new());
         for path in paths {
             for part in [older(path), path.clone()] {
-                events(&part, |entry| {
+                let read = events(&part, |entry| {
                     let time = entry.event().map(|event| event.time).unwrap_or_default();
                     if wanted.since.is_some_and(|since| time < since)
                         || wanted.until.is_some_and(|until| time > until)
@@ -60,20 +64,22 @@ impl Excerpt {
                     }
                     share.push_back(entry);
                 });
+                errors.extend(read.err().map(|error| format!("{}: {error}", part.display())));
             }
         }
         let mut entries: Vec<_> = shares.into_values().flatten().collect();
         name_proxies(&mut entries);
-        Self { entries, left_out }
+        Self { entries, left_out, errors }
     }
 }
 
 /// Calls `take` with each event of a file. Inputs of virtual routers, which are most of it, are not parsed.
-fn events(path: &Path, mut take: impl FnMut(Entry)) {
-    let Ok(file) = File::open(path) else { return };
+fn events(path: &Path, mut take: impl FnMut(Entry)) -> Result<(), TooNew> {
+    let Ok(file) = File::open(path) else { return Ok(()) };
     let mut reader = BufReader::with_capacity(64 << 10, file);
     let mut line = Vec::new();
     while read_line(&mut reader, &mut line).is_ok_and(|length| length > 0) {
+        Format::Journal.check_json(&line)?;
         let may_be_event = std::str::from_utf8(&line).is_ok_and(|it| it.contains("\"event\":"));
         if may_be_event
             && let Ok(mut entry) = serde_json::from_slice::<Entry>(&line)
@@ -83,6 +89,7 @@ fn events(path: &Path, mut take: impl FnMut(Entry)) {
             take(entry);
         }
     }
+    Ok(())
 }
 
 /// Gives the events of proxies the name that the roles of this machine know: `router_id` stands in a file
@@ -159,7 +166,7 @@ impl Tail {
             return Vec::new();
         };
         let whole: Vec<u8> = self.rest.drain(..=end).collect();
-        let entries = whole.split(|byte| *byte == b'\n').map(serde_json::from_slice::<Entry>);
+        let entries = whole.split(|byte| *byte == b'\n').filter_map(|line| Entry::parse(line).ok());
         let mut events: Vec<_> = entries.flatten().filter(|it| it.event().is_some()).collect();
         events.iter_mut().for_each(Entry::withhold);
         events

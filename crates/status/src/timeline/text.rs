@@ -15,6 +15,10 @@ impl Timeline {
     /// formats a time as `2026-11-21 12:17:54`.
     pub fn text(&self, local_time: &dyn Fn(Timestamp) -> String) -> String {
         let mut out = String::new();
+        for error in &self.errors {
+            fill(&mut out, 0, &format!("Events are missing from {error}."));
+            out.push('\n');
+        }
         for clock in &self.clocks {
             let way = if clock.ahead > 0.0 { "ahead of" } else { "behind" };
             let by = clock.ahead.abs();

@@ -213,3 +213,16 @@ fn a_replay_decides_the_same() {
         assert_eq!(again.iter().filter_map(transition).collect::<Vec<_>>(), real);
     }
 }
+
+/// Release 0.1.0 cannot read a router with IPVS among its `trackers`, and would drop its addresses after a downgrade.
+#[test]
+fn missing_ipvs_is_saved_apart_from_the_trackers() {
+    let mut lan = nodes(&[150], |_| {});
+    lan.nodes[0].config.needs[0].kind = vrrp::TrackKind::Ipvs;
+    boot_unfit(&mut lan, 0);
+    until(&mut lan, |lan| lan.holders(V) == [0]);
+    lan.crash_and_resume(0);
+    let saved = lan.nodes[0].engine.as_ref().unwrap().save(lan.id(0, V)).unwrap();
+    assert!(saved.trackers.iter().all(|it| it.0 != vrrp::TrackKind::Ipvs));
+    assert!(matches!(saved.needs[..], [(vrrp::TrackKind::Ipvs, _, Absent)]));
+}
