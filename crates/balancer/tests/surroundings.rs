@@ -126,10 +126,8 @@ fn a_reload_reads_the_files_of_ssl_again() {
 
 /// A script that exits with the status that a file names, and tells another file how it was called.
 fn script(scene: &Scene, name: &str, text: &str) -> String {
-    use std::os::unix::fs::PermissionsExt as _;
     let path = scene.path(name);
-    std::fs::write(&path, format!("#!/bin/sh\n{text}\n")).unwrap();
-    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o700)).unwrap();
+    testkit::write_script(&path, &format!("#!/bin/sh\n{text}\n"));
     path.display().to_string()
 }
 
@@ -137,7 +135,13 @@ fn script(scene: &Scene, name: &str, text: &str) -> String {
 fn a_script_checks_and_scripts_are_told() {
     let mut scene = Scene::new("");
     let (state, told) = (scene.path("state"), scene.path("told"));
-    std::fs::write(&state, "0").unwrap();
+    // Renamed into place: the check would take an empty file for status 0.
+    let draft = scene.path("draft");
+    let set_status = |status: &str| {
+        std::fs::write(&draft, status).unwrap();
+        std::fs::rename(&draft, &state).unwrap();
+    };
+    set_status("0");
     let check = script(&scene, "check", &format!("exit $(cat {})", state.display()));
     let tell = script(&scene, "tell", &format!("echo \"$@\" >> {}", told.display()));
     let user = if nix::unistd::geteuid().is_root() { "script_user root" } else { "" };
@@ -155,11 +159,11 @@ fn a_script_checks_and_scripts_are_told() {
     let stage = scene.start();
     let server = at("203.0.113.2:80");
     stage.await_table(VIP, &[(server, 10)]);
-    std::fs::write(&state, "7").unwrap();
+    set_status("7");
     stage.await_table(VIP, &[(server, 5)]);
-    std::fs::write(&state, "1").unwrap();
+    set_status("1");
     stage.await_table(VIP, &[]);
-    std::fs::write(&state, "0").unwrap();
+    set_status("0");
     stage.await_table(VIP, &[(server, 10)]);
     let lines = eventually("all scripts have run", || {
         let text = std::fs::read_to_string(&told).unwrap_or_default();

@@ -40,13 +40,10 @@ fn main() -> ExitCode {
         return be_the_role(Path::new(&directory));
     }
     let mut arguments = Arguments::from_args();
-    // One after the other, in this thread: each has a namespace for itself.
-    arguments.test_threads = Some(1);
-    if !arguments.list
-        && let Err(error) = enter_namespaces()
-    {
-        eprintln!("NOT TESTED: this machine permits no network namespaces: {error}");
-        return ExitCode::SUCCESS;
+    // The tests wait most of the time. Each moves its thread into a new namespace.
+    arguments.test_threads.get_or_insert(3);
+    if !arguments.list {
+        testkit::enter_network_namespace();
     }
     let tests: [(&str, fn()); _] = [
         ("it_becomes_master_and_stops", it_becomes_master_and_stops),
@@ -119,20 +116,6 @@ fn main() -> ExitCode {
         })
         .collect();
     libtest_mimic::run(&arguments, trials).exit_code()
-}
-
-fn enter_namespaces() -> nix::Result<()> {
-    if !nix::unistd::geteuid().is_root() {
-        let (uid, gid) = (nix::unistd::getuid(), nix::unistd::getgid());
-        unshare(CloneFlags::CLONE_NEWUSER)?;
-        let write = |file: &str, text: String| {
-            std::fs::write(format!("/proc/self/{file}"), text).expect("we own the namespace");
-        };
-        write("setgroups", "deny".to_owned());
-        write("uid_map", format!("0 {uid} 1"));
-        write("gid_map", format!("0 {gid} 1"));
-    }
-    unshare(CloneFlags::CLONE_NEWNET)
 }
 
 /// The other face of this program. The channel is its standard input.

@@ -1,8 +1,7 @@
 //! Real files, and what HAProxy 2.6.12 made of them: nothing crashes or hangs, and the verdict is the
 //! same or differs for a reason that docs/compatibility.md tells.
 //!
-//! The files are not part of the repository: `STANDFAST_CONFIGS` names their folder (default
-//! `../shared/configs`); without them the test says so and passes.
+//! The files are not part of the repository: `STANDFAST_CONFIGS` names their folder.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -69,21 +68,15 @@ const DIFFERENT: &[(&str, u8, &str)] = &[
 ];
 
 #[test]
+#[ignore = "needs STANDFAST_CONFIGS"]
 fn verdicts_agree_or_differ_for_a_reason() {
-    let folder = std::env::var_os("STANDFAST_CONFIGS").map_or_else(
-        || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/configs"),
-        PathBuf::from,
-    );
-    let Ok(table) = std::fs::read_to_string(folder.join("haproxy/verdicts.tsv")) else {
-        println!("no files in {}: nothing to compare", folder.display());
-        return;
-    };
+    let folder = testkit::corpus("haproxy");
+    let table = std::fs::read_to_string(folder.join("verdicts.tsv")).expect("verdicts.tsv");
     let mut wrong = Vec::new();
     for row in table.lines().skip(1) {
         let cells: Vec<&str> = row.split('\t').collect();
         let [file, raw, neutral, ended, class, alerts, ..] = cells[..] else { panic!("{row}") };
-        let mut text =
-            std::fs::read(folder.join("haproxy").join(file)).expect("a file of the table");
+        let mut text = std::fs::read(folder.join(file)).expect("a file of the table");
         text.push(b'\n');
         let machine = Machine(Memory::new().with(file, text));
         let loaded = load(&[PathBuf::from(file)], &Options::default(), &machine);

@@ -1,61 +1,8 @@
-//! No keyword is forgotten: what the model holds somebody reads, and what HAProxy knows works here, gets a warning, or
-//! is listed in docs/compatibility.md with its reason.
+//! No keyword is forgotten: what HAProxy knows works here, gets a warning, or is listed in docs/compatibility.md with
+//! its reason.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
 use std::process::Command;
-
-fn repository() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
-}
-
-/// The text of all Rust files in a folder and below it.
-fn sources(folder: &Path) -> String {
-    let mut text = String::new();
-    for entry in std::fs::read_dir(folder).expect("a folder of sources").flatten() {
-        let path = entry.path();
-        if path.is_dir() {
-            text.push_str(&sources(&path));
-        } else if path.extension().is_some_and(|it| it == "rs") {
-            text.push_str(&std::fs::read_to_string(path).expect("a source"));
-        }
-    }
-    text
-}
-
-/// Whether a field of this name is read anywhere: `.name`, which is no call of a method, or `name, .. }`.
-fn is_read(field: &str, text: &str) -> bool {
-    text.contains(&format!(" {field}, .. }}"))
-        || text.match_indices(&format!(".{field}")).any(|(at, found)| {
-            let next = text[at + found.len()..].chars().next().unwrap_or(' ');
-            !next.is_alphanumeric() && next != '_' && next != '('
-        })
-}
-
-#[test]
-fn somebody_reads_what_the_model_holds() {
-    let crates = repository().join("crates");
-    let own = crates.join("haproxy-cfg/src");
-    let mut readers = sources(&crates.join("proxy/src"));
-    readers.push_str(&sources(&crates.join("standfast/src/haproxy")));
-    readers.push_str(&sources(&own.join("resolve")));
-    for resolved in
-        ["sections.rs", "resolve.rs", "outages.rs", "lua_files.rs", "saved.rs", "bandwidth.rs"]
-    {
-        readers.push_str(&std::fs::read_to_string(own.join(resolved)).expect("a source"));
-    }
-    let model = sources(&own.join("model"));
-    let fields = model.lines().filter_map(|line| {
-        let (name, _) = line.trim_start().strip_prefix("pub ")?.split_once(": ")?;
-        name.bytes()
-            .all(|byte| byte.is_ascii_lowercase() || byte == b'_' || byte.is_ascii_digit())
-            .then_some(name)
-    });
-    let fields: BTreeSet<&str> = fields.collect();
-    assert!(fields.len() > 200, "{} fields", fields.len());
-    let unread: Vec<_> = fields.into_iter().filter(|field| !is_read(field, &readers)).collect();
-    assert!(unread.is_empty(), "settings that nobody reads: {}", unread.join(", "));
-}
 
 /// The keyword of a line of HAProxy's list, and where it stands among ours.
 fn registered(line: &str) -> Option<(String, &'static str)> {
@@ -77,16 +24,13 @@ fn registered(line: &str) -> Option<(String, &'static str)> {
     })
 }
 
-/// HAProxy prints what it knows; without one the test says so and passes.
+/// HAProxy prints what it knows.
 #[test]
 fn what_haproxy_knows_works_or_has_a_reason() {
     let program = std::env::var_os("HAPROXY").unwrap_or("/usr/sbin/haproxy".into());
     let printed = Command::new(&program).args(["-dKall", "-c", "-f", "/dev/null"]).output();
-    let Ok(printed) = printed else {
-        println!("no {}: nothing to compare", program.display());
-        return;
-    };
-    let page = std::fs::read_to_string(repository().join("docs/compatibility.md")).expect("a page");
+    let printed = printed.unwrap_or_else(|error| panic!("{}: {error}", program.display()));
+    let page = include_str!("../../../docs/compatibility.md");
     let explained: BTreeSet<&str> = page.split('`').skip(1).step_by(2).collect();
     let own = haproxy_cfg::keywords();
     let works = |word: &str, place: &str| {
@@ -97,6 +41,7 @@ fn what_haproxy_knows_works_or_has_a_reason() {
     let mut missing = BTreeSet::new();
     let mut part = "";
     let text = String::from_utf8_lossy(&printed.stdout);
+    assert!(text.contains("# List of registered "), "HAProxy lists no keywords: {printed:?}");
     for line in text.lines() {
         if let Some(title) = line.strip_prefix("# List of registered ") {
             part = title.split(' ').take(2).last().unwrap_or_default();

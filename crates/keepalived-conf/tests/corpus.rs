@@ -1,12 +1,11 @@
 //! Configurations from the wild: nothing panics, and our `-t` agrees with Keepalived's, or the
 //! difference is listed here with its reason.
 //!
-//! The files are third-party data beside the repository (`STANDFAST_CONFIGS` or
-//! `../shared/configs`); without them the test says so and passes.
+//! The files are third-party data outside the repository: `STANDFAST_CONFIGS` names their folder.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use findings::render;
 use keepalived_conf::checks::{Environment, Interface, Script, ScriptFinding, ScriptProblem};
@@ -14,19 +13,6 @@ use keepalived_conf::files::PlainFiles;
 use keepalived_conf::lower::{BuiltinNames, lower};
 use keepalived_conf::model::{Command, Global};
 use keepalived_conf::{Options, checks, diagnostic::Diagnostic, load, verdict};
-
-fn folder() -> Option<PathBuf> {
-    let folder = std::env::var_os("STANDFAST_CONFIGS").map_or_else(
-        || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/configs"),
-        PathBuf::from,
-    );
-    let folder = folder.join("keepalived");
-    if folder.is_dir() {
-        return Some(folder);
-    }
-    println!("skipped: {} is not there; set STANDFAST_CONFIGS", folder.display());
-    None
-}
 
 /// The machine that the verdicts were taken on: every interface exists, and of scripts and users
 /// either all or none.
@@ -154,8 +140,9 @@ const VOID: &str =
     "the scripts of an instance without an interface are not examined: it cannot run";
 
 #[test]
+#[ignore = "needs STANDFAST_CONFIGS"]
 fn verdicts_agree_or_differ_for_a_reason() {
-    let Some(folder) = folder() else { return };
+    let folder = testkit::corpus("keepalived");
     let explained: BTreeMap<&str, (Option<u8>, Option<u8>)> =
         DIFFERENT.iter().map(|(file, raw, present, _)| (*file, (*raw, *present))).collect();
     let mut wrong = Vec::new();

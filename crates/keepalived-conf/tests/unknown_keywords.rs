@@ -1,29 +1,15 @@
 //! Configurations from the wild: the keywords that Keepalived does not know are those that we do
 //! not know.
 //!
-//! The files are third-party data beside the repository (`STANDFAST_CONFIGS` or
-//! `../shared/configs`); without them the test says so and passes.
+//! The files are third-party data outside the repository: `STANDFAST_CONFIGS` names their folder.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use keepalived_conf::diagnostic::{Code, Language};
 use keepalived_conf::files::PlainFiles;
 use keepalived_conf::lower::{BuiltinNames, lower};
 use keepalived_conf::{Options, load};
-
-fn folder() -> Option<PathBuf> {
-    let folder = std::env::var_os("STANDFAST_CONFIGS").map_or_else(
-        || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/configs"),
-        PathBuf::from,
-    );
-    let folder = folder.join("keepalived");
-    if folder.is_dir() {
-        return Some(folder);
-    }
-    println!("skipped: {} is not there; set STANDFAST_CONFIGS", folder.display());
-    None
-}
 
 /// Line and word of each `(Line N) Unknown keyword 'x'`.
 fn theirs(messages: &str) -> BTreeSet<(u32, String)> {
@@ -62,8 +48,9 @@ fn derailed(messages: &str) -> bool {
 }
 
 #[test]
+#[ignore = "needs STANDFAST_CONFIGS"]
 fn the_same_words_are_unknown() {
-    let Some(folder) = folder() else { return };
+    let folder = testkit::corpus("keepalived");
     let table = std::fs::read_to_string(folder.join("verdicts.tsv")).expect("verdicts.tsv");
     let (mut compared, mut words, mut wrong) = (0, 0, Vec::new());
     for line in table.lines().skip(1) {

@@ -1,6 +1,6 @@
 //! IPVS of the real kernel; `ipvsadm` is the second opinion. Each test has a network namespace for
-//! itself. Where the kernel has no IPVS nothing is tested, and that is printed: `make balancing` runs
-//! this program in a virtual machine then (tools/vm).
+//! itself. It needs root and a kernel with IPVS: `make balancing` runs it in a virtual machine
+//! (tools/vm) if this one has none.
 
 mod ipvs_support;
 
@@ -34,8 +34,8 @@ fn main() -> ExitCode {
     if !arguments.list
         && let Err(reason) = possible()
     {
-        eprintln!("NOT TESTED: {reason}");
-        return ExitCode::SUCCESS;
+        eprintln!("ipvs_kernel: {reason}");
+        return ExitCode::FAILURE;
     }
     let tests: [(&str, fn()); 15] = [
         ("every_scheduler_is_set_and_changed", every_scheduler_is_set_and_changed),
@@ -150,10 +150,7 @@ fn every_scheduler_is_set_and_changed() {
     let twos = Service::new("twos");
     match &kernel.apply(&[Request::SetService(web, twos.clone())])[0] {
         Ok(()) => assert_eq!(kernel.services().unwrap()[0].service, twos),
-        Err(error) => {
-            assert_eq!(error.errno(), Some(Errno::ENOENT));
-            println!("NOT TESTED: this kernel has no scheduler twos");
-        }
+        Err(error) => assert_eq!(error.errno(), Some(Errno::ENOENT)),
     }
     // None at all, too.
     done(&mut kernel, &[Request::SetService(web, Service::new(""))]);

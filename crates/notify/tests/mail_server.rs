@@ -4,7 +4,7 @@
 mod support;
 
 use std::fs::{self, Permissions};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -29,17 +29,13 @@ struct Exim {
 }
 
 impl Exim {
-    /// `None`, with a word on the terminal, where it cannot be.
+    /// `None` if the test is skipped: a private Exim needs root.
     fn start() -> Option<Self> {
-        if !nix::unistd::geteuid().is_root() {
-            eprintln!("NOT TESTED: a private Exim wants root");
+        if !testkit::has_root() {
             return None;
         }
-        let user = nix::unistd::User::from_name("Debian-exim").ok().flatten();
-        let (Some(user), true) = (user, Path::new(PROGRAM).exists()) else {
-            eprintln!("NOT TESTED: no Exim here: tools/deps test");
-            return None;
-        };
+        assert!(Path::new(PROGRAM).exists(), "{PROGRAM} is missing: `tools/deps test` installs it");
+        let user = nix::unistd::User::from_name("Debian-exim").unwrap().expect("Exim's user");
         let dir = tempfile::tempdir().unwrap();
         fs::set_permissions(dir.path(), Permissions::from_mode(0o755)).unwrap();
         for name in ["spool", "log", "mail"] {
@@ -48,8 +44,11 @@ impl Exim {
             chown(&path, Some(user.uid.as_raw()), Some(user.gid.as_raw())).unwrap();
         }
         certificates(dir.path());
-        let (port, tls_port) = (free_port(), free_port());
-        fs::write(dir.path().join("conf"), configuration(dir.path(), port, tls_port)).unwrap();
+        let (port, tls_port) = (testkit::reserve_port(), testkit::reserve_port());
+        let conf = dir.path().join("conf");
+        fs::write(&conf, configuration(dir.path(), port, tls_port)).unwrap();
+        // Exim refuses a file that others can write, whatever the umask is.
+        fs::set_permissions(conf, Permissions::from_mode(0o644)).unwrap();
         let mut exim = Self { dir, port, tls_port, daemon: None };
         exim.run();
         Some(exim)
@@ -137,10 +136,6 @@ impl Drop for Exim {
             let _ = nix::sys::signal::kill(process, nix::sys::signal::Signal::SIGKILL);
         }
     }
-}
-
-fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
 }
 
 /// An authority, and a certificate for this host that it has signed.

@@ -2,14 +2,13 @@
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream, UdpSocket};
-use std::process::Command;
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use keepalived_conf::model::global::Global;
 use keepalived_conf::model::webhook::{Url, Webhooks as Settings};
 use nix::mount::{MsFlags, mount};
-use nix::sched::{CloneFlags, unshare};
+use nix::sched::CloneFlags;
 use standfast_notify::mail::{Mail, MailConfig, Mailer};
 use standfast_notify::webhook::{Post, WebhookConfig, Webhooks};
 
@@ -17,16 +16,9 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Runs a test on the machine `lb1` with this resolv.conf. The name server 127.0.0.1 answers, 127.0.0.2 is silent.
 fn with_resolver(settings: &'static str, test: fn()) {
-    // The namespaces are the thread's, and those of the threads that it starts.
-    let thread = std::thread::spawn(move || {
-        let kinds = CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWUTS;
-        if let Err(error) = unshare(kinds) {
-            eprintln!("skipped: no namespaces to be had ({error})");
-            return;
-        }
-        assert!(Command::new("ip").args(["link", "set", "lo", "up"]).status().unwrap().success());
+    let kinds = CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWUTS;
+    testkit::in_namespaces(kinds, || {
         let none = None::<&str>;
-        mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none).unwrap();
         mount(Some("tmpfs"), "/etc", Some("tmpfs"), MsFlags::empty(), none).unwrap();
         std::fs::write("/etc/resolv.conf", settings).unwrap();
         nix::unistd::sethostname("lb1").unwrap();
@@ -35,7 +27,6 @@ fn with_resolver(settings: &'static str, test: fn()) {
         std::thread::spawn(move || serve_names(&socket));
         test();
     });
-    thread.join().unwrap();
 }
 
 /// Every name has the address 127.0.0.1; those that begin with `two.` also have 127.0.0.3.

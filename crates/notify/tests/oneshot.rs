@@ -27,9 +27,10 @@ fn its_time_is_limited() {
     let out = dir.path().join("pid");
     let command = shell(r#"echo $$ > "$1"; exec sleep 1000"#, [out.to_str().unwrap()]);
     let begun = Instant::now();
-    assert_eq!(oneshot::run(&command, Duration::from_millis(300)), Outcome::TimedOut);
-    assert!(begun.elapsed() >= Duration::from_millis(300));
-    assert!(begun.elapsed() < Duration::from_secs(5));
+    // Long enough for the shell to write its id on a busy machine.
+    let limit = Duration::from_secs(2);
+    assert_eq!(oneshot::run(&command, limit), Outcome::TimedOut);
+    assert!((limit..PATIENCE).contains(&begun.elapsed()));
     let pid: u32 = read(&out).trim().parse().unwrap();
     await_true("it is gone", || !is_alive(pid));
 }

@@ -159,10 +159,8 @@ fn a_restart_delivers_what_was_left_to_each_server() {
     let directory = tempfile::tempdir().unwrap();
     let state = directory.path().join("state");
     let good = Server::start(&[OK]);
-    // Its port is taken, and nobody answers.
-    let closed = TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = closed.local_addr().unwrap().port();
-    drop(closed);
+    // Nothing listens there yet.
+    let port = testkit::reserve_port();
     let bad = Url::parse(&format!("http://127.0.0.1:{port}/")).unwrap();
     let both = config(&[good.url(), bad]);
     let (webhooks, _) = start(both.clone(), &state, 0);

@@ -11,6 +11,9 @@ use socket2::{Domain, Socket, Type};
 use standfast_proxy::listen;
 use standfast_proxy::run::{self, Cause, Proxy};
 
+/// The bound of every wait.
+const PATIENCE: Duration = Duration::from_secs(30);
+
 /// Answers each datagram with its own name and the datagram's length, in two datagrams. Returns its port.
 fn server(name: &'static str) -> u16 {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
@@ -28,7 +31,8 @@ fn server(name: &'static str) -> u16 {
 
 /// Begins to serve; returns the port too.
 fn proxy() -> (Proxy, u16) {
-    proxy_for(server("a"), server("b"), "300ms")
+    // Sessions must outlast the pauses of a busy machine.
+    proxy_for(server("a"), server("b"), "2s")
 }
 
 /// Likewise, for the servers with these ports, and sessions that end after so much silence.
@@ -38,9 +42,7 @@ fn proxy_for(a: u16, b: u16, silence: &str) -> (Proxy, u16) {
 
 /// Likewise, with more lines in its section.
 fn proxy_with(a: u16, b: u16, silence: &str, lines: &str) -> (Proxy, u16) {
-    let free = UdpSocket::bind("127.0.0.1:0").expect("a port");
-    let port = free.local_addr().expect("an address").port();
-    drop(free);
+    let port = testkit::reserve_port();
     let text = format!(
         "defaults\n timeout connect 1s\n timeout client {silence}\n timeout server {silence}\n timeout tunnel 1h\n\
          listen dns\n mode udp\n bind 0.0.0.0:{port}\n tcp-request connection reject if {{ src 127.0.0.9 }}\n \
@@ -59,7 +61,7 @@ fn proxy_with(a: u16, b: u16, silence: &str, lines: &str) -> (Proxy, u16) {
 fn client(own: &str, port: u16) -> UdpSocket {
     let socket = UdpSocket::bind((own, 0)).expect("a port");
     socket.connect(("127.0.0.2", port)).expect("an address");
-    socket.set_read_timeout(Some(Duration::from_secs(5))).expect("a time-out");
+    socket.set_read_timeout(Some(PATIENCE)).expect("a time-out");
     socket
 }
 
@@ -97,7 +99,7 @@ fn a_client_stays_with_its_server_until_it_falls_silent() {
     let dns = &proxy.world().proxies[0];
     let began = Instant::now();
     while dns.front.sessions.load(Ordering::Relaxed) > 0 {
-        assert!(began.elapsed() < Duration::from_secs(10), "sessions do not end");
+        assert!(began.elapsed() < PATIENCE, "sessions do not end");
         std::thread::sleep(Duration::from_millis(5));
     }
     assert_eq!(dns.front.client_aborts.load(Ordering::Relaxed), 0, "silence is no error");
@@ -114,7 +116,7 @@ fn a_session_outlives_the_socket_that_listens() {
     let began = Instant::now();
     // As long as somebody listens on all addresses, this one is taken.
     while let Err(error) = UdpSocket::bind(("127.0.0.3", port)) {
-        assert!(began.elapsed() < Duration::from_secs(5), "{error}");
+        assert!(began.elapsed() < PATIENCE, "{error}");
         std::thread::sleep(Duration::from_millis(5));
     }
     // The next process listens on the same address.
@@ -123,21 +125,19 @@ fn a_session_outlives_the_socket_that_listens() {
     let address = std::net::SocketAddr::from(([127, 0, 0, 2], port));
     next.bind(&address.into()).expect("the address is shared");
     let next = UdpSocket::from(next);
-    next.set_read_timeout(Some(Duration::from_secs(5))).expect("a time-out");
+    next.set_read_timeout(Some(PATIENCE)).expect("a time-out");
     assert_eq!(ask(&old, 7), (server, "7".to_owned()));
     other.send(b"new").expect("sent");
     assert_eq!(next.recv(&mut [0; 100]).expect("a new client"), 3);
     while !proxy.is_idle() {
-        assert!(began.elapsed() < Duration::from_secs(10), "sessions do not end");
+        assert!(began.elapsed() < PATIENCE, "sessions do not end");
         std::thread::sleep(Duration::from_millis(5));
     }
 }
 
 #[test]
 fn a_client_that_goes_on_follows_a_reload_to_another_server() {
-    let free = UdpSocket::bind("127.0.0.1:0").expect("a port");
-    let port = free.local_addr().expect("an address").port();
-    drop(free);
+    let port = testkit::reserve_port();
     let (a, b) = (server("a"), server("b"));
     let load = |servers: &str| {
         let text = format!(
@@ -164,7 +164,7 @@ fn a_client_that_goes_on_follows_a_reload_to_another_server() {
         proxy.reload(load(&servers), listeners.clone(), None, Cause::Reload).expect("a reload");
         let (began, mut heard) = (Instant::now(), [0]);
         while heard != [name] {
-            assert!(began.elapsed() < Duration::from_secs(20), "it stays after: {servers}");
+            assert!(began.elapsed() < PATIENCE, "it stays after: {servers}");
             client.send(b"x").expect("sent");
             while heard != [name] && client.recv(&mut heard).is_ok() {}
         }
@@ -174,7 +174,7 @@ fn a_client_that_goes_on_follows_a_reload_to_another_server() {
     proxy.reload(load(&ban), listeners.clone(), None, Cause::Reload).expect("a reload");
     let began = Instant::now();
     while proxy.world().proxies[0].back.sessions.load(Ordering::Relaxed) > 0 {
-        assert!(began.elapsed() < Duration::from_secs(20), "it is still served");
+        assert!(began.elapsed() < PATIENCE, "it is still served");
         client.send(b"x").expect("sent");
         std::thread::sleep(Duration::from_millis(5));
     }
@@ -183,7 +183,7 @@ fn a_client_that_goes_on_follows_a_reload_to_another_server() {
 #[test]
 fn a_client_that_gets_no_answer_leaves_a_process_that_stops() {
     let mute = UdpSocket::bind("127.0.0.1:0").expect("a port");
-    mute.set_read_timeout(Some(Duration::from_secs(5))).expect("a time-out");
+    mute.set_read_timeout(Some(PATIENCE)).expect("a time-out");
     let at = mute.local_addr().expect("an address").port();
     let (proxy, port) = proxy_for(at, at, "300ms");
     let client = client("127.0.0.1", port);
@@ -192,7 +192,7 @@ fn a_client_that_gets_no_answer_leaves_a_process_that_stops() {
     proxy.soft_stop();
     let began = Instant::now();
     while !proxy.is_idle() {
-        assert!(began.elapsed() < Duration::from_secs(10), "it stays");
+        assert!(began.elapsed() < PATIENCE, "it stays");
         // In the end nobody listens.
         let _ = client.send(b"x");
         std::thread::sleep(Duration::from_millis(5));
@@ -208,7 +208,7 @@ fn the_journal_hears_of_clients_that_are_too_many() {
     proxy.world().proxies[0].maxconn.store(1, Ordering::Relaxed);
     let began = Instant::now();
     while !told.try_iter().any(|record| record.contains("maxconn-reached")) {
-        assert!(began.elapsed() < Duration::from_secs(10), "nobody is told");
+        assert!(began.elapsed() < PATIENCE, "nobody is told");
         client("127.0.0.1", port).send(b"x").expect("sent");
         std::thread::sleep(Duration::from_millis(5));
     }
@@ -261,9 +261,7 @@ fn a_reload_does_not_count_a_session_again() {
 
 /// Two clients have filled their limits, and a reload from one rule to the other bans 127.0.0.9.
 fn reload_bans_one(old: &str, new: &str) {
-    let free = UdpSocket::bind("127.0.0.1:0").expect("a port");
-    let port = free.local_addr().expect("an address").port();
-    drop(free);
+    let port = testkit::reserve_port();
     let at = server("a");
     let load = |ban: &str, list: &str| {
         let text = format!(
@@ -293,7 +291,7 @@ fn reload_bans_one(old: &str, new: &str) {
     proxy.reload(load(new, "127.0.0.9\n"), listeners, None, Cause::Reload).expect("a reload");
     let began = Instant::now();
     while proxy.world().proxies[0].back.sessions.load(Ordering::Relaxed) > 1 {
-        assert!(began.elapsed() < Duration::from_secs(20), "both are still served");
+        assert!(began.elapsed() < PATIENCE, "both are still served");
         banned.send(b"x").expect("sent");
         std::thread::sleep(Duration::from_millis(5));
     }
@@ -315,7 +313,7 @@ fn the_next_datagram_after_a_closed_port_goes_to_another_server() {
     let (began, world) = (Instant::now(), proxy.world());
     let (front, back) = (&world.proxies[0].front, &world.proxies[0].back);
     while back.connects.load(Ordering::Relaxed) == 0 || front.sessions.load(Ordering::Relaxed) > 0 {
-        assert!(began.elapsed() < Duration::from_secs(10), "the session stays");
+        assert!(began.elapsed() < PATIENCE, "the session stays");
         std::thread::sleep(Duration::from_millis(5));
     }
     assert_eq!(ask(&client, 1).0, "b");

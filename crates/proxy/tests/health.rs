@@ -50,7 +50,7 @@ fn serve(
     all: &Mutex<Vec<Vec<u8>>>,
     number: usize,
 ) {
-    stream.set_read_timeout(Some(Duration::from_secs(5))).expect("a time-out");
+    stream.set_read_timeout(Some(Duration::from_secs(30))).expect("a time-out");
     let listen = |stream: &mut TcpStream| {
         let mut buffer = [0; 4096];
         let length = stream.read(&mut buffer).unwrap_or(0);
@@ -101,7 +101,7 @@ impl Stage {
 
     /// Waits for a line with this text, and returns it from there on, without times.
     fn line(&mut self, wanted: &str) -> String {
-        let until = Instant::now() + Duration::from_secs(10);
+        let until = Instant::now() + Duration::from_secs(30);
         loop {
             if let Some(line) = self.lines.iter().find_map(|line| Some(&line[line.find(wanted)?..]))
             {
@@ -166,6 +166,7 @@ macro_rules! case {
 
 fn run(cases: &[Case]) {
     let servers: Vec<_> = cases.iter().map(|it| Server::start(it.greet, it.script)).collect();
+    // The interval is also the timeout of a check, which a busy machine must not reach.
     let backends: String = cases
         .iter()
         .zip(&servers)
@@ -173,7 +174,7 @@ fn run(cases: &[Case]) {
             let lines = it.lines.replace(';', "\n ");
             let port = server.port;
             format!(
-                "backend {}\n {lines}\n server s1 127.0.0.1:{port} check inter 300 {}\n",
+                "backend {}\n {lines}\n server s1 127.0.0.1:{port} check inter 2s {}\n",
                 it.name, it.words
             )
         })
@@ -396,7 +397,7 @@ fn a_server_goes_down_and_comes_back() {
     let port = server.port;
     let mut stage = Stage::start(&format!(
         "backend be\n no option log-health-checks\n option httpchk\n timeout check 5s\n \
-         server s1 127.0.0.1:{port} check inter 50 rise 2 fall 2\n \
+         server s1 127.0.0.1:{port} check inter 300 rise 2 fall 2\n \
          server s2 127.0.0.1:1 backup\nbackend other\n server t 127.0.0.1:1 track be/s1\n"
     ));
     assert_eq!(
@@ -430,7 +431,7 @@ fn an_agent_is_obeyed() {
     let port = agent.port;
     let mut stage = Stage::start(&format!(
         "backend be\n no option log-health-checks\n \
-         server s1 127.0.0.1:1 weight 10 agent-check agent-port {port} agent-inter 50 agent-send hi\\n\n"
+         server s1 127.0.0.1:1 weight 10 agent-check agent-port {port} agent-inter 1s agent-send hi\\n\n"
     ));
     stage.line("Server be/s1 enters drain state. 0 active");
     stage.line("Server be/s1 is UP (leaving forced drain).");

@@ -15,8 +15,7 @@ const PATIENCE: Duration = Duration::from_secs(40);
 
 /// Logs the path of each request to `target`, for which `sections` may be needed. Returns its port too.
 fn proxy(sections: &str, target: &str) -> (Proxy, u16) {
-    let free = TcpListener::bind("127.0.0.1:0").and_then(|it| it.local_addr());
-    let port = free.expect("a port").port();
+    let port = testkit::reserve_port();
     let text = format!(
         "{sections}frontend f\n mode http\n timeout client 5s\n bind 127.0.0.1:{port}\n \
          log {target} format raw local0 info info\n log-format %HP\n http-request return status 200\n"

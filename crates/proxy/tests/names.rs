@@ -370,14 +370,12 @@ fn only_the_accepted_family_is_asked_for() {
 
 #[test]
 fn ipv6_is_not_asked_for_automatically_without_a_route() {
-    if UdpSocket::bind("[::]:0").and_then(|it| it.connect("[2001::]:53")).is_ok() {
-        println!("this machine has a route: nothing to see");
-        return;
-    }
-    for line in ["dns-accept-family auto", "setenv STANDFAST_HAPROXY_VERSION 3.3"] {
-        let stage = Stage::start(&format!(" server s dual.example:80\nglobal\n {line}\n"));
-        stage.expect(&["203.0.113.1:80"]);
-    }
+    testkit::in_namespaces(testkit::CloneFlags::CLONE_NEWNET, || {
+        for line in ["dns-accept-family auto", "setenv STANDFAST_HAPROXY_VERSION 3.3"] {
+            let stage = Stage::start(&format!(" server s dual.example:80\nglobal\n {line}\n"));
+            stage.expect(&["203.0.113.1:80"]);
+        }
+    });
 }
 
 #[test]

@@ -42,7 +42,9 @@ fn who_is_let_in_without_a_certificate_by_the_old_bind_line_does_not_stay() {
     let next = Arc::new(World::new(new.into(), Arc::clone(&before.process), Some(&before), 2));
     before.process.put_in_force(&next);
 
-    let answer = output(&format!("curl -ski -m 20 --abstract-unix-socket {name} https://a/"));
+    let answer = output(&format!(
+        "curl -q --noproxy '*' -ski -m 20 --abstract-unix-socket {name} https://a/"
+    ));
     assert!(answer.contains("connection: close"), "{answer}");
 }
 
@@ -52,7 +54,7 @@ const SCRIPT: &str =
     "core.register_fetches('mapped', function(txn) return txn.c:map('a', '/none', 'done') end)";
 
 fn free_address() -> SocketAddr {
-    TcpListener::bind("127.0.0.1:0").and_then(|it| it.local_addr()).expect("a port")
+    SocketAddr::from(([127, 0, 0, 1], testkit::reserve_port()))
 }
 
 /// Says this and hears an answer that ends so.

@@ -1,7 +1,7 @@
 //! How a proxy stops while clients come.
 
 use std::io::{Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -11,9 +11,7 @@ use standfast_proxy::run::{self, Proxy};
 
 /// A proxy with one thread that answers everything itself, once it listens at this port.
 fn proxy(global: &str) -> (Proxy, u16) {
-    let free = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let port = free.local_addr().expect("an address").port();
-    drop(free);
+    let port = testkit::reserve_port();
     let text = format!(
         "global\n nbthread 1\n {global}\ndefaults\n mode http\n timeout client 1m\nfrontend f\n bind 127.0.0.1:{port}\n \
          http-request return status 200\n"

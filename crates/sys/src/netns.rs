@@ -120,9 +120,9 @@ mod tests {
     fn a_thread_comes_back_from_another_namespace() {
         let here = || std::fs::read_link("/proc/thread-self/ns/net").unwrap();
         let before = here();
-        match within(Some("/proc/self/ns/net"), || Ok(here())) {
-            Ok(there) => assert_eq!(there, before),
-            Err(error) => assert_eq!(error.kind(), io::ErrorKind::PermissionDenied),
+        let there = within(Some("/proc/self/ns/net"), || Ok(here()));
+        if let Some(there) = testkit::privileged("root", there) {
+            assert_eq!(there, before);
         }
         assert_eq!(here(), before);
         assert_eq!(within(None, || Ok(here())).unwrap(), before);
@@ -132,11 +132,8 @@ mod tests {
 
     #[test]
     fn a_namespace_can_be_entered_by_path() {
-        std::thread::spawn(|| match enter("/proc/self/ns/net") {
-            Ok(()) => {}
-            Err(error) => assert_eq!(error.kind(), io::ErrorKind::PermissionDenied),
-        })
-        .join()
-        .unwrap();
+        if testkit::has_root() {
+            std::thread::spawn(|| enter("/proc/self/ns/net").unwrap()).join().unwrap();
+        }
     }
 }

@@ -334,8 +334,7 @@ mod tests {
         let (_directory, path) = directory();
         let give_away = || std::os::unix::fs::chown(&path, Some(4711), None);
         std::fs::write(&path, "99999999\n").unwrap();
-        if give_away().is_err() {
-            // Only root can.
+        if testkit::privileged("root", give_away()).is_none() {
             return;
         }
         let _file = PidFile::create(&path, 5).unwrap();

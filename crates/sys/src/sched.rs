@@ -174,12 +174,11 @@ mod tests {
 
     #[test]
     fn a_thread_becomes_realtime_alone() {
-        in_thread(|| match set_realtime(1) {
-            Ok(()) => {
+        in_thread(|| {
+            if testkit::privileged("real-time priorities", set_realtime(1)).is_some() {
                 assert_eq!(realtime(), Some(1));
                 in_thread(|| assert_eq!(realtime(), None));
             }
-            Err(error) => assert_eq!(error.kind(), io::ErrorKind::PermissionDenied),
         });
         assert_eq!(realtime(), None);
         for wrong in [0, 100] {
@@ -215,10 +214,11 @@ mod tests {
         in_thread(|| {
             // SAFETY: no pointers.
             let nice = || unsafe { libc::getpriority(libc::PRIO_PROCESS, 0) };
-            let before = nice();
-            set_nice(19).unwrap();
-            assert_eq!(nice(), 19);
-            assert!(before < 19);
+            // From the niceness of the caller, which may be the highest already.
+            for value in nice()..=19 {
+                set_nice(value.try_into().unwrap()).unwrap();
+                assert_eq!(nice(), value);
+            }
         });
     }
 }

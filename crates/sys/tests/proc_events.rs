@@ -4,7 +4,6 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use nix::poll::{PollFd, PollFlags, poll};
-use nix::sched::{CloneFlags, unshare};
 use standfast_sys as sys;
 use std::os::fd::AsFd as _;
 use sys::proc_events::{ProcEvents, ProcessEvent};
@@ -29,15 +28,8 @@ fn until_end_of(events: &mut ProcEvents, pid: u32) -> Vec<ProcessEvent> {
 
 #[test]
 fn a_process_is_followed_from_its_start_to_its_end() {
-    let mut events = match ProcEvents::open(Some((1 << 20, true))) {
-        Ok(events) => events,
-        Err(error) => {
-            let refused = [io::ErrorKind::Unsupported, io::ErrorKind::PermissionDenied];
-            assert!(refused.contains(&error.kind()), "{error}");
-            eprintln!("NOT TESTED: the kernel gives no process events here: {error}");
-            return;
-        }
-    };
+    let events = ProcEvents::open(Some((1 << 20, true)));
+    let Some(mut events) = testkit::privileged("process events", events) else { return };
     let mut child = Command::new("/bin/sh")
         .args(["-c", "printf renamed > /proc/self/comm; exit 0"])
         .spawn()
@@ -54,17 +46,10 @@ fn a_process_is_followed_from_its_start_to_its_end() {
 
 #[test]
 fn another_network_namespace_refuses_at_once() {
-    // A namespace of this thread alone.
-    std::thread::spawn(|| {
-        if let Err(error) = unshare(CloneFlags::CLONE_NEWNET) {
-            eprintln!("NOT TESTED: no network namespaces here: {error}");
-            return;
-        }
+    testkit::in_namespaces(testkit::CloneFlags::CLONE_NEWNET, || {
         let start = Instant::now();
         let error = ProcEvents::open(None).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::Unsupported);
         assert!(start.elapsed() < Duration::from_secs(5));
-    })
-    .join()
-    .unwrap();
+    });
 }

@@ -3,7 +3,6 @@
 use std::fs::File;
 use std::io::Read as _;
 use std::os::fd::{AsRawFd as _, OwnedFd};
-use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 use std::thread;
@@ -69,7 +68,7 @@ fn the_result_can_be_waited_for_by_descriptor() {
 
 #[test]
 fn arguments_and_environment_arrive() {
-    let command = shell("echo \"$0|$1|$2|${HOME+set}\"").args(["name", "a b", ""]);
+    let command = shell("echo \"$0|$1|$2|${PATH+set}\"").args(["name", "a b", ""]);
     assert_eq!(output(command), "name|a b||set\n");
     let command = shell("echo \"${HOME-none}|${PATH+set}\"").env_remove("HOME");
     assert_eq!(output(command), "none|set\n");
@@ -127,13 +126,8 @@ fn what_cannot_be_executed_says_so() {
 fn a_file_without_interpreter_line_needs_the_shell() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("script");
-    std::fs::write(&path, "echo \"got $1\"\n").unwrap();
-    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
-    let error = (0..10_000)
-        .map(|_| Command::new(&path).spawn().unwrap_err())
-        // A process that another test has just made may hold the file open for writing still.
-        .find(|error| error.source.raw_os_error() != Some(26))
-        .unwrap();
+    testkit::write_script(&path, "echo \"got $1\"\n");
+    let error = Command::new(&path).spawn().unwrap_err();
     assert_eq!((error.step, error.source.raw_os_error()), (Step::Execute, Some(8)));
     assert_eq!(output(Command::new(&path).args(["it"]).shell_fallback()), "got it\n");
 }
@@ -148,8 +142,7 @@ const HOLDER: &str = "$| = 1; $SIG{IO} = 'IGNORE'; open(my $file, '<', $ARGV[0])
 fn a_file_that_does_not_answer_holds_up_only_its_own_process() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("script");
-    std::fs::write(&path, "#!/bin/sh\nexit 7\n").unwrap();
-    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
+    testkit::write_script(&path, "#!/bin/sh\nexit 7\n");
     let (mut reader, writer) = pipe();
     let mut holder = Command::new("/usr/bin/perl")
         .args(["-e", HOLDER, path.to_str().unwrap()])

@@ -26,11 +26,8 @@ fn main() -> ExitCode {
     let mut arguments = Arguments::from_args();
     // One after the other, in this thread: each has a namespace for itself.
     arguments.test_threads = Some(1);
-    if !arguments.list
-        && let Err(error) = enter_namespaces()
-    {
-        eprintln!("NOT TESTED: this machine permits no network namespaces: {error}");
-        return ExitCode::SUCCESS;
+    if !arguments.list {
+        testkit::enter_network_namespace();
     }
     let tests: [(&str, fn()); 16] = [
         ("v4_multicast_reaches_members_only", v4_multicast_reaches_members_only),
@@ -81,20 +78,6 @@ fn a_driver_tells_of_its_link() {
         std::thread::sleep(Duration::from_millis(5));
     }
     assert_eq!(has_link("nowhere", None).unwrap_err().raw_os_error(), Some(libc::ENODEV));
-}
-
-fn enter_namespaces() -> nix::Result<()> {
-    if !nix::unistd::geteuid().is_root() {
-        let (uid, gid) = (nix::unistd::getuid(), nix::unistd::getgid());
-        unshare(CloneFlags::CLONE_NEWUSER)?;
-        let write = |file: &str, text: String| {
-            std::fs::write(format!("/proc/self/{file}"), text).expect("we own the namespace");
-        };
-        write("setgroups", "deny".to_owned());
-        write("uid_map", format!("0 {uid} 1"));
-        write("gid_map", format!("0 {gid} 1"));
-    }
-    unshare(CloneFlags::CLONE_NEWNET)
 }
 
 fn ip(arguments: &str) {

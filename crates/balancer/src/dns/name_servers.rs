@@ -167,8 +167,6 @@ mod tests {
     use std::net::{SocketAddrV6, UdpSocket};
     use std::process::Command;
 
-    use nix::sched::{CloneFlags, unshare};
-
     use super::*;
 
     #[test]
@@ -180,16 +178,10 @@ mod tests {
 
     #[test]
     fn a_link_local_name_server_is_asked_on_its_interface() {
-        // The namespace is the thread's, and that of the threads that it starts.
-        let thread = std::thread::spawn(|| {
-            if let Err(error) = unshare(CloneFlags::CLONE_NEWNET) {
-                eprintln!("skipped: no namespaces to be had ({error})");
-                return;
-            }
+        testkit::in_namespaces(testkit::CloneFlags::CLONE_NEWNET, || {
             let ip = |words: &str| {
                 assert!(Command::new("ip").args(words.split(' ')).status().unwrap().success());
             };
-            ip("link set lo up");
             ip("link add eth1 type veth peer name br-lan");
             for name in ["eth1", "br-lan"] {
                 ip(&format!("link set {name} up"));
@@ -218,7 +210,6 @@ mod tests {
                 assert!(is_denied, "{name}: {answer:?}");
             }
         });
-        thread.join().unwrap();
     }
 
     #[tokio::test]

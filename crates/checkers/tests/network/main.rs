@@ -20,6 +20,7 @@ use checkers::{Change, CheckId, CheckSpec, Checkers, Environment, Event, Start};
 use keepalived_conf::model::checker::{Checker, CheckerKind, Timing};
 use libtest_mimic::{Arguments, Trial};
 use nix::sched::{CloneFlags, unshare};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use standfast_checkers as checkers;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::task::LocalSet;
@@ -32,12 +33,12 @@ fn main() -> ExitCode {
     let mut arguments = Arguments::from_args();
     // One after the other, in this thread: each has a namespace for itself.
     arguments.test_threads = Some(1);
-    if !arguments.list
-        && let Err(error) = enter_namespaces()
-    {
-        eprintln!("NOT TESTED: this machine permits no network namespaces: {error}");
-        return ExitCode::SUCCESS;
+    if !arguments.list {
+        testkit::enter_network_namespace();
     }
+    // Some tests open descriptors until none is left, and the caller's limit may be a million.
+    let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).expect("a limit");
+    setrlimit(Resource::RLIMIT_NOFILE, hard.min(4096), hard).expect("a soft limit");
     let tests = [tcp::TESTS, udp::TESTS, ping::TESTS, scripts::TESTS, runner::TESTS].concat();
     let trials = tests
         .into_iter()
@@ -51,20 +52,6 @@ fn main() -> ExitCode {
         })
         .collect();
     libtest_mimic::run(&arguments, trials).exit_code()
-}
-
-fn enter_namespaces() -> nix::Result<()> {
-    if !nix::unistd::geteuid().is_root() {
-        let (uid, gid) = (nix::unistd::getuid(), nix::unistd::getgid());
-        unshare(CloneFlags::CLONE_NEWUSER)?;
-        let write = |file: &str, text: String| {
-            std::fs::write(format!("/proc/self/{file}"), text).expect("we own the namespace");
-        };
-        write("setgroups", "deny".to_owned());
-        write("uid_map", format!("0 {uid} 1"));
-        write("gid_map", format!("0 {gid} 1"));
-    }
-    unshare(CloneFlags::CLONE_NEWNET)
 }
 
 type Test = (&'static str, fn());

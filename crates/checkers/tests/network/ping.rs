@@ -50,7 +50,8 @@ fn v6_works_alike() {
 fn group_range() {
     // Nobody, the default of a new namespace. In a user namespace with one group it cannot be
     // said, nor changed: a raw socket serves.
-    let changeable = sys::sysctl::swap(RANGE, "1\t0").is_ok();
+    let swapped = sys::sysctl::swap(RANGE, "1\t0");
+    let changeable = testkit::privileged("a writable ping_group_range", swapped).is_some();
     run(async {
         let mut check = Watched::new(ping("127.0.0.1:80"), often());
         check.up().await;
@@ -62,8 +63,6 @@ fn group_range() {
     });
     if changeable {
         assert_eq!(sys::sysctl::read(RANGE).unwrap(), "1\t0");
-    } else {
-        eprintln!("NOT TESTED: the range of groups cannot be changed here");
     }
 }
 

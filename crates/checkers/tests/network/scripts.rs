@@ -273,6 +273,9 @@ fn signal() {
 }
 
 fn user() {
+    if !testkit::has_root() {
+        return;
+    }
     let script = Script::new("[ $(id -u):$(id -g) = 65534:65534 ]");
     let readable = std::fs::Permissions::from_mode(0o755);
     std::fs::set_permissions(script.directory.path(), readable).unwrap();
@@ -281,13 +284,6 @@ fn user() {
         let CheckerKind::Misc(misc) = &mut kind else { unreachable!() };
         misc.script.as_mut().unwrap().run_as =
             Some(Credentials { uid: 65_534, gid: 65_534, groups: Vec::new() });
-        match Watched::new(kind, often()).change().await {
-            Change::Up(_) => {}
-            // In a user namespace with one user there is nobody to become.
-            Change::Down { failure, .. } if failure.to_string().contains("only root may") => {
-                eprintln!("NOT TESTED: no other users here: {failure}");
-            }
-            other => panic!("{other:?}"),
-        }
+        Watched::new(kind, often()).up().await;
     });
 }

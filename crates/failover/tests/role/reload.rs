@@ -4,7 +4,6 @@ use std::fs::{File, OpenOptions};
 use std::io::Read as _;
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::OpenOptionsExt as _;
-use std::process::Command;
 use std::time::Instant;
 
 use status::control::ToRole;
@@ -186,11 +185,8 @@ pub(crate) fn a_vmac_is_back_with_the_name_below() {
     let text = fifo.setting.clone() + &instance("A", 51, vips);
     let node = Node::start(&text);
     fifo.told_until(&["MASTER"]);
-    let renamed = Command::new("ip").args(["link", "set", "near", "name", "away"]).status();
-    if !renamed.unwrap().success() {
-        eprintln!("NOT TESTED: this kernel renames no interface that is up");
-        return;
-    }
+    // Linux renames an interface that is up since 6.2.
+    ip("link set near name away");
     fifo.told_until(&["FAULT"]);
     reload(&node, &(text + &instance("last", 52, "198.51.100.101/24")));
     fifo.told_until(&["\"last\" FAULT"]);

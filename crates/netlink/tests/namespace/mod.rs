@@ -1,7 +1,7 @@
 //! Runs a test in a network namespace of its own: as root in the test's thread, otherwise in a
 //! child process with a user namespace.
 
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use nix::sched::{CloneFlags, unshare};
 
@@ -12,10 +12,7 @@ const INSIDE: &str = "STANDFAST_TEST_INSIDE";
 pub(crate) fn inside(name: &str, body: impl FnOnce()) {
     if std::env::var_os(INSIDE).is_none_or(|inside| inside != name) {
         if nix::unistd::geteuid().is_root() {
-            if let Err(error) = unshare(CloneFlags::CLONE_NEWNET) {
-                eprintln!("{name}: NOT RUN, network namespaces are not permitted here: {error}");
-                return;
-            }
+            unshare(CloneFlags::CLONE_NEWNET).expect("these tests need network namespaces");
         } else {
             return in_child(name);
         }
@@ -25,15 +22,6 @@ pub(crate) fn inside(name: &str, body: impl FnOnce()) {
 }
 
 fn in_child(name: &str) {
-    let allowed = Command::new("unshare")
-        .args(["--user", "--map-root-user", "--net", "true"])
-        .stderr(Stdio::null())
-        .status()
-        .is_ok_and(|status| status.success());
-    if !allowed {
-        eprintln!("{name}: NOT RUN, user namespaces are not permitted here");
-        return;
-    }
     let status = Command::new("unshare")
         .args(["--user", "--map-root-user", "--net"])
         .arg(std::env::current_exe().expect("own path"))

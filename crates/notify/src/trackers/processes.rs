@@ -327,9 +327,8 @@ mod tests {
 
     #[test]
     fn the_scan_after_lost_events_is_repeated() {
-        let Ok(events) = ProcEvents::open(Some((8192, false))) else {
-            return eprintln!("NOT TESTED: the kernel gives no process events here");
-        };
+        let events = ProcEvents::open(Some((8192, false)));
+        let Some(events) = testkit::privileged("process events", events) else { return };
         // Threads are told too.
         (0..100).for_each(|_| std::thread::spawn(|| ()).join().unwrap());
         let mut processes = Processes { events: Some(events), ..Processes::default() };

@@ -213,9 +213,7 @@ fn what_does_not_fit_a_packet_is_asked_for_over_tcp() {
 
 #[test]
 fn a_closed_port_is_told_at_once() {
-    let socket = UdpSocket::bind(("127.0.0.1", 0)).expect("a socket");
-    let target = Target::new(socket.local_addr().expect("an address"));
-    drop(socket);
+    let target = Target::new(([127, 0, 0, 1], testkit::reserve_port()).into());
     let check = Dns { record: RecordType::SOA, name: ".".to_owned(), expected: Vec::new(), target };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let failure = runtime.expect("a runtime").block_on(run(&check)).expect_err("nobody is there");

@@ -151,9 +151,7 @@ fn failures_say_what_came() {
     assert_eq!((status, &*out), (1, ""));
     assert!(err.starts_with("not HTTP, from 127.0.0.1:"), "{err}");
 
-    let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a socket");
-    let port = listener.local_addr().expect("an address").port();
-    drop(listener);
+    let port = testkit::reserve_port();
     let (status, _, err) = run(&format!("-s 127.0.0.1 -p {port} -u /x"));
     assert_eq!(status, 1);
     assert!(err.starts_with(&format!("connection refused by 127.0.0.1:{port} after ")), "{err}");

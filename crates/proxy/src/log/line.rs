@@ -171,8 +171,9 @@ mod tests {
         let mut line = Vec::new();
         let now = Duration::new(1_797_501_466, 985_566_000);
         identity.begin(&mut line, &target, 6, tag, now, structured.as_bytes());
-        let pid = format!("{}", std::process::id());
-        String::from_utf8(line).unwrap().replace(&pid, "PID")
+        // With its delimiters: a small process id also occurs in the date.
+        let (line, pid) = (String::from_utf8(line).unwrap(), std::process::id());
+        line.replace(&format!("[{pid}]"), "[PID]").replace(&format!(" {pid} "), " PID ")
     }
 
     /// Seen from haproxy 2.6.12 with one `log` line for each format; the hour depends on the zone.

@@ -399,8 +399,8 @@ mod tests {
 
     #[test]
     fn sockets_are_bound_only_on_addresses_of_the_configuration() {
-        let free = || UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-        let (known, client) = (free(), "127.0.0.1:9".parse().unwrap());
+        let known = SocketAddr::from(([127, 0, 0, 1], testkit::reserve_port()));
+        let client = "127.0.0.1:9".parse().unwrap();
         let vault = Vault { listeners: [(None, known)].into(), ..Vault::default() };
         let bind = |request: Request| {
             let (ours, theirs) = Channel::pair().unwrap();

@@ -34,7 +34,7 @@ fn wait_addresses(stage: &Stage, interface: &str, has: bool) {
 
 fn has_tun() -> bool {
     let tun = std::fs::File::options().read(true).write(true).open("/dev/net/tun");
-    tun.inspect_err(|error| eprintln!("skipped: /dev/net/tun: {error}")).is_ok()
+    testkit::privileged("/dev/net/tun", tun).is_some()
 }
 
 /// Waits until the answer of the API has a text.

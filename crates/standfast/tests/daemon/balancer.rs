@@ -447,8 +447,8 @@ fn names(stage: &mut Stage) {
 }
 
 fn priorities(stage: &mut Stage) {
-    if stage.lab.node(1).command("chrt --rr 1 true").is_err() {
-        return eprintln!("skipped: real-time priorities are not allowed here");
+    if !stage.allows_realtime() {
+        return;
     }
     // Niceness, real-time priority, processors, and whether memory is locked.
     let scheduling = |pid: i32| {

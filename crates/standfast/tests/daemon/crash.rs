@@ -149,8 +149,8 @@ fn short_limit(stage: &mut Stage) {
 
 /// A master that is watched must answer within a fifth of a second, also on a busy machine.
 fn punctual(stage: &mut Stage) {
-    if stage.lab.node(1).command("chrt --rr 1 true").is_err() {
-        return eprintln!("skipped: real-time priorities are not allowed here");
+    if !stage.allows_realtime() {
+        return;
     }
     let config = CONFIG.replace("advert_int 0.1", "advert_int 1\n fast_takeover on");
     stage.start(&format!("global_defs {{\n max_auto_priority\n vrrp_priority -10\n}}\n{config}"));
@@ -159,8 +159,8 @@ fn punctual(stage: &mut Stage) {
 }
 
 fn stays_punctual(stage: &mut Stage) {
-    if stage.lab.node(1).command("chrt --rr 1 true").is_err() {
-        return eprintln!("skipped: real-time priorities are not allowed here");
+    if !stage.allows_realtime() {
+        return;
     }
     let config = |other: u8| {
         let timers = "min_tx 100\n multiplier 200";
@@ -220,7 +220,7 @@ fn dead_at_a_reload(stage: &mut Stage) {
     assert!(held(second).is_some() && held(third).is_some());
     let role = stage.wait_role(None);
     // The supervisor hears of both at once.
-    stage.daemon().signal(Signal::SIGSTOP);
+    send(stage.daemon().pid(), Signal::SIGSTOP);
     send(role, Signal::SIGKILL);
     wait_gone(role);
     let since = stage.reload(CONFIG);

@@ -54,6 +54,13 @@ fn errors(stage: &Stage) -> Vec<String> {
     errors.iter().map(|it| it["name"].as_str().expect("a name").to_owned()).collect()
 }
 
+/// Waits until a proxy responds for this section and has its process name, which it takes only when it serves.
+fn wait_serving(stage: &Stage, proxy: &Reaped, section: &str) {
+    wait_until(LIMIT, || stage.try_ask(&["explain", section])).expect("it answers");
+    let has_name = || sys::process::name_of(proxy.0.id()).filter(|it| it.starts_with("haproxy"));
+    wait_until(LIMIT, has_name).expect("it has its name");
+}
+
 fn firewall(stage: &mut Stage) {
     let node = stage.lab.node(1);
     let rules = "table inet filter {\n chain input {\n type filter hook input priority 0; policy drop;\n \
@@ -161,7 +168,7 @@ fn folder(stage: &mut Stage) {
 fn held(stage: &mut Stage) {
     stage.start(CONFIG);
     assert!(errors(stage).is_empty());
-    stage.daemon().signal(Signal::SIGSTOP);
+    send(stage.daemon().pid(), Signal::SIGSTOP);
     let found = wait_until(LIMIT, || errors(stage).into_iter().next());
     let told = text(&stage.run("standfast", &["status"]).stderr);
     stage.wait_advert();
@@ -229,7 +236,7 @@ fn other_router(stage: &mut Stage) {
 fn hanging(stage: &mut Stage) {
     stage.write("/run/h.cfg", "listen web\n bind :80\n");
     let proxy = Reaped(stage.spawn("haproxy", &["-f", "/run/h.cfg"], &[]));
-    wait_until(LIMIT, || stage.try_ask(&["explain", "web"])).expect("it answers");
+    wait_serving(stage, &proxy, "web");
     send(proxy.0.id().try_into().expect("a pid"), Signal::SIGSTOP);
     for words in [&["doctor", "/run/h.cfg"][..], &["top"], &["explain", "web"], &["tail"]] {
         let output = stage.run("standfast", words);
@@ -306,7 +313,7 @@ fn stopped(stage: &mut Stage) {
     stage.start(CONFIG);
     stage.write("/run/h.cfg", "listen web\n bind :80\n");
     let proxy = Reaped(stage.spawn("haproxy", &["-W", "-f", "/run/h.cfg"], &[]));
-    wait_until(LIMIT, || stage.try_ask(&["explain", "web"])).expect("it answers");
+    wait_serving(stage, &proxy, "web");
     let top = || text(&stage.run("standfast", &["top"]).stdout);
     assert!(!top().contains("was stopped"), "{}", top());
     send(proxy.0.id().try_into().expect("a pid"), Signal::SIGTERM);
@@ -368,8 +375,8 @@ fn neighbour(stage: &mut Stage) {
     };
     let _database = original("[::]:5432");
     stage.write("/run/h.cfg", "listen web\n bind 127.0.0.1:80\n");
-    let _ours = Reaped(stage.spawn("../haproxy-ours", &["-f", "/run/h.cfg"], &[]));
-    wait_until(LIMIT, || stage.try_ask(&["explain", "web"])).expect("it answers");
+    let ours = Reaped(stage.spawn("../haproxy-ours", &["-f", "/run/h.cfg"], &[]));
+    wait_serving(stage, &ours, "web");
     let _elsewhere = original("127.0.0.2:80");
     assert!(errors(stage).is_empty());
     // With a second one of ours, on a socket that the original has too.
@@ -382,9 +389,9 @@ fn neighbour(stage: &mut Stage) {
         )
     };
     stage.write("/run/i.cfg", "listen shared\n bind fd@7\n");
-    let _second = holder("sh", &["-c", "exec /run/haproxy-ours -q -f /run/i.cfg 7<&0"]);
+    let second = holder("sh", &["-c", "exec /run/haproxy-ours -q -f /run/i.cfg 7<&0"]);
     let rival = holder("/run/haproxy", &["60"]);
-    wait_until(LIMIT, || stage.try_ask(&["explain", "shared"])).expect("it answers");
+    wait_serving(stage, &second, "shared");
     let said = text(&stage.run("standfast", &["doctor", PATH]).stdout);
     assert!(said.contains(&format!("> kill {}\n", rival.0.id())), "{said}");
 }
@@ -545,8 +552,8 @@ fn expired(stage: &mut Stage) {
     }
     let config = "listen web\n bind :443 ssl crt /run/new.pem verify required ca-file /run/new.crt crl-file /run/old.crl\n";
     stage.write("/run/h.cfg", config);
-    let _proxy = Reaped(stage.spawn("haproxy", &["-f", "/run/h.cfg"], &[]));
-    wait_until(LIMIT, || stage.try_ask(&["explain", "web"])).expect("it answers");
+    let proxy = Reaped(stage.spawn("haproxy", &["-f", "/run/h.cfg"], &[]));
+    wait_serving(stage, &proxy, "web");
     let is_told = || with_proxy(stage, config).contains("revocation-list-not-loaded");
     assert!(!is_told());
     stage.lab.node(1).command("cp /run/new.crl /run/old.crl").expect("a new list");

@@ -9,7 +9,7 @@ use lab::journal::wait_until;
 use nix::sys::signal::Signal;
 
 use crate::Test;
-use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Stage, VIP, send, text};
+use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Stage, VIP, send, slow_config, text};
 
 pub(crate) const TESTS: &[Test] = &[
     ("version_and_help", version_and_help),
@@ -351,7 +351,8 @@ fn questions(stage: &mut Stage) {
 }
 
 fn handover(stage: &mut Stage) {
-    stage.start(&format!("{CONFIG}vrrp_sync_group G {{\n group {{\n A\n }}\n}}\n"));
+    let slow = slow_config();
+    stage.start(&format!("{slow}vrrp_sync_group G {{\n group {{\n A\n }}\n}}\n"));
     // Nobody is there to take over.
     stage.wait_advert();
     let output = stage.run("standfast", &["handover", "A"]);
@@ -366,7 +367,7 @@ fn handover(stage: &mut Stage) {
     let told = text(&stage.run("standfast", &["explain", "G"]).stdout);
     assert!(told.starts_with("G is MASTER: a sync group of A\n\nA is MASTER since"), "{told}");
 
-    stage.start_second(&CONFIG.replace("200", "100"));
+    stage.start_second(&slow.replace("200", "100"));
     // It is BACKUP for certain once it has heard us.
     stage.wait_advert();
     let output = stage.run("standfast", &["handover", "A"]);
@@ -392,10 +393,11 @@ fn handover(stage: &mut Stage) {
 }
 
 fn doubtful_handover(stage: &mut Stage) {
+    let slow = slow_config();
     let config = |priority: &str, check: &str| {
         let tracks = format!("track_script {{\n c\n }}\n priority {priority}");
         format!("vrrp_script c {{\n script /bin/{check}\n user root\n weight -60\n}}\n")
-            + &CONFIG.replace("priority 200", &tracks)
+            + &slow.replace("priority 200", &tracks)
     };
     let small = "vrrp_script d {\n script /bin/true\n user root\n weight -10\n}\n";
     stage.start(&(small.to_owned() + &config("200", "true").replace("\n c\n", "\n c\n d\n")));
@@ -452,12 +454,12 @@ fn taken_port(stage: &mut Stage) {
 }
 
 fn partial_handover(stage: &mut Stage) {
-    let second = CONFIG.replace(" A ", " B ").replace("id 51", "id 52").replace(".100/", ".101/");
-    stage.start(&format!("{CONFIG}{second}vrrp_sync_group G {{\n group {{\n A\n B\n }}\n}}\n"));
-    stage.start_second(&CONFIG.replace("200", "150"));
-    let result = |_| text(&stage.run("standfast", &["handover", "G"]).stderr);
-    // On a busy machine the other node may be late for both.
-    let told = (0..10).map(result).find(|told| !told.contains("stays MASTER")).unwrap_or_default();
+    let slow = slow_config();
+    let second = slow.replace(" A ", " B ").replace("id 51", "id 52").replace(".100/", ".101/");
+    stage.start(&format!("{slow}{second}vrrp_sync_group G {{\n group {{\n A\n B\n }}\n}}\n"));
+    stage.start_second(&slow.replace("200", "150"));
+    stage.wait_advert();
+    let told = text(&stage.run("standfast", &["handover", "G"]).stderr);
     assert!(told.contains("B was given up") && told.contains("--undo"), "{told}");
     let again = stage.run("standfast", &["handover", "G"]);
     assert!(!again.status.success() && text(&again.stderr).contains("B was given up"), "{again:?}");

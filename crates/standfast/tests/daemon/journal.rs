@@ -9,7 +9,9 @@ use lab::journal::wait_until;
 use nix::sys::signal::Signal;
 
 use crate::Test;
-use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Reaped, Stage, deny, send, text, wait_gone};
+use crate::stage::{
+    CONFIG, CONFIG_PATH, LIMIT, Reaped, Stage, deny, send, slow_config, text, wait_gone,
+};
 
 pub(crate) const TESTS: &[Test] = &[
     ("a_life_is_told_when_no_daemon_runs", life),
@@ -17,6 +19,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_daemon_that_is_killed_is_told_by_the_next_one", killed),
     ("a_webhook_gets_what_happened_while_it_was_away", webhook),
     ("webhooks_and_mail_that_got_no_thread_are_tried_again", late_alerts),
+    ("files_of_a_later_format_version_are_reported_and_unchanged", later_format),
     ("a_journal_that_got_no_thread_is_tried_again", late_journal),
     ("a_proxy_and_its_successor_count_together", succession),
     ("the_proxy_calls_the_webhooks_that_the_daemon_has_in_force", followed),
@@ -93,8 +96,9 @@ fn life(stage: &mut Stage) {
 }
 
 fn nodes(stage: &mut Stage) {
-    stage.start(&named("lb1", CONFIG));
-    stage.start_second(&named("lb2", &CONFIG.replace("priority 200", "priority 100")));
+    let slow = slow_config();
+    stage.start(&named("lb1", &slow));
+    stage.start_second(&named("lb2", &slow.replace("priority 200", "priority 100")));
     // It has heard the master.
     let heard = || stage.lab.read(2, JOURNAL).contains("master-changed").then_some(());
     let heard = lab::journal::wait_until(LIMIT, heard);
@@ -153,6 +157,31 @@ fn webhook(stage: &mut Stage) {
     assert!(kinds.contains(&"transition".to_owned()) && kinds.contains(&"stopped".to_owned()));
     assert!(numbers.windows(2).all(|pair| pair[0] < pair[1]), "{numbers:?}");
     assert_eq!(stage.stop(), 0);
+}
+
+fn later_format(stage: &mut Stage) {
+    const LATER: &str = "{\"format\":2,\"new\":true}\n";
+    const PROGRESS: &str = "/run/lib/failover.webhooks";
+    let global = "global_defs {\n webhook http://127.0.0.1:8080/\n webhook_secret /run/secret\n}\n";
+    stage.write("/run/secret", "a secret\n");
+    stage.lab.node(1).command("mkdir -p /run/lib").expect("a directory");
+    let events = receive(stage, 8080);
+    for (path, name) in [(PROGRESS, "webhook progress"), (JOURNAL, "journal")] {
+        stage.write(path, LATER);
+        stage.start(&format!("{global}{CONFIG}"));
+        let message =
+            format!("{path}: {name} format version 2 is newer than the supported version 1");
+        stage.wait_line(&message);
+        while events.recv_timeout(LIMIT).expect("an event")["event"]["to"] != "MASTER" {}
+        if path == JOURNAL {
+            in_order(&told(stage, &["timeline"]), &["Events are missing from", &message]);
+            let offline = stage.run("standfast", &["timeline", JOURNAL]);
+            assert!(!offline.status.success());
+            in_order(&text(&offline.stderr), &[&message]);
+        }
+        assert_eq!(stage.stop(), 0);
+        assert_eq!(stage.lab.read(1, path), LATER);
+    }
 }
 
 fn late_journal(stage: &mut Stage) {

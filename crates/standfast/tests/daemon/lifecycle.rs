@@ -353,8 +353,9 @@ fn other_user(stage: &mut Stage) {
     );
     let _daemon = confined(stage, "--bounding-set=-all,+net_admin,+net_raw", &config);
     stage.wait_vip();
-    let said = stage.lab.read(1, "/run/said");
-    assert!(said.contains("the daemon may not become user nobody"), "{said}");
+    let said = || stage.lab.read(1, "/run/said");
+    let logged = wait_until(LIMIT, || said().find("the daemon may not become user nobody"));
+    assert!(logged.is_some(), "{}", said());
 }
 
 fn no_kill(stage: &mut Stage) {
@@ -434,11 +435,12 @@ fn scripts(stage: &mut Stage) {
     stage.start(&config.replace("virtual_router_id", "notify /run/notify.sh\n virtual_router_id"));
     assert_eq!(stage.lab.read(1, "/run/told"), "up\n");
     // Scripts do not wait for each other.
-    let is_master = || stage.lab.read(1, "/run/states").contains("MASTER").then_some(());
-    wait_until(LIMIT, is_master).expect("notify has run");
+    let states = || stage.lab.read(1, "/run/states");
+    wait_until(LIMIT, || (states().lines().count() == 2).then_some(())).expect("notify has run");
     assert_eq!(stage.stop(), 0);
     assert_eq!(stage.lab.read(1, "/run/told"), "up\ndown\n");
-    assert_eq!(stage.lab.read(1, "/run/states"), "BACKUP\nMASTER\nSTOP\n");
+    let orders = ["BACKUP\nMASTER\nSTOP\n", "MASTER\nBACKUP\nSTOP\n"];
+    assert!(orders.contains(&states().as_str()), "{}", states());
     stage.wait_line("shutdown_script");
 }
 

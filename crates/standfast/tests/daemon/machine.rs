@@ -296,7 +296,7 @@ fn overlap(stage: &mut Stage) {
     let asks = || stage.daemon().roles().into_iter().find(|pid| *pid != role);
     let asking = wait_until(LIMIT, asks).expect("a process that finds out");
     // The supervisor hears of the reload and of that one's end at once.
-    stage.daemon().signal(Signal::SIGSTOP);
+    send(stage.daemon().pid(), Signal::SIGSTOP);
     stage.write("/run/key", KEY);
     let since = stage.reload(&with_key("/run/key"));
     if asks() == Some(asking) {

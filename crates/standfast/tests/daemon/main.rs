@@ -23,8 +23,9 @@ mod unfit;
 mod upgrade;
 
 use std::cell::RefCell;
+use std::os::unix::process::CommandExt as _;
 use std::panic::{self, AssertUnwindSafe};
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 
 use libtest_mimic::{Arguments, Failed, Trial};
 
@@ -34,6 +35,7 @@ use crate::stage::Stage;
 type Test = (&'static str, fn(&mut Stage));
 
 fn main() -> ExitCode {
+    restart_in_clean_environment();
     if let Err(error) = lab::enter() {
         eprintln!("daemon: {error}");
         return ExitCode::FAILURE;
@@ -74,6 +76,28 @@ fn main() -> ExitCode {
         play.map_err(|_| COMPLAINT.take().into())
     }));
     libtest_mimic::run(&arguments, trials).exit_code()
+}
+
+/// The daemons inherit their surroundings, so the caller's variables (`NOTIFY_SOCKET`, `COLUMNS`, `TZ`), umask and ignored
+/// signals must not reach them.
+fn restart_in_clean_environment() {
+    const MARK: &str = "STANDFAST_TEST_CLEAN";
+    if std::env::var_os(MARK).is_some() {
+        return;
+    }
+    let is_kept = |name: &str| ["CI", "PATH", "RUST_BACKTRACE"].contains(&name);
+    let error = Command::new("/bin/sh")
+        .args([
+            "-c",
+            r#"umask 022 && PATH=$PATH:/usr/sbin:/sbin exec env --default-signal "$0" "$@""#,
+        ])
+        .arg(std::env::current_exe().expect("own path"))
+        .args(std::env::args_os().skip(1))
+        .env_clear()
+        .envs(std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_kept)))
+        .env(MARK, "1")
+        .exec();
+    panic!("/bin/sh: {error}");
 }
 
 thread_local! {

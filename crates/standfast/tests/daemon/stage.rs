@@ -36,6 +36,11 @@ vrrp_instance A {
 }
 ";
 
+/// [`CONFIG`] for tests in which a late advert would change the result: a takeover needs 1.5 s of silence.
+pub(crate) fn slow_config() -> String {
+    CONFIG.replace("advert_int 0.1", "advert_int 0.5")
+}
+
 /// A machine, n1, in a network of its own, and another one for those who need it.
 pub(crate) struct Stage {
     pub(crate) lab: Lab,
@@ -62,6 +67,13 @@ impl Stage {
     /// Starts the daemon in the foreground with these options and waits for nothing.
     pub(crate) fn launch(&mut self, config: &str, options: &[&str]) {
         self.lab.start_with(1, &self.subject, config, options).expect("a process");
+    }
+
+    /// Whether real-time priorities are allowed; the test is skipped otherwise.
+    #[track_caller]
+    pub(crate) fn allows_realtime(&self) -> bool {
+        let attempt = self.lab.node(1).command("chrt --rr 1 true");
+        testkit::privileged("real-time priorities", attempt).is_some()
     }
 
     pub(crate) fn daemon(&self) -> &Daemon {
@@ -131,8 +143,16 @@ impl Stage {
         now
     }
 
+    /// Replaces a file of n1 atomically. A script can be run at once.
     pub(crate) fn write(&self, path: &str, text: &str) {
-        self.lab.write(1, path, text).expect("a file");
+        if !text.starts_with("#!") {
+            return self.lab.write(1, path, text).expect("a file");
+        }
+        let target = self.lab.node(1).outside(path);
+        let draft = target.with_extension("new");
+        std::fs::create_dir_all(target.parent().expect("a folder")).expect("a folder");
+        testkit::write_script(&draft, text);
+        std::fs::rename(draft, target).expect("a script");
     }
 
     pub(crate) fn exists(&self, path: &str) -> bool {
@@ -260,8 +280,18 @@ pub(crate) fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
+/// Sends a signal. After `SIGSTOP` it waits until all threads have stopped, which `kill` does not.
 pub(crate) fn send(pid: i32, signal: Signal) {
     kill(Pid::from_raw(pid), signal).expect("the process is there");
+    if signal != Signal::SIGSTOP {
+        return;
+    }
+    let has_stopped = || {
+        let threads = std::fs::read_dir(format!("/proc/{pid}/task")).ok()?.flatten();
+        let mut states = threads.flat_map(|it| std::fs::read_to_string(it.path().join("stat")));
+        states.all(|it| it.contains(") T ")).then_some(())
+    };
+    assert!(wait_until(LIMIT, has_stopped).is_some(), "process {pid} does not stop");
 }
 
 /// Waits until a process is gone; one that nobody has reaped yet counts as gone.
