@@ -35,11 +35,14 @@ use crate::traffic::Traffic;
 const LIMIT: Duration = Duration::from_secs(60);
 const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(198, 51, 100, 100));
 
-/// `NODE` and `PRIORITY` differ between the nodes.
+/// The kinds of event that only explain others. They are in the journal, but are not posted to webhooks.
+const DETAILS: [&str; 5] = ["advert-timeout", "changed", "master-changed", "peer-seen", "resumed"];
+
+/// `NUMBER` and `PRIORITY` differ between the nodes.
 const KEEPALIVED_CONF: &str = "
 global_defs {
-    router_id NODE
-    webhook http://198.51.100.3:9000/events
+    router_id nNUMBER
+    webhook http://198.51.100.3:900NUMBER/events
 }
 vrrp_instance WEB {
     interface eth0
@@ -61,6 +64,7 @@ global
 defaults
     mode http
     log global
+    option tcplog
     option dontlog-normal
     retries 0
     timeout connect 60s
@@ -115,7 +119,8 @@ struct Pair {
     released: [Binary; 2],
     /// `steady`, `recovered` and `broken` of [`HAPROXY_CFG`].
     web: [Arc<WebServer>; 3],
-    webhooks: Arc<Webhooks>,
+    /// The webhook receiver of n1 and of n2.
+    webhooks: [Arc<Webhooks>; 2],
 }
 
 impl Pair {
@@ -127,12 +132,12 @@ impl Pair {
         let web = [(8001, "steady"), (8002, "recovered"), (8003, "broken")]
             .map(|(port, name)| WebServer::start(servers, port, name));
         servers::start_echo(servers, 7);
-        let webhooks = Webhooks::start(servers, 9000);
+        let webhooks = [9001, 9002].map(|port| Webhooks::start(servers, port));
 
         let (daemon, proxy) = (subject.at_home(), subject.proxy()?);
         for (number, priority) in [(1, "150"), (2, "100")] {
             let config = KEEPALIVED_CONF
-                .replace("NODE", &format!("n{number}"))
+                .replace("NUMBER", &number.to_string())
                 .replace("PRIORITY", priority);
             // The proxy reads the virtual IP and the webhook from this file.
             cluster.lab().write(number, &daemon.config, &config)?;
@@ -140,6 +145,10 @@ impl Pair {
             cluster.start(number, &daemon, &config)?;
             cluster.wait_holder(1, VIP, Duration::ZERO)?;
         }
+        // The released version uses BFD by default. This is the last event of its start.
+        let backup = cluster.program(2, "keepalived")?;
+        let watching = backup.wait_line("is watched by BFD", Duration::ZERO, LIMIT);
+        watching.ok_or_else(|| cluster.late("n2 has a BFD session with n1"))?;
         Ok(Self { cluster, released, web, webhooks })
     }
 
@@ -149,13 +158,13 @@ impl Pair {
         self.make_history();
         let traffic = Traffic::start(lab);
         traffic.assert_flowing(lab);
-        let before = [&master, &backup].map(|node| self.queue_webhooks(node));
+        let before = [&master, &backup].map(queue_webhooks);
         let since = lab.now();
 
         let backup_binary = Binary::install(backup.machine, current);
         print!("n2: {}", backup.standfast("upgrade"));
         backup.reload_proxy();
-        self.webhooks.resume(backup.name());
+        backup.webhooks.unavailable.store(false, Ordering::SeqCst);
         assert_processes(&self.released[1], &[]);
         traffic.assert_flowing(lab);
 
@@ -166,7 +175,7 @@ impl Pair {
         traffic.assert_flowing(lab);
         assert_eq!(traffic.keep_alive_connections(), 1);
         master.reload_proxy();
-        self.webhooks.resume(master.name());
+        master.webhooks.unavailable.store(false, Ordering::SeqCst);
         // The old worker serves the tunnel and the download to their end. It sends the keep-alive client
         // to the new worker with `connection: close`.
         assert_processes(&self.released[0], &old_worker);
@@ -183,7 +192,7 @@ impl Pair {
         self.assert_no_failover(since);
         for (node, before) in [&master, &backup].into_iter().zip(&before) {
             assert_timeline(node, before);
-            self.assert_webhooks(node);
+            assert_webhooks(node);
         }
         self.fail_over();
     }
@@ -200,30 +209,6 @@ impl Pair {
             server.failing.store(failing, Ordering::SeqCst);
             self.nodes().iter().for_each(|node| node.wait_proxy_log(line, since));
         }
-    }
-
-    /// Reloads both services while the webhook receiver is unavailable, so that the new version inherits
-    /// delivered and undelivered events. Returns the timeline.
-    fn queue_webhooks(&self, node: &Node<'_>) -> Entries {
-        self.assert_webhooks(node);
-        self.webhooks.pause(node.name());
-        for (service, old, new) in [
-            (node.daemon, "track_proxy", "track_proxy\n    garp_master_repeat 3"),
-            (node.proxy, "timeout server 60s", "timeout server 90s"),
-        ] {
-            let path = &service.subject().config;
-            let config = node.machine.read(path).replace(old, new);
-            node.machine.write(path, &config).expect("the file is written");
-        }
-        node.standfast("reload");
-        node.reload_proxy();
-        let postponed = self.webhooks.postponed.wait(LIMIT, |entries| {
-            by_role(entries_of(node, entries)).keys().eq(["failover", "proxy"]).then_some(())
-        });
-        assert!(postponed.is_some(), "{} did not post the events of its reloads", node.name());
-        let has_reload = |entries: &Vec<Value>| kinds(entries).contains(&"reloaded");
-        wait_until(LIMIT, || Some(node.timeline()).filter(|it| it.values().all(has_reload)))
-            .expect("both reloads are in the timeline")
     }
 
     /// Waits for more advertisements of the master than the backup may miss.
@@ -249,23 +234,11 @@ impl Pair {
         }
     }
 
-    /// Asserts that the receiver has accepted each event of the timeline once, in order.
-    fn assert_webhooks(&self, node: &Node<'_>) {
-        let compare = || {
-            let accepted = by_role(entries_of(node, &self.webhooks.accepted.entries()));
-            [accepted, node.timeline()].map(|entries| identities(&entries))
-        };
-        let [accepted, timeline] =
-            wait_until(LIMIT, || Some(compare()).filter(|[left, right]| left == right))
-                .unwrap_or_else(compare);
-        assert_eq!(accepted, timeline, "webhooks and timeline of {}", node.name());
-    }
-
     /// The upgraded master still tracks its proxy, and the upgraded backup takes over and serves.
     fn fail_over(&self) {
         let lab = self.lab();
         let since = lab.now();
-        Node::new(&self.cluster, 1).proxy.kill_tree();
+        self.nodes()[0].proxy.kill_tree();
         assert!(lab.wait_address(2, VIP, true, since, LIMIT).is_some(), "n2 did not take over");
         assert!(lab.wait_address(1, VIP, false, since, LIMIT).is_some(), "n1 kept the address");
         // The client reaches n1 until the gratuitous ARP of n2 arrives.
@@ -291,8 +264,44 @@ impl Pair {
 
     /// The master and the backup.
     fn nodes(&self) -> [Node<'_>; 2] {
-        [1, 2].map(|number| Node::new(&self.cluster, number))
+        [1, 2].map(|number| Node::new(&self.cluster, number, &self.webhooks[number - 1]))
     }
+}
+
+/// Reloads both services while the webhook receiver is unavailable, so that the new version inherits
+/// delivered and undelivered events. Returns the timeline.
+fn queue_webhooks(node: &Node<'_>) -> Entries {
+    assert_webhooks(node);
+    node.webhooks.unavailable.store(true, Ordering::SeqCst);
+    for (service, old, new) in [
+        (node.daemon, "track_proxy", "track_proxy\n    garp_master_repeat 3"),
+        (node.proxy, "timeout server 60s", "timeout server 90s"),
+    ] {
+        let path = &service.subject().config;
+        let config = node.machine.read(path).replace(old, new);
+        node.machine.write(path, &config).expect("the file is written");
+    }
+    node.standfast("reload");
+    node.reload_proxy();
+    let postponed = node.webhooks.postponed.wait(LIMIT, |entries| {
+        by_role(entries.to_vec()).keys().eq(["failover", "proxy"]).then_some(())
+    });
+    assert!(postponed.is_some(), "{} did not post the events of its reloads", node.name());
+    let has_reload = |entries: &Vec<Value>| kinds(entries).contains(&"reloaded");
+    wait_until(LIMIT, || Some(node.timeline()).filter(|it| it.values().all(has_reload)))
+        .expect("both reloads are in the timeline")
+}
+
+/// Asserts that the receiver has accepted each event of the timeline once, in order.
+fn assert_webhooks(node: &Node<'_>) {
+    let compare = || {
+        let accepted = by_role(node.webhooks.accepted.entries());
+        [accepted, node.timeline()].map(|entries| identities(&entries))
+    };
+    let [accepted, timeline] =
+        wait_until(LIMIT, || Some(compare()).filter(|[left, right]| left == right))
+            .unwrap_or_else(compare);
+    assert_eq!(accepted, timeline, "webhooks and timeline of {}", node.name());
 }
 
 /// Waits until exactly the `expected` processes run the released binary.
@@ -318,32 +327,39 @@ fn assert_runs(node: &Node<'_>, binary: &Binary) {
 fn assert_timeline(node: &Node<'_>, before: &Entries) {
     let after = node.timeline();
     assert!(after.keys().eq(["failover", "proxy"]), "{after:#?}");
-    for (role, upgrade) in [("failover", &["upgraded", "resumed"][..]), ("proxy", &["upgraded"])] {
+    // The old worker of the proxy reloads before the new one starts.
+    for (role, upgrade) in
+        [("failover", ["upgraded", "resumed"]), ("proxy", ["reloaded", "upgraded"])]
+    {
         let name = format!("{role} journal of {}", node.name());
         let (before, after) = (&before[role], &after[role]);
-        println!("{name}: {:?}", kinds(after));
         let (kept, added) = after.split_at(before.len().min(after.len()));
         assert_eq!(kept, before, "{name}");
-        assert_eq!(kinds(added), upgrade, "{name}");
+        let mut added = kinds(added);
+        // A busy machine can cause this event at any time.
+        added.retain(|kind| *kind != "stood-still");
+        assert_eq!(added, upgrade, "{name}");
         let numbers: Vec<_> = after.iter().filter_map(|entry| entry["number"].as_u64()).collect();
         assert_eq!(numbers, (1..=after.len() as u64).collect::<Vec<_>>(), "{name}");
     }
-    println!("{}", node.standfast("timeline --all"));
-}
-
-fn entries_of(node: &Node<'_>, entries: &[Value]) -> Vec<Value> {
-    entries.iter().filter(|entry| entry["node"] == node.name()).cloned().collect()
+    // `--json` reads the files; this output comes from the running daemon.
+    let text = node.standfast("timeline --all");
+    for event in ["INIT → BACKUP", "recovered is DOWN", "recovered is UP", "broken is DOWN"] {
+        assert!(text.contains(event), "the timeline of {} lacks {event:?}:\n{text}", node.name());
+    }
 }
 
 fn kinds(entries: &[Value]) -> Vec<&str> {
     entries.iter().map(|entry| entry["event"]["kind"].as_str().expect("a kind")).collect()
 }
 
-/// Role, number, time and kind of each entry. Webhooks omit the free text that the released version stored.
+/// Role, number, time and kind of each entry that is posted to webhooks. The text is not compared: the
+/// current version withholds part of what the released one stored.
 fn identities(entries: &Entries) -> Vec<String> {
     let identity = |entry: &Value| {
         let event = &entry["event"];
         format!("{} {} {} {}", entry["role"], entry["number"], event["time"], event["kind"])
     };
-    entries.values().flatten().map(identity).collect()
+    let is_posted = |entry: &&Value| !DETAILS.iter().any(|kind| entry["event"]["kind"] == *kind);
+    entries.values().flatten().filter(is_posted).map(identity).collect()
 }

@@ -12,6 +12,7 @@ use lab::daemon::Daemon;
 use serde_json::Value;
 
 use crate::LIMIT;
+use crate::servers::Webhooks;
 
 /// Where the laboratory starts the program from.
 const PROGRAM: &str = "/run/lab/standfast";
@@ -61,13 +62,15 @@ pub(crate) struct Node<'a> {
     pub(crate) machine: &'a Namespace,
     pub(crate) daemon: &'a Daemon,
     pub(crate) proxy: &'a Daemon,
+    /// The receiver of its events.
+    pub(crate) webhooks: &'a Webhooks,
 }
 
 impl<'a> Node<'a> {
-    pub(crate) fn new(cluster: &'a Cluster, number: usize) -> Self {
+    pub(crate) fn new(cluster: &'a Cluster, number: usize, webhooks: &'a Webhooks) -> Self {
         let service = |name| cluster.program(number, name).expect("the service was started");
         let machine = cluster.lab().node(number);
-        Self { machine, daemon: service("keepalived"), proxy: service("haproxy") }
+        Self { machine, daemon: service("keepalived"), proxy: service("haproxy"), webhooks }
     }
 
     /// Its `router_id`.

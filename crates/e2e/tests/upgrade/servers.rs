@@ -1,10 +1,9 @@
 //! The servers behind the pair, as threads of the test: web servers, an echo server and a webhook receiver.
 
-use std::collections::BTreeSet;
 use std::io::{self, BufRead, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
@@ -91,14 +90,15 @@ pub(crate) fn start_echo(machine: &Namespace, port: u16) {
     listen(machine, port, |stream| io::copy(&mut &*stream, &mut &*stream).map(drop));
 }
 
-/// A receiver of webhooks that can postpone the events of a node.
+/// A receiver of webhooks.
 #[derive(Default)]
 pub(crate) struct Webhooks {
+    /// Every event gets status 503, so its sender has to keep it.
+    pub(crate) unavailable: AtomicBool,
     /// The events that got status 200, in the order of their arrival.
     pub(crate) accepted: Journal<Value>,
     /// The events that got status 503.
     pub(crate) postponed: Journal<Value>,
-    paused_nodes: Mutex<BTreeSet<String>>,
 }
 
 impl Webhooks {
@@ -109,24 +109,15 @@ impl Webhooks {
         receiver
     }
 
-    /// Responds with status 503 to the events of `node` until [`Self::resume`].
-    pub(crate) fn pause(&self, node: &str) {
-        self.paused_nodes.lock().expect("not poisoned").insert(node.to_owned());
-    }
-
-    pub(crate) fn resume(&self, node: &str) {
-        self.paused_nodes.lock().expect("not poisoned").remove(node);
-    }
-
     fn serve(&self, stream: &TcpStream) -> io::Result<()> {
         let mut reader = BufReader::new(stream);
         let mut body = vec![0; Head::read(&mut reader)?.content_length()];
         reader.read_exact(&mut body)?;
-        let entry: Value = serde_json::from_slice(&body)?;
-        let node = entry["node"].as_str().unwrap_or_default();
-        let is_paused = self.paused_nodes.lock().expect("not poisoned").contains(node);
-        let (list, status) = if is_paused { (&self.postponed, 503) } else { (&self.accepted, 200) };
-        list.push(entry);
+        let (list, status) = match self.unavailable.load(Ordering::SeqCst) {
+            true => (&self.postponed, 503),
+            false => (&self.accepted, 200),
+        };
+        list.push(serde_json::from_slice(&body)?);
         write_head(stream, status, 0)
     }
 }
