@@ -9,7 +9,7 @@ use std::time::Duration;
 use lab::Namespace;
 use lab::cluster::Cluster;
 use lab::daemon::Daemon;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use crate::LIMIT;
 use crate::servers::Webhooks;
@@ -87,7 +87,12 @@ impl<'a> Node<'a> {
     /// The events of its journals, as the installed binary reads them.
     pub(crate) fn timeline(&self) -> Entries {
         let lines = self.standfast("timeline --json");
-        by_role(lines.lines().map(|line| serde_json::from_str(line).expect("a line of JSON")))
+        by_role(lines.lines().map(|line| {
+            let mut entry: Map<String, Value> = serde_json::from_str(line).expect("a JSON object");
+            // The released version omits the format version, which means 1.
+            entry.entry("format").or_insert(1.into());
+            Value::Object(entry)
+        }))
     }
 
     /// Waits until the proxy logs `text` after `since`.
