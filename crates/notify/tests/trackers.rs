@@ -475,7 +475,7 @@ fn a_reload_leaves_equal_files_alone_and_follows_changed_ones() {
         (&*report.id.name, report.state, report.first),
         ("b", TrackerState::Value(3), false)
     );
-    assert_eq!(read(&dir.path().join("a")), "4", "not initialised again");
+    assert_eq!(read(&dir.path().join("a")), "4\n", "not initialised again");
     overwrite("c", b"8");
     assert_eq!(harness.tracker().state, TrackerState::Value(8));
     harness.worker.reload(with_files(vec![config("renamed", "c")]));

@@ -1,8 +1,8 @@
 //! Checks of real sockets that fail in each way they can, each test in a network namespace of its
 //! own.
 //!
-//! A harness of its own, because a process may only enter a user namespace (to need no root) while
-//! it has one thread.
+//! Each test also has a process of its own: some use up all descriptors, and a process may only enter a user
+//! namespace (to need no root) while it has one thread.
 
 mod ping;
 mod runner;
@@ -19,7 +19,6 @@ use std::time::Duration;
 use checkers::{Change, CheckId, CheckSpec, Checkers, Environment, Event, Start};
 use keepalived_conf::model::checker::{Checker, CheckerKind, Timing};
 use libtest_mimic::{Arguments, Trial};
-use nix::sched::{CloneFlags, unshare};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use standfast_checkers as checkers;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
@@ -29,29 +28,31 @@ use tokio::time::timeout;
 /// So long a test waits for what must come.
 const PATIENCE: Duration = Duration::from_secs(30);
 
+/// Names the test that a child process runs.
+const CASE: &str = "STANDFAST_TEST_CASE";
+
 fn main() -> ExitCode {
-    let mut arguments = Arguments::from_args();
-    // One after the other, in this thread: each has a namespace for itself.
-    arguments.test_threads = Some(1);
-    if !arguments.list {
+    let tests = [scripts::TESTS, tcp::TESTS, udp::TESTS, ping::TESTS, runner::TESTS].concat();
+    if let Ok(case) = std::env::var(CASE) {
         testkit::enter_network_namespace();
+        ip("link set lo up");
+        // The caller's limit may be a million.
+        let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).expect("a limit");
+        setrlimit(Resource::RLIMIT_NOFILE, hard.min(4096), hard).expect("a soft limit");
+        let (_, test) = tests.iter().find(|(name, _)| *name == case).expect("a test of this name");
+        test();
+        return ExitCode::SUCCESS;
     }
-    // Some tests open descriptors until none is left, and the caller's limit may be a million.
-    let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).expect("a limit");
-    setrlimit(Resource::RLIMIT_NOFILE, hard.min(4096), hard).expect("a soft limit");
-    let tests = [tcp::TESTS, udp::TESTS, ping::TESTS, scripts::TESTS, runner::TESTS].concat();
-    let trials = tests
-        .into_iter()
-        .map(|(name, test)| {
-            Trial::test(name, move || {
-                unshare(CloneFlags::CLONE_NEWNET).map_err(|error| error.to_string())?;
-                ip("link set lo up");
-                test();
-                Ok(())
-            })
+    let mut arguments = Arguments::from_args();
+    // The tests wait most of the time.
+    arguments.test_threads.get_or_insert(4);
+    let trials = tests.into_iter().map(|(name, _)| {
+        Trial::test(name, move || {
+            let status = Command::new(std::env::current_exe()?).env(CASE, name).status()?;
+            if status.success() { Ok(()) } else { Err(status.into()) }
         })
-        .collect();
-    libtest_mimic::run(&arguments, trials).exit_code()
+    });
+    libtest_mimic::run(&arguments, trials.collect()).exit_code()
 }
 
 type Test = (&'static str, fn());

@@ -70,7 +70,7 @@ fn main() -> ExitCode {
             trials.push(Trial::test(format!("{family}::{name}"), move || perform(test)));
         }
     }
-    // It has more machines than a stage.
+    // It has more machines than a stage. It comes last so that the other tests do not delay the failovers that it times.
     trials.push(Trial::test("proxy::the_address_follows_the_proxy", || {
         let play = panic::catch_unwind(proxy::the_address_follows_the_proxy);
         play.map_err(|_| COMPLAINT.take().into())
