@@ -113,8 +113,7 @@ fn killed_daemon(play: &mut Play) {
     play.log("Gained quorum");
     play.quiet();
     echoed(&mut stream, b"again").expect("an echo after the start");
-    let table = play.table();
-    play.note_all("table", table);
+    play.note_settled("table", Play::table);
     play.stop();
     let table = play.table();
     play.note_all("table after the end", table);

@@ -93,12 +93,8 @@ impl Watched {
 
     /// Ends the program; notes what the FIFO and the scripts were told in all.
     fn finish(self, play: &mut Play) {
-        // Loss and gain of the quorum have no scripts here: half of the lines.
-        let mut sorted = play.called_about(self.ups + self.downs);
-        sorted.sort();
-        play.note_all("scripts, sorted", sorted);
-        let fifo = play.fifo();
-        play.note_all("FIFO", fifo);
+        play.note_settled("scripts, sorted", |play| play.sorted_scripts(0));
+        play.note_settled("FIFO", Play::fifo);
         play.stop();
     }
 }

@@ -4,13 +4,17 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-/// Compares the notes of the scenario `FAMILY::SCENARIO` with its file.
-pub(crate) fn check(name: &str, notes: &str) -> Result<(), String> {
+/// The recorded notes of the scenario `FAMILY::SCENARIO`.
+pub(crate) fn read(name: &str) -> Result<String, String> {
     let path = path(name);
-    let expected = or_absent(fs::read_to_string(&path));
-    let expected = expected.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-    compare(&expected, notes).map_err(|text| {
-        format!("{text}STANDFAST_COMPARE=record rewrites {} from Keepalived", path.display())
+    or_absent(fs::read_to_string(&path))
+        .map_err(|error| format!("cannot read {}: {error}", path.display()))
+}
+
+/// Compares the notes of the scenario with its file.
+pub(crate) fn check(name: &str, notes: &str) -> Result<(), String> {
+    compare(&read(name)?, notes).map_err(|text| {
+        format!("{text}STANDFAST_COMPARE=record rewrites {} from Keepalived", path(name).display())
     })
 }
 

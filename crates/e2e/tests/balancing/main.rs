@@ -75,7 +75,7 @@ pub(crate) struct Scenario {
 enum Reference {
     /// Keepalived's notes in `expected/`.
     Recorded,
-    /// Those of a Keepalived that plays after Standfast.
+    /// Those of a Keepalived that plays first.
     Live,
     /// Nothing: Keepalived has nothing like it, or does it wrong.
     None,
@@ -270,15 +270,23 @@ const MODULES: &[&str] = &[
 
 /// Plays the scenario, and returns its notes.
 fn notes(scenario: &Scenario, subject: &Subject) -> Outcome<String> {
-    let notes = played(scenario, subject)?;
-    if scenario.reference == Reference::Live {
-        expected::compare(&played(scenario, &e2e::keepalived()?)?, &notes)?;
+    match scenario.reference {
+        Reference::Recorded if Mode::current() != Mode::Record => {
+            played(scenario, subject, Some(&expected::read(&scenario.name)?))
+        }
+        Reference::Recorded => played(scenario, subject, None),
+        Reference::Live => {
+            let theirs = played(scenario, &e2e::keepalived()?, None)?;
+            let ours = played(scenario, subject, Some(&theirs))?;
+            expected::compare(&theirs, &ours)?;
+            Ok(ours)
+        }
+        Reference::None => played(scenario, subject, Some("")),
     }
-    Ok(notes)
 }
 
-fn played(scenario: &Scenario, subject: &Subject) -> Result<String, String> {
-    let mut play = Play::new(subject);
+fn played(scenario: &Scenario, subject: &Subject, expected: Option<&str>) -> Outcome<String> {
+    let mut play = Play::new(subject, expected);
     e2e::catch(|| (scenario.play)(&mut play))
         .map_err(|message| format!("({subject}) {message}\n{}", play.story()))?;
     Ok(play.into_notes())

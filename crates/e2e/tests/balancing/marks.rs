@@ -77,7 +77,7 @@ fn served(play: &mut Play) {
         play.run("nft list ruleset").contains("198.51.100.155").then_some(())
     });
     each("198.51.100.155:80");
-    play.note_all("table after the reload", play.table());
+    play.note_settled("table after the reload", Play::table);
     play.stop();
     assert_eq!(play.run("nft list tables"), "", "the rules are gone");
 }

@@ -31,12 +31,16 @@ pub(crate) struct Play {
     subject: Subject,
     fifo: Option<Fifo>,
     farm: Option<Farm>,
+    /// Single lines, without trailing blanks.
     notes: Vec<String>,
+    /// What the notes should become. `None`: this play is the reference.
+    expected: Option<Vec<String>>,
 }
 
 impl Play {
-    pub(crate) fn new(subject: &Subject) -> Self {
-        Self { subject: subject.clone(), fifo: None, farm: None, notes: Vec::new() }
+    pub(crate) fn new(subject: &Subject, expected: Option<&str>) -> Self {
+        let expected = expected.map(|text| text.lines().map(str::to_owned).collect());
+        Self { subject: subject.clone(), fifo: None, farm: None, notes: Vec::new(), expected }
     }
 
     /// Ours, not Keepalived.
@@ -190,6 +194,13 @@ impl Play {
         self.farm().director().read("/run/told").lines().map(str::to_owned).collect()
     }
 
+    /// The calls after the first `skip`, sorted: scripts run side by side.
+    pub(crate) fn sorted_scripts(&self, skip: usize) -> Vec<String> {
+        let mut calls: Vec<String> = self.scripts().into_iter().skip(skip).collect();
+        calls.sort();
+        calls
+    }
+
     /// The calls of notify scripts once there are `count` of them, or after some patience.
     pub(crate) fn called_about(&self, count: usize) -> Vec<String> {
         wait_slowly(LIMIT / 10, || (self.scripts().len() >= count).then_some(()));
@@ -198,9 +209,13 @@ impl Play {
 
     /// What `look` sees once it has not changed for a while.
     pub(crate) fn rest<R: PartialEq>(&self, look: impl Fn(&Self) -> R) -> R {
+        self.rest_for(REST, look)
+    }
+
+    fn rest_for<R: PartialEq>(&self, rest: Duration, look: impl Fn(&Self) -> R) -> R {
         let (mut last, mut since) = (look(self), Instant::now());
         let deadline = Instant::now() + LIMIT;
-        while since.elapsed() < REST && Instant::now() < deadline {
+        while since.elapsed() < rest && Instant::now() < deadline {
             thread::sleep(PAUSE);
             let now = look(self);
             if now != last {
@@ -250,22 +265,44 @@ impl Play {
 
     /// Notes a fact, in which both programs must agree.
     pub(crate) fn note(&mut self, fact: impl Into<String>) {
-        self.notes.push(fact.into());
+        self.notes.extend(fact.into().lines().map(|line| line.trim_end().to_owned()));
     }
 
     /// Notes several.
     pub(crate) fn note_all(&mut self, title: &str, facts: impl IntoIterator<Item = String>) {
         self.note(format!("{title}:"));
-        self.notes.extend(facts.into_iter().map(|fact| format!("  {fact}")));
+        for fact in facts {
+            self.note(format!("  {fact}"));
+        }
     }
 
-    /// The notes as a text, without trailing blanks.
+    /// Notes what `look` sees once that is as expected: a stalled daemon can rest in the middle of a change.
+    /// The reference has no expectation, and waits for a long rest instead. Returns the number of facts.
+    pub(crate) fn note_settled(
+        &mut self,
+        title: &str,
+        look: impl Fn(&Self) -> Vec<String>,
+    ) -> usize {
+        let facts = match &self.expected {
+            None => self.rest_for(QUIET, &look),
+            // After the first difference the scenario has failed, and waiting is of no use.
+            Some(expected) if !expected.starts_with(&self.notes) => look(self),
+            Some(expected) => {
+                let below_title = expected.iter().skip(self.notes.len() + 1);
+                let wanted = below_title.map_while(|line| line.strip_prefix("  "));
+                let is_wanted =
+                    |facts: &Vec<String>| facts.iter().map(|it| it.trim_end()).eq(wanted.clone());
+                wait_slowly(LIMIT / 3, || Some(look(self)).filter(is_wanted))
+                    .unwrap_or_else(|| look(self))
+            }
+        };
+        let count = facts.len();
+        self.note_all(title, facts);
+        count
+    }
+
     pub(crate) fn into_notes(self) -> String {
-        self.notes
-            .iter()
-            .flat_map(|note| note.lines())
-            .flat_map(|it| [it.trim_end(), "\n"])
-            .collect()
+        self.notes.iter().flat_map(|line| [line, "\n"]).collect()
     }
 
     /// What happened, for a report about a failure.

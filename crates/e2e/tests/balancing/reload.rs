@@ -146,8 +146,7 @@ fn under_traffic(play: &mut Play) {
     play.has_no("198.51.100.100:443");
     traffic.goes_on(play);
     traffic.end();
-    let table = play.table();
-    play.note_all("table", table);
+    play.note_settled("table", Play::table);
     play.stop();
 }
 
@@ -162,15 +161,11 @@ fn failed_stays_out(play: &mut Play) {
     play.reload(&text("", &(checked(1, 7) + &checked(2, 9))));
     play.has("-r 203.0.113.11:80 -m -w 7");
     play.quiet();
-    let table = play.table();
-    play.note_all("table after the reload", table);
+    play.note_settled("table after the reload", Play::table);
     servers.push(Tcp::serve(play.farm().real(2), "0.0.0.0:80", Manner::Echoes));
     play.has("-r 203.0.113.12:80 -m -w 9");
-    let table = play.table();
-    play.note_all("table when it has returned", table);
-    let mut scripts = play.called_about(2);
-    scripts.sort();
-    play.note_all("scripts, sorted", scripts);
+    play.note_settled("table when it has returned", Play::table);
+    play.note_settled("scripts, sorted", |play| play.sorted_scripts(0));
     play.stop();
 }
 
@@ -183,18 +178,13 @@ fn removed_and_added(play: &mut Play) {
     // A living server goes: its notify_down runs.
     play.reload(&text("alpha", &checked(1, 1)));
     play.has_no("203.0.113.12");
-    let mut scripts = play.called_about(3);
-    scripts.sort();
-    play.note_all("scripts when r2 has gone", scripts);
+    play.note_settled("scripts when r2 has gone", |play| play.sorted_scripts(0));
     // It comes again, and with it one that is dead, from the start.
     play.reload(&text("alpha", &(checked(1, 1) + &checked(2, 1) + &checked(3, 1))));
     play.has("203.0.113.12");
     play.quiet();
-    let table = play.table();
-    play.note_all("table with a new one that is dead", table);
-    let mut scripts = play.rest(Play::scripts);
-    scripts.sort();
-    play.note_all("scripts, sorted", scripts);
+    play.note_settled("table with a new one that is dead", Play::table);
+    play.note_settled("scripts, sorted", |play| play.sorted_scripts(0));
     play.stop();
 }
 

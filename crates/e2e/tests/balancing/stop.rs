@@ -39,16 +39,18 @@ fn stop(play: &mut Play, global: &str, arguments: &[&str]) {
     play.run("ipvsadm -a -t 198.51.100.77:80 -r 203.0.113.70:80 -m -w 7");
     play.start_with(&text(global), arguments);
     play.has("-a -t 198.51.100.100:81");
-    let table = play.table();
-    play.note_all("table", table);
+    play.note_settled("table", Play::table);
     play.told("VS ", 2);
     play.stop();
     let table = play.table();
     play.note_all("table after the end", table);
     // With a flush Keepalived tells nothing of the real servers, and its scripts may die with it.
-    let mut fifo = play.rest(Play::fifo);
-    fifo.retain(|line| line.starts_with("VS ") || !global.contains("flush_on_stop"));
-    play.note_all("FIFO", fifo);
+    play.rest(Play::fifo);
+    play.note_settled("FIFO", |play| {
+        let mut fifo = play.fifo();
+        fifo.retain(|line| line.starts_with("VS ") || !global.contains("flush_on_stop"));
+        fifo
+    });
     if play.standfast() && !arguments.contains(&"-I") {
         let mut scripts = play.called_about(2);
         scripts.sort();

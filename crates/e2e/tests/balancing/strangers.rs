@@ -60,8 +60,7 @@ fn existing(play: &mut Play) {
     let reals = real("203.0.113.11 80", "") + &real("203.0.113.12 80", "");
     play.start(&server("198.51.100.100 80", RR, &reals));
     play.has("203.0.113.12");
-    let table = play.table();
-    play.note_all("table", table);
+    play.note_settled("table", Play::table);
     play.stop();
     let table = play.table();
     play.note_all("table after the end", table);

@@ -26,9 +26,9 @@ fn follow(play: &mut Play, steps: &[String]) {
             play.reload(&text);
         }
         settle(play, index);
-        let table = play.table();
-        let without = table.into_iter().filter(|line| !line.contains(SENTINEL)).collect::<Vec<_>>();
-        play.note_all(&format!("table after step {index}"), without);
+        play.note_settled(&format!("table after step {index}"), |play| {
+            play.table().into_iter().filter(|line| !line.contains(SENTINEL)).collect()
+        });
         if text.contains("threshold") {
             let thresholds = play.farm().thresholds().expect("ipvsadm");
             play.note_all("thresholds", thresholds);

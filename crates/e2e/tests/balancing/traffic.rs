@@ -165,7 +165,7 @@ fn portless(play: &mut Play) {
     play.start(&text);
     play.has("203.0.113.11");
     assert_eq!(ask(play, "198.51.100.151:80", None), "r1");
-    play.note_all("table", play.table());
+    play.note_settled("table", Play::table);
     play.stop();
 }
 

@@ -71,11 +71,6 @@ fn serve(play: &Play, number: usize) -> Tcp {
     Tcp::serve(play.farm().real(number), "0.0.0.0:80", Manner::Greets("ok"))
 }
 
-/// The lines of the FIFO once neither they nor the table change: a transition has several steps.
-fn fifo_at_rest(play: &Play) -> Vec<String> {
-    play.rest(|play| (play.fifo(), play.farm().glimpse())).0
-}
-
 /// Notes what was told since the last time; scripts run side by side, so their order is nobody's.
 #[derive(Default)]
 struct Seen {
@@ -87,11 +82,15 @@ struct Seen {
 impl Seen {
     /// As [`Seen::note`] when the order is chance; the log counts what was first, so it is left out.
     fn note_sorted(&mut self, play: &mut Play, title: &str) {
-        let fifo = fifo_at_rest(play);
-        play.note_all(&format!("table when {title}"), play.table());
-        let mut told = [play.called_about(fifo.len()), fifo].concat();
-        told.sort();
-        play.note_all("told, sorted", told);
+        play.rest(Play::fifo);
+        play.note_settled(&format!("table when {title}"), Play::table);
+        play.note_settled("told, sorted", |play| {
+            let mut told = [play.scripts(), play.fifo()].concat();
+            told.sort();
+            told
+        });
+        // The log is read by another thread.
+        play.rest(|play| play.log_of(LOGGED));
         (self.fifo, self.scripts) = (play.fifo().len(), play.scripts().len());
         self.logged = play.log_of(LOGGED).len();
     }
@@ -100,30 +99,22 @@ impl Seen {
     fn note_end(&mut self, play: &mut Play) {
         let table = play.table();
         play.note_all("table when it has ended", table);
-        let fifo = play.rest(Play::fifo);
-        play.note_all("FIFO", fifo[self.fifo..].to_vec());
-        let log = play.log_of(LOGGED);
-        play.note_all("log", log[self.logged..].to_vec());
+        play.rest(Play::fifo);
+        let count = self.fifo + play.note_settled("FIFO", |play| play.fifo().split_off(self.fifo));
+        play.note_settled("log", |play| play.log_of(LOGGED).split_off(self.logged));
         if play.standfast() {
-            let calls = play.called_about(fifo.len());
-            assert_eq!(calls.len(), fifo.len(), "each line has its script: {calls:?}");
+            let calls = play.called_about(count);
+            assert_eq!(calls.len(), count, "each line has its script: {calls:?}");
         }
     }
 
     fn note(&mut self, play: &mut Play, title: &str) {
-        let fifo = fifo_at_rest(play);
-        play.note_all(&format!("table when {title}"), play.table());
-        // Each line of the FIFO has its script, which is slower.
-        let calls = play.called_about(fifo.len());
-        let mut scripts: Vec<String> = calls[self.scripts.min(calls.len())..].to_vec();
-        scripts.sort();
-        self.scripts = calls.len();
-        play.note_all("FIFO", fifo[self.fifo..].to_vec());
-        self.fifo = fifo.len();
-        play.note_all("scripts", scripts);
-        let log = play.log_of(LOGGED);
-        play.note_all("log", log[self.logged..].to_vec());
-        self.logged = log.len();
+        // Time for a change that should not come.
+        play.rest(Play::fifo);
+        play.note_settled(&format!("table when {title}"), Play::table);
+        self.fifo += play.note_settled("FIFO", |play| play.fifo().split_off(self.fifo));
+        self.scripts += play.note_settled("scripts", |play| play.sorted_scripts(self.scripts));
+        self.logged += play.note_settled("log", |play| play.log_of(LOGGED).split_off(self.logged));
     }
 }
 

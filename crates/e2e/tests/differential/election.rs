@@ -73,7 +73,7 @@ fn life(stage: &mut Stage, conf: impl Fn(usize) -> Conf) {
 
     let started = stage.start(1, &high);
     let first = stage.gets(1, vip, started, high.down());
-    took(first - started, high.down());
+    stage.took_since_start(1, first, high.down());
     stage.start(2, &low);
     let (_, advert) = stage.advert(1, started, s(0.0), "priority 150", |it| it.priority == 150);
     assert_eq!((advert.version, advert.vrid, advert.kind), (high.version, 51, 1));
@@ -105,7 +105,7 @@ fn life(stage: &mut Stage, conf: impl Fn(usize) -> Conf) {
     // The old master comes back and preempts, because its priority is higher.
     let back = stage.start(1, &high);
     let third = stage.gets(1, vip, back, high.down());
-    took(third - back, high.down());
+    stage.took_since_start(1, third, high.down());
     let lost = stage.loses(2, vip, back, s(0.0));
     let (asked, _) = stage.advert(1, back, s(0.0), "priority 150", |it| it.priority == 150);
     assert!(lost >= asked, "n2 gave the address up before n1 had asked for it");
@@ -215,7 +215,7 @@ fn owner(stage: &mut Stage) {
     let started = stage.start(2, &backup);
     stage.gets(2, VIP, started, backup.down());
     let late = stage.start(1, &owner);
-    took(stage.gets(1, VIP, late, s(0.0)) - late, s(0.0));
+    stage.took_since_start(1, stage.gets(1, VIP, late, s(0.0)), s(0.0));
     stage.advert(1, late, s(0.0), "priority 255", |it| it.priority == 255);
     stage.loses(2, VIP, late, s(0.0));
 }

@@ -16,6 +16,12 @@ use crate::differences::{Difference, shows};
 /// How much later than the protocol says something may happen, on a loaded machine.
 pub(crate) const SLACK: Duration = Duration::from_millis(1500);
 
+/// Both programs log this when they have started.
+const READY: &str = "Startup complete";
+
+/// How long that may take on a loaded machine.
+const STARTUP: Duration = Duration::from_secs(20);
+
 /// How much earlier: our reading of clocks, and the protocol's rounding.
 const EARLY: Duration = Duration::from_millis(40);
 
@@ -45,7 +51,7 @@ impl Stage {
         [&self.first, &self.second].iter().all(|it| shows(it, Difference::WatchesByBfd))
     }
 
-    /// Starts the machine's program; returns when.
+    /// Starts the machine's program and waits until it is ready; returns when it was started.
     #[track_caller]
     pub(crate) fn start(&mut self, node: usize, conf: &Conf) -> Duration {
         self.start_text(node, &conf.to_string())
@@ -55,7 +61,18 @@ impl Stage {
     #[track_caller]
     pub(crate) fn start_text(&mut self, node: usize, text: &str) -> Duration {
         let subject = self.subject(node);
-        self.lab.start(node, &subject, text).expect("the daemon").started()
+        let started = self.lab.start(node, &subject, text).expect("the daemon").started();
+        self.log(node, READY, started, STARTUP);
+        started
+    }
+
+    /// As [`took`], from the start of the machine's program until `at`. The time that it needed to become
+    /// ready is no part of the protocol.
+    #[track_caller]
+    pub(crate) fn took_since_start(&self, node: usize, at: Duration, ideal: Duration) {
+        let started = self.lab.daemon(node).started();
+        let startup = self.log(node, READY, started, STARTUP) - started;
+        took_within(at - started, ideal, SLACK + startup);
     }
 
     /// The machine's program has started and listens.
@@ -230,9 +247,14 @@ impl Stage {
 /// `actual` is `ideal`, a little early, or late by the slack and by the stalls of the machine.
 #[track_caller]
 pub(crate) fn took(actual: Duration, ideal: Duration) {
+    took_within(actual, ideal, SLACK);
+}
+
+#[track_caller]
+fn took_within(actual: Duration, ideal: Duration, slack: Duration) {
     assert!(actual + EARLY >= ideal, "took {actual:?}, must not be less than {ideal:?}");
     assert!(
-        actual <= ideal + SLACK + e2e::stalled(),
+        actual <= ideal + slack + e2e::stalled(),
         "took {actual:?}, the protocol says {ideal:?}"
     );
 }
