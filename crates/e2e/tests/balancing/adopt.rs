@@ -25,7 +25,7 @@ fn text() -> String {
             let block = format!(
                 "weight {number}\n    notify_up \"/run/tell.sh up r{number}\"\n    \
                  notify_down \"/run/tell.sh down r{number}\"\n    TCP_CHECK {{\n      \
-                 connect_timeout 5\n      retry 0\n      warmup 0\n    }}"
+                 connect_timeout 60\n      retry 0\n      warmup 0\n    }}"
             );
             real(&format!("203.0.113.1{number} 80"), &block)
         })

@@ -1,4 +1,6 @@
 //! Each check against a server that fails and recovers in each way that it can.
+//!
+//! A timeout is short only where a scenario waits for it: the emulated machine can stall for seconds.
 
 use lab::journal::wait_until;
 
@@ -136,7 +138,7 @@ fn http_status(play: &mut Play) {
     play.build(1);
     let good = http("200 OK", "hello");
     let server = Tcp::serve(play.farm().real(1), "0.0.0.0:80", Manner::Answers(good.clone()));
-    let check = "HTTP_GET {\n url {\n path /\n }\n connect_timeout 4\n retry 0\n }";
+    let check = "HTTP_GET {\n url {\n path /\n }\n connect_timeout 60\n retry 0\n }";
     let mut watched = Watched::begin(play, "", check);
     watched.returns(play, "200");
     for status in ["503 Service Unavailable", "404 Not Found", "302 Found"] {
@@ -157,8 +159,8 @@ fn lenient(play: &mut Play) {
     let server = Tcp::serve(play.farm().real(1), "0.0.0.0:80", spare);
     let several = vec!["220-mail.example.test\r\n220 ESMTP", "250-hello\r\n250 SIZE", "221 bye"];
     let mail = Tcp::serve(play.farm().real(1), "0.0.0.0:25", Manner::Talks(several));
-    let check = "HTTP_GET {\n url {\n path /\n }\n connect_timeout 4\n }\n    \
-                 SMTP_CHECK {\n connect_port 25\n connect_timeout 4\n }";
+    let check = "HTTP_GET {\n url {\n path /\n }\n connect_timeout 60\n }\n    \
+                 SMTP_CHECK {\n connect_port 25\n connect_timeout 60\n }";
     let mut watched = Watched::begin(play, "", check);
     watched.returns(play, "200 without a reason, replies of several lines");
     watched.stays(play, "the same");
@@ -174,7 +176,7 @@ fn http_body(play: &mut Play) {
     let digest = md5(play, "all is well");
     let check = format!(
         "HTTP_GET {{\n http_protocol 1.1\n url {{\n path /digest\n digest {digest}\n \
-         status_code 201\n }}\n connect_timeout 4\n retry 0\n }}"
+         status_code 201\n }}\n connect_timeout 60\n retry 0\n }}"
     );
     let mut watched = Watched::begin(play, "", &check);
     watched.returns(play, "the digest is right");
@@ -202,7 +204,7 @@ fn http_urls(play: &mut Play) {
         |a: &[u8], b: &[u8]| Manner::AnswersPaths(vec![("/a", a.to_vec()), ("/b", b.to_vec())]);
     let server = Tcp::serve(play.farm().real(1), "0.0.0.0:80", answers(&yes, &no));
     let check = "HTTP_GET {\n url {\n path /a\n status_code 200\n }\n \
-                 url {\n path /b\n status_code 500-599\n }\n connect_timeout 4\n retry 0\n }";
+                 url {\n path /b\n status_code 500-599\n }\n connect_timeout 60\n retry 0\n }";
     let mut watched = Watched::begin(play, "", check);
     watched.returns(play, "both are right");
     server.becomes(answers(&no, &no));
@@ -221,7 +223,7 @@ fn http_regex(play: &mut Play) {
     let server =
         Tcp::serve(play.farm().real(1), "0.0.0.0:80", Manner::Answers(http("200 OK", "fine: 42")));
     let check = "HTTP_GET {\n url {\n path /\n regex \"fine: [0-9]+\"\n }\n \
-                 connect_timeout 4\n retry 0\n }";
+                 connect_timeout 60\n retry 0\n }";
     let mut watched = Watched::begin(play, "", check);
     watched.returns(play, "matches");
     server.becomes(Manner::Answers(http("200 OK", "fine: none")));
@@ -236,7 +238,7 @@ fn http_no_regex(play: &mut Play) {
     let server =
         Tcp::serve(play.farm().real(1), "0.0.0.0:80", Manner::Answers(http("200 OK", "fine")));
     let check = "HTTP_GET {\n url {\n path /\n regex broken\n regex_no_match\n }\n \
-                 connect_timeout 4\n retry 0\n }";
+                 connect_timeout 60\n retry 0\n }";
     let mut watched = Watched::begin(play, "", check);
     watched.returns(play, "does not match");
     server.becomes(Manner::Answers(http("200 OK", "is broken")));
@@ -273,11 +275,15 @@ fn http_connections(play: &mut Play) {
 }
 
 fn ssl(play: &mut Play) {
+    // The first random number of a process takes many seconds in the emulated machine: ours here, and the
+    // daemon's within `connect_timeout`.
+    let random = rustls::crypto::aws_lc_rs::default_provider().secure_random;
+    random.fill(&mut [0]).expect("a random number");
     play.build(1);
     let good = Manner::AnswersSecurely(http("200 OK", "hello"));
     let server = Tcp::serve(play.farm().real(1), "0.0.0.0:80", good.clone());
     let check = "SSL_GET {\n enable_sni\n url {\n path /\n virtualhost www.example.test\n }\n \
-                 connect_timeout 5\n retry 0\n }";
+                 connect_timeout 60\n retry 0\n }";
     let mut watched = Watched::begin(play, "", check);
     watched.returns(play, "200");
     for (why, manner) in [
@@ -425,7 +431,7 @@ fn misc_dynamic(play: &mut Play) {
     play.build(1);
     scripted(play, "0");
     let check =
-        "MISC_CHECK {\n misc_path /run/look.sh\n misc_timeout 8\n misc_dynamic\n retry 0\n }";
+        "MISC_CHECK {\n misc_path /run/look.sh\n misc_timeout 60\n misc_dynamic\n retry 0\n }";
     let mut watched = Watched::begin(play, "", check);
     watched.returns(play, "0");
     for (status, weight) in [("12", 10), ("2", 0), ("255", 253), ("0", 9)] {
@@ -463,8 +469,8 @@ fn two_checks(play: &mut Play) {
     play.build(1);
     scripted(play, "0");
     let server = Tcp::serve(play.farm().real(1), "0.0.0.0:80", Manner::Closes);
-    let check = "TCP_CHECK {\n connect_timeout 4\n retry 0\n }\n    \
-                 MISC_CHECK {\n misc_path /run/look.sh\n misc_timeout 8\n retry 0\n }";
+    let check = "TCP_CHECK {\n connect_timeout 60\n retry 0\n }\n    \
+                 MISC_CHECK {\n misc_path /run/look.sh\n misc_timeout 60\n retry 0\n }";
     let mut watched = Watched::begin(play, "", check);
     watched.returns(play, "both pass");
     code(play, "1");
@@ -505,7 +511,7 @@ fn elsewhere(play: &mut Play) {
     play.build(2);
     let server = Tcp::serve(play.farm().real(2), "203.0.113.12:8081", Manner::Closes);
     let check = "TCP_CHECK {\n connect_ip 203.0.113.12\n connect_port 8081\n \
-                 bindto 203.0.113.1\n connect_timeout 4\n retry 0\n }";
+                 bindto 203.0.113.1\n connect_timeout 60\n retry 0\n }";
     let mut watched = Watched::begin(play, "", check);
     watched.returns(play, "somebody else's port is open");
     drop(server);
@@ -516,7 +522,7 @@ fn elsewhere(play: &mut Play) {
 fn explained(play: &mut Play) {
     play.build(1);
     let server = Tcp::serve(play.farm().real(1), "0.0.0.0:80", Manner::Answers(http("200 OK", "")));
-    let check = "HTTP_GET {\n url {\n path /\n }\n connect_timeout 4\n retry 0\n }";
+    let check = "HTTP_GET {\n url {\n path /\n }\n connect_timeout 60\n retry 0\n }";
     let mut watched = Watched::begin(play, "", check);
     watched.returns(play, "200");
     server.becomes(Manner::Answers(http("503 Busy", "")));

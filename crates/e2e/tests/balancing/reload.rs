@@ -30,7 +30,7 @@ fn checked(number: usize, weight: u32) -> String {
     let block = format!(
         "weight {weight}\n    notify_up \"/run/tell.sh up r{number}\"\n    \
          notify_down \"/run/tell.sh down r{number}\"\n    TCP_CHECK {{\n      \
-         connect_timeout 5\n      retry 0\n      warmup 0\n    }}"
+         connect_timeout 60\n      retry 0\n      warmup 0\n    }}"
     );
     real(&format!("203.0.113.1{number} 80"), &block)
 }

@@ -36,7 +36,7 @@ fn text(settings: &str, each: &str) -> String {
             let block = format!(
                 "weight {}\n    {each}\n    notify_up \"/run/tell.sh up r{number}\"\n    \
                  notify_down \"/run/tell.sh down r{number}\"\n    TCP_CHECK {{\n      \
-                 connect_timeout 5\n      retry 0\n      warmup 0\n    }}",
+                 connect_timeout 60\n      retry 0\n      warmup 0\n    }}",
                 4 - number
             );
             real(&format!("203.0.113.1{number} 80"), &block)
@@ -196,7 +196,7 @@ fn notified_at_start(play: &mut Play) {
 fn suspended(play: &mut Play) {
     play.build(1);
     let server = serve(play, 1);
-    let block = "TCP_CHECK {\n      connect_timeout 5\n      warmup 0\n    }";
+    let block = "TCP_CHECK {\n      connect_timeout 60\n      warmup 0\n    }";
     let settings = "delay_loop 1\n  lb_algo rr\n  lb_kind NAT\n  protocol TCP\n  ha_suspend";
     let text = crate::cases::server("198.51.100.100 80", settings, &real("203.0.113.11 80", block));
     play.start(&format!("{GLOBAL}{text}"));

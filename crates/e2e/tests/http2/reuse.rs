@@ -12,9 +12,9 @@ use crate::wire::{GOAWAY, HEADERS, PREFACE, Peer, SETTINGS, WHOLE, frame, header
 
 pub(crate) const CASES: &[Case] = &[
     case!(connections_to_servers_are_shared_as_the_configuration_says),
-    case!(connections_that_nobody_can_use_end),
-    case!(a_dead_connection_is_noticed_also_if_no_request_waits_long),
-    case!(a_dead_connection_of_fastcgi_is_noticed_too),
+    case!(connections_that_nobody_can_use_end).standfast_only(),
+    case!(a_dead_connection_is_noticed_also_if_no_request_waits_long).standfast_only(),
+    case!(a_dead_connection_of_fastcgi_is_noticed_too).standfast_only(),
 ];
 
 /// Says over which connection it was asked.

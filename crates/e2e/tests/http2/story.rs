@@ -94,8 +94,8 @@ impl Story {
     pub(crate) fn play(peer: &mut Peer, parts: &[&[u8]], expected: &[&str]) -> Self {
         let mut story = Self::default();
         for (at, part) in parts.iter().enumerate() {
-            peer.say(part);
-            peer.say(frame(PING, 0, 0, [at as u8; 8]));
+            // In one write, so that the proxy cannot close the connection between the two.
+            peer.say(say![part, frame(PING, 0, 0, [at as u8; 8])]);
             let last = at + 1 == parts.len();
             story.alive = false;
             let deadline = Instant::now() + PATIENCE;
