@@ -281,7 +281,8 @@ impl Role {
             && let Err(error) = process.tell(what)
         {
             // The end of a process has a message of its own, unless it was planned.
-            let has_ended = error.kind() == io::ErrorKind::BrokenPipe;
+            let has_ended =
+                matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset);
             let level = if has_ended { log::Level::Debug } else { log::Level::Warn };
             log::log!(level, "the {} role does not listen: {error}", self.kind.word);
         }
