@@ -4,6 +4,7 @@ use std::fs::{File, OpenOptions};
 use std::io::Read as _;
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::OpenOptionsExt as _;
+use std::process::Command;
 use std::time::Instant;
 
 use status::control::ToRole;
@@ -185,11 +186,19 @@ pub(crate) fn a_vmac_is_back_with_the_name_below() {
     let text = fifo.setting.clone() + &instance("A", 51, vips);
     let node = Node::start(&text);
     fifo.told_until(&["MASTER"]);
-    // Linux renames an interface that is up since 6.2.
-    ip("link set near name away");
+    rename("near", "away");
     fifo.told_until(&["FAULT"]);
     reload(&node, &(text + &instance("last", 52, "198.51.100.101/24")));
     fifo.told_until(&["\"last\" FAULT"]);
-    ip("link set away name near");
+    rename("away", "near");
     fifo.told_until(&["\"A\" MASTER"]);
+}
+
+/// Renames an interface that is up. Linux before 6.2 must take it down for that.
+fn rename(from: &str, to: &str) {
+    let renamed = Command::new("ip").args(["link", "set", from, "name", to]).status();
+    if !renamed.unwrap().success() {
+        ip(&format!("link set {from} down"));
+        ip(&format!("link set {from} name {to} up"));
+    }
 }
