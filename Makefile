@@ -14,6 +14,9 @@ PROGRAM = $(CARGO) build --workspace --locked --bin standfast --test any_program
 # Lints run beside the tests, and cargo lets only one command build in a folder. They need no fast dependencies.
 LINT = --locked --target-dir $(or $(CARGO_TARGET_DIR),target)/lints --config 'profile.dev.package."*".opt-level=0'
 
+# It would replace the tests of Standfast by those of the originals. Only `make compare` sets it.
+unexport STANDFAST_COMPARE
+
 .DEFAULT_GOAL := help
 .PHONY: help deps bare build demo check test compare fmt shellcheck clippy compile unit daemon simulation load differential \
 	soak balancing proxy protocols changed regressions tutorials packages monitoring upgrade-test docs deny bench \
@@ -50,8 +53,9 @@ test: deps ## Everything that CI runs
 
 compare: deps ## The same tests with only Keepalived and HAProxy, to show that they expect what the originals do
 	@tools/deps lab
+	$(PROGRAM)
 	tests/proxy/run --record
-	STANDFAST_COMPARE=1 $(TEST) --no-fail-fast --test differential --test balancing --test scenarios --test http2
+	STANDFAST_COMPARE=1 $(TEST) --no-fail-fast --test differential --test bfd --test balancing --test scenarios --test http2
 
 fmt: ## Is everything formatted?
 	$(CARGO) fmt --all --check

@@ -23,8 +23,8 @@ const BEAT: Duration = Duration::from_millis(10);
 /// Less is not worth a note.
 const NOTED: Duration = Duration::from_millis(20);
 
-/// Beats that came too late: when they began, and how late they were.
-static LATE: Mutex<Vec<(Instant, Duration)>> = Mutex::new(Vec::new());
+/// The late beats of each thread: when they began, and how late they were.
+static LATE: Mutex<[Vec<(Instant, Duration)>; 2]> = Mutex::new([Vec::new(), Vec::new()]);
 
 /// When the beats that have not ended began: a stall may last longer than the scenario.
 static OPEN: Mutex<[Option<Instant>; 2]> = Mutex::new([None; 2]);
@@ -54,14 +54,18 @@ pub fn start() {
 
 /// For how long beats were late in all since `since`, with those that have not ended.
 ///
-/// The sum, because a daemon that does ten things waits ten times.
+/// A thread's delays add up, because a daemon that does ten things waits ten times. Both threads see the same
+/// stall of the processors, so only the larger sum counts.
 #[must_use]
 pub fn stalled(since: Instant) -> Duration {
     let open = *OPEN.lock().unwrap_or_else(PoisonError::into_inner);
-    let open = open.iter().flatten().map(Instant::elapsed).filter(|late| *late > NOTED);
-    let list = LATE.lock().unwrap_or_else(PoisonError::into_inner);
-    let later = list.iter().filter(|(began, late)| *began + *late >= since);
-    later.map(|(_, late)| *late).chain(open).sum()
+    let late = LATE.lock().unwrap_or_else(PoisonError::into_inner);
+    let sums = late.iter().zip(open).map(|(beats, open)| {
+        let ended = beats.iter().filter(|(began, late)| *began + *late >= since);
+        let open = open.map(|began| began.elapsed()).filter(|late| *late > NOTED);
+        ended.map(|(_, late)| *late).chain(open).sum()
+    });
+    sums.max().unwrap_or_default()
 }
 
 /// What is left of a time limit that started at `since`. Time for which the machine stalled does not count.
@@ -84,7 +88,7 @@ fn beat(number: usize, served: impl FnOnce()) {
     OPEN.lock().unwrap_or_else(PoisonError::into_inner)[number] = None;
     let late = begin.elapsed().saturating_sub(BEAT);
     if late > NOTED {
-        LATE.lock().unwrap_or_else(PoisonError::into_inner).push((begin, late));
+        LATE.lock().unwrap_or_else(PoisonError::into_inner)[number].push((begin, late));
     }
 }
 

@@ -483,6 +483,8 @@ pub(crate) fn the_address_follows_the_proxy() {
     // A planned stop: the address goes first. Only a request that is under way at that moment is cut.
     let since = play.now();
     send(play.pid("haproxy"), Signal::SIGTERM);
+    let noticed = play.noticed_after_move(since);
+    assert!(noticed.longest < Duration::from_secs(1), "{noticed:?}");
     let noticed = play.settled(2, since);
     assert!(noticed.failed <= 1, "{noticed:?} {:?}", play.client.complaint());
     let ended = play.cluster.program(1, "haproxy").expect("it ran").wait_exit(LIMIT);
