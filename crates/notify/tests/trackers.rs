@@ -527,8 +527,10 @@ fn count_processes(name: &str) -> bool {
 
 #[test]
 fn processes_are_counted_as_they_come_and_go() {
-    let events = count_processes("sf-count").then_some(()).ok_or("the kernel sends none");
-    testkit::privileged("process events", events);
+    let events = sys::proc_events::ProcEvents::open(None).map(drop);
+    if testkit::here_or_in_vm("process events", events).is_some() {
+        assert!(count_processes("sf-count"));
+    }
 }
 
 /// In a network namespace of its own the kernel refuses its events.

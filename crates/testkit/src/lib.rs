@@ -36,6 +36,28 @@ pub fn privileged<T>(requirement: &str, attempt: Result<T, impl Display>) -> Opt
     None
 }
 
+/// As [`privileged`], for what root lacks in a container. There CI runs the calling test in `tools/vm` instead.
+///
+/// # Panics
+///
+/// If the test fails in the virtual machine.
+#[track_caller]
+pub fn here_or_in_vm<T>(requirement: &str, attempt: Result<T, impl Display>) -> Option<T> {
+    let is_set = |name| std::env::var_os(name).is_some();
+    if attempt.is_ok() || !is_set("CI") || is_set("VM_SHARE") {
+        return privileged(requirement, attempt);
+    }
+    let output = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tools/vm"))
+        .arg(std::env::current_exe().expect("/proc is mounted"))
+        .args(["--exact", std::thread::current().name().expect("the thread of a test")])
+        .output()
+        .expect("tools/vm starts");
+    let text = [output.stdout, output.stderr].concat();
+    let text = String::from_utf8_lossy(&text);
+    assert!(output.status.success() && text.contains(" 1 passed;"), "in tools/vm:\n{text}");
+    None
+}
+
 /// Whether the test runs as root with other users to switch to; see [`privileged`].
 #[must_use]
 #[track_caller]

@@ -328,7 +328,7 @@ mod tests {
     #[test]
     fn the_scan_after_lost_events_is_repeated() {
         let events = ProcEvents::open(Some((8192, false)));
-        let Some(events) = testkit::privileged("process events", events) else { return };
+        let Some(events) = testkit::here_or_in_vm("process events", events) else { return };
         // Threads are told too.
         (0..100).for_each(|_| std::thread::spawn(|| ()).join().unwrap());
         let mut processes = Processes { events: Some(events), ..Processes::default() };
