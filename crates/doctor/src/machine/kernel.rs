@@ -1,24 +1,38 @@
 //! The kernel itself, its clock, and what it lets us do.
 
+use keepalived_conf::model::Model;
+use keepalived_conf::model::balancer::Service;
 use keepalived_conf::model::vrrp::Auth;
 
 use super::{Complaint, Subject};
 
 /// The first version that marks addresses with who added them.
 pub const MARKS: (u32, u32) = (5, 18);
-/// The oldest one that will do (`CLONE_PIDFD`).
-const OLDEST: (u32, u32) = (5, 2);
+/// The oldest supported version: the first in which a pidfd can be polled.
+const OLDEST: (u32, u32) = (5, 3);
+/// The first version with ranges in concatenated nftables keys, which `nftables_ipvs` uses.
+const CONCATENATED_RANGES: (u32, u32) = (5, 6);
 
 pub(super) fn kernel(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
     let Some((major, minor)) = subject.facts.kernel else { return };
-    if (major, minor) < OLDEST {
+    // This comes first because its remedy also covers `OLDEST`.
+    if (major, minor) < CONCATENATED_RANGES && uses_nftables_ipvs(subject.model) {
+        found.push(
+            Complaint::error(
+                "old-kernel",
+                format!("Linux {major}.{minor} is too old for `nftables_ipvs`"),
+                "The kernel rejects the rules that mark packets, so virtual server groups get no traffic.",
+            )
+            .mend("upgrade to Linux 5.6 or later"),
+        );
+    } else if (major, minor) < OLDEST {
         found.push(
             Complaint::error(
                 "old-kernel",
                 format!("Linux {major}.{minor} is too old"),
-                "Standfast cannot start its processes.",
+                "Standfast cannot supervise its processes.",
             )
-            .mend("upgrade to Linux 5.2 or later"),
+            .mend("upgrade to Linux 5.3 or later"),
         );
     } else if (major, minor) < MARKS && !subject.model.vrrp.is_empty() {
         found.push(
@@ -31,6 +45,12 @@ pub(super) fn kernel(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             .mend("upgrade to Linux 5.18 or later"),
         );
     }
+}
+
+/// `nftables_ipvs` installs rules only for virtual servers that use a group.
+fn uses_nftables_ipvs(model: &Model) -> bool {
+    model.global.firewall.ipvs_table.is_some()
+        && model.virtual_servers.iter().any(|it| matches!(it.service, Service::Group(_)))
 }
 
 pub(super) fn clock(subject: &Subject<'_>, found: &mut Vec<Complaint>) {

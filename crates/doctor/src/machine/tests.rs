@@ -131,6 +131,31 @@ fn an_address_of_two_machines_is_an_error_and_a_master_elsewhere_is_none() {
 }
 
 #[test]
+fn the_required_kernel_version_depends_on_the_configuration() {
+    let remedies = |kernel, text: &str| -> Vec<String> {
+        let (facts, model) = (Facts { kernel: Some(kernel), ..healthy() }, model(text));
+        let complaints = examine(&Subject { facts: &facts, model: &model, proxy: None }).complaints;
+        complaints
+            .into_iter()
+            .filter(|it| it.name == "old-kernel")
+            .flat_map(|it| it.remedy)
+            .collect()
+    };
+    assert_eq!(remedies((5, 2), VRRP), ["upgrade to Linux 5.3 or later"]);
+    assert!(remedies((5, 3), VRRP).is_empty());
+
+    let global = "global_defs {\n nftables_ipvs\n}\n";
+    let group = "virtual_server_group web {\n 198.51.100.1-9 80\n}\n\
+                 virtual_server group web {\n protocol TCP\n real_server 203.0.113.1 80 {\n }\n}\n";
+    let both = format!("{global}{group}");
+    assert_eq!(remedies((5, 2), &both), ["upgrade to Linux 5.6 or later"]);
+    assert_eq!(remedies((5, 5), &both), ["upgrade to Linux 5.6 or later"]);
+    assert!(remedies((5, 6), &both).is_empty());
+    assert!(remedies((5, 5), global).is_empty());
+    assert!(remedies((5, 5), group).is_empty());
+}
+
+#[test]
 fn a_full_disk_is_told_before_files_are_saved() {
     assert_eq!(said(|it| it.full_folders = vec!["/etc"]), ["disk-full"]);
 }

@@ -611,7 +611,7 @@ const OTHERS: &[Keyword] = &[
         TEXT,
         "keepalived_ipvs",
         Balancer,
-        "Table that marks packets of virtual server groups.",
+        "Table that marks packets of virtual server groups. Needs Linux 5.6.",
     )
     .global(|g| &mut g.firewall.ipvs_table)
     .alone("keepalived_ipvs"),
