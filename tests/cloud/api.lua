@@ -1,7 +1,8 @@
--- A cloud's API as `cloud-address` needs it, for tests: it knows one address, and which of the machines n1 and
--- n2 has it. The path begins with the machine that asks, where that matters (metadata).
+-- A mock of the cloud APIs that `cloud-address` uses. It records which of the machines n1 and n2 has the virtual IP.
+-- A metadata path starts with the name of the requesting machine. In paginated lists the address is never on the
+-- first page.
 --
--- POST /test sets fields (`holder=n2 status=503`), and answers with the number of changes by API since then.
+-- POST /test sets fields (`holder=n2 status=503`), and returns the number of changes since the previous call.
 
 local address, state = "198.51.100.100", { holder = "n2", status = "200", changes = 0 }
 
@@ -36,11 +37,21 @@ local metadata = {
 }
 
 local api = {
-    ["^GET /v1/floating_ips$"] = function()
-        return '{"floating_ips":[{"id":7,"ip":"203.0.113.9","server":null},{"id":42,"ip":"' .. address ..
-            '","server":' .. state.holder:sub(2) .. "}]}"
+    -- 120 floating IPs. Number 110 is the virtual IP, and the last one is 2001:db8:0:a::/64.
+    ["^GET /v1/floating_ips$"] = function(_, _, query)
+        local page = tonumber(query:match("%f[%w_]page=(%d+)") or 1)
+        local size = math.min(tonumber(query:match("per_page=(%d+)") or 25), 50)
+        local ours, items = { [110] = address, [120] = "2001:db8:0:a::/64" }, {}
+        for id = (page - 1) * size + 1, math.min(page * size, 120) do
+            local unused = id % 2 == 0 and ("2001:db8:%x::/64"):format(id) or "203.0.113." .. id
+            local server = ours[id] and state.holder:match("%d") or "null"
+            items[#items + 1] = ('{"id":%d,"ip":"%s","server":%s}'):format(id, ours[id] or unused, server)
+        end
+        return ('{"floating_ips":[%s],"meta":{"pagination":{"page":%d,"next_page":%s}}}'):format(
+            table.concat(items, ","), page, page * size < 120 and page + 1 or "null")
     end,
-    ["^POST /v1/floating_ips/42/actions/assign$"] = function(_, body)
+    ["^POST /v1/floating_ips/(1[12]0)/actions/assign$"] = function(id, body)
+        assert(id == (state.family == "6" and "120" or "110"))
         take("n" .. body:match('"server": (%d)'))
         return '{"action":{"id":1,"status":"running"}}'
     end,
@@ -60,10 +71,17 @@ local api = {
         local wants = body:find(address, 1, true)
         assert(body:find('"f' .. machine .. '"', 1, true) and body:find("203.0.113.0/28", 1, true))
         assert(not wants or state.holder ~= other(machine))
-        if wants then take(machine) elseif state.holder == machine then state.holder = "nobody" end
+        state.operation = { waits = 0, machine = machine, wants = wants }
         return '{"name":"operation-1"}'
     end,
-    ["^POST /compute/v1/projects/shop/zones/z/operations/operation%-1/wait$"] = function() return '{"status":"DONE"}' end,
+    -- The first wait returns early, as the real one may. The change takes effect with the second.
+    ["^POST /compute/v1/projects/shop/zones/z/operations/operation%-1/wait$"] = function()
+        local it = state.operation
+        it.waits = it.waits + 1
+        if it.waits == 1 then return '{"status":"RUNNING"}' end
+        if it.wants then take(it.machine) elseif state.holder == it.machine then state.holder = "nobody" end
+        return '{"status":"DONE"}'
+    end,
     -- EC2 has one path for all.
     ["^POST /$"] = function(_, body)
         local action = body:match("Action=(%w+)")
@@ -79,11 +97,18 @@ local api = {
             DescribeRouteTables = "<routeTableSet><item><routeSet><item><destinationCidrBlock>" .. address ..
                 "/32</destinationCidrBlock>" .. holder .. "</item></routeSet></item></routeTableSet>",
         }
+        -- A filtered page may be empty. The match is on the second of three pages.
+        local page = tonumber(body:match("NextToken=(%d)") or 1)
+        if content[action] then
+            local empty = content[action]:match("^<%w+"):gsub("$", "/>")
+            local token = page < 3 and "<nextToken>" .. page + 1 .. "</nextToken>" or ""
+            content[action] = (page == 2 and content[action] or empty) .. token
+        end
         return "<" .. action .. "Response>" .. (content[action] or "<return>true</return>") .. "</" .. action .. "Response>"
     end,
 }
 
-local function answer(method, path, body)
+local function respond(method, path, query, body)
     if path == "/test" then
         for key, value in body:gmatch("(%w+)=(%w+)") do state[key] = value end
         local changes = state.changes
@@ -102,13 +127,13 @@ local function answer(method, path, body)
     if state.deleted and path:find("/instances/" .. state.deleted, 1, true) then return "404", "no such machine" end
     for pattern, found in pairs(api) do
         local capture = (method .. " " .. path):match(pattern)
-        if capture then return "200", found(capture, body) end
+        if capture then return "200", found(capture, body, query) end
     end
     return "404", method .. " " .. path
 end
 
 core.register_service("cloud", "http", function(applet)
-    local status, text = answer(applet.method, applet.path, applet:receive())
+    local status, text = respond(applet.method, applet.path, applet.qs or "", applet:receive())
     local given = applet.headers.authorization
     local needs_token = applet.path:match("^/[^/]+/") and not applet.path:match("^/n%d/")
     if needs_token and (given and given[0]) ~= "Bearer secret" then status, text = "401", "no token" end
