@@ -36,11 +36,11 @@ fn main() -> ExitCode {
     })
 }
 
-/// The first indented text after this heading of the page.
+/// The first fenced code block after this heading of the page.
 fn on_page(heading: &str) -> String {
     let after = PAGE.split_once(&format!("\n{heading}\n")).expect("a heading of the page").1;
-    let lines = after.lines().skip_while(|line| !line.starts_with("    "));
-    let lines = lines.map_while(|line| line.strip_prefix("    "));
+    let lines = after.lines().skip_while(|line| !line.starts_with("```")).skip(1);
+    let lines = lines.take_while(|line| *line != "```");
     lines.flat_map(|line| [line, "\n"]).collect()
 }
 
