@@ -2,7 +2,7 @@
 rule_files: [alerts.yml]
 evaluation_interval: 5s
 tests:
-  - name: a failover of some seconds alarms nobody
+  - name: a failover of some seconds fires no alert
     interval: 1s
     input_series:
       - series: 'standfast_vrrp_state{job="standfast", instance="lb1", vrrp_instance="web", state="MASTER"}'
@@ -13,7 +13,7 @@ tests:
       - { eval_time: 40s, alertname: VirtualIpWithoutMaster, exp_alerts: [] }
       - { eval_time: 40s, alertname: VirtualIpWithTwoMasters, exp_alerts: [] }
 
-  - name: nobody has the address, then two have
+  - name: no node has the address, then two have it
     interval: 1s
     input_series:
       - series: 'standfast_vrrp_state{job="standfast", instance="lb1", vrrp_instance="web", state="MASTER"}'
@@ -34,7 +34,7 @@ tests:
           - exp_labels: { severity: critical, vrrp_instance: web }
             exp_annotations:
               summary: "web: several nodes have the virtual IP at once"
-              action: "standfast status and standfast doctor, on each node; docs/troubleshooting.md, Both nodes have the address"
+              action: "standfast status and standfast doctor, on each node; see docs/troubleshooting.md"
 
   - name: the second master has no metrics
     interval: 1s
@@ -51,7 +51,7 @@ tests:
           - exp_labels: { severity: critical, vrrp_instance: web }
             exp_annotations:
               summary: "web: several nodes have the virtual IP at once"
-              action: "standfast status and standfast doctor, on each node; docs/troubleshooting.md, Both nodes have the address"
+              action: "standfast status and standfast doctor, on each node; see docs/troubleshooting.md"
 
   - name: two groups with instances of the same name, and one of them without a master
     interval: 1s
@@ -87,7 +87,7 @@ tests:
               summary: "shop on lb1 has no server left: clients get 503"
               action: "standfast status, or the statistics page"
 
-  - name: a role that is started again alarms nobody by its absence, one that stays away does
+  - name: a role that is restarted fires no alert, one that stays down does
     interval: 1s
     input_series:
       - series: 'standfast_role_up{job="standfast", instance="lb1", role="balancer"}'
@@ -99,7 +99,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: standfast, instance: lb1, role: balancer }
             exp_annotations:
-              summary: "lb1: the balancer role does not run, or does not answer"
+              summary: "lb1: the balancer role is not running or not responding"
               action: "standfast status; journalctl -u standfast -u keepalived -n 50"
 
   - name: a server is down, connections fail, and a frontend is full before the process is
@@ -123,7 +123,7 @@ tests:
           - { labels: '{alertname="ManyFailedConnections"}', value: 1 }
           - { labels: '{alertname="FrontendNearlyFull"}', value: 1 }
 
-  - name: a check that only lowers the priority fails, on one node for a moment and on the other for good
+  - name: a check that only lowers the priority fails, on one node for a moment and on the other permanently
     interval: 5s
     input_series:
       - { series: 'standfast_tracker_up{instance="lb1", kind="script", name="cloud"}', values: "1x12 0x12 1x72" }
@@ -153,7 +153,7 @@ tests:
               summary: "web: no node announces the virtual IP to the routers"
               action: "standfast status, on each node"
 
-  - name: addresses are missing, on one node for a moment and on others for good
+  - name: addresses are missing, on one node for a moment and on others permanently
     interval: 5s
     input_series:
       - { series: 'standfast_vrrp_addresses_missing{instance="lb1", vrrp_instance="web"}', values: "0x9 1 0x2" }
@@ -189,7 +189,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="NothingConfigured", instance="lb2"}', value: 1 }
 
-  - name: a failover seen late, by a scrape that times out or by one that is not due yet, alarms nobody
+  - name: a failover seen late, by a scrape that times out or by one that is not due yet, fires no alert
     interval: 1s
     input_series:
       - { series: 'standfast_vrrp_state{instance="lb1", vrrp_instance="web", state="MASTER"}', values: "1x36 stale" }
@@ -210,7 +210,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="ProxyRestartsOften", instance="lb2"}', value: 1 }
 
-  - name: a thread of the proxy stands still, on one node for a moment and on the other for good
+  - name: a proxy thread is stalled, on one node for a moment and on the other permanently
     interval: 10s
     input_series:
       - { series: 'standfast_proxy_stalled{instance="lb1"}', values: "0x5 1" }
@@ -221,7 +221,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="ProxyStalled", instance="lb2"}', value: 1 }
 
-  - name: errors are told with the label of their group
+  - name: error alerts carry the label of their group
     interval: 10s
     input_series:
       - { series: 'haproxy_frontend_http_responses_total{cluster="a", instance="a1", proxy="web", code="5xx"}', values: "0+1x24" }

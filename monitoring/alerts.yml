@@ -12,7 +12,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }}: nobody answers for Standfast"
+          summary: "{{ $labels.instance }}: the Standfast API is unreachable"
           action: "systemctl status standfast keepalived; journalctl -u standfast -u keepalived -n 50"
 
       - alert: VirtualIpWithoutMaster
@@ -24,7 +24,7 @@ groups:
           action: "standfast explain {{ $labels.vrrp_instance }}, on each node"
 
       # A machine that has died counts as MASTER until its next scrape has timed out: for up to 20 s.
-      # One MASTER that knows of another is enough: the other may run Keepalived, and have no metrics.
+      # One MASTER that detects another is enough, because the other may run Keepalived and have no metrics.
       - alert: VirtualIpWithTwoMasters
         expr: >
           sum by (cluster, vrrp_instance) (standfast_vrrp_state{state="MASTER"}) > 1
@@ -33,9 +33,9 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.vrrp_instance }}: several nodes have the virtual IP at once"
-          action: "standfast status and standfast doctor, on each node; docs/troubleshooting.md, Both nodes have the address"
+          action: "standfast status and standfast doctor, on each node; see docs/troubleshooting.md"
 
-      # It goes on with its adverts, so that no other node takes over.
+      # The node keeps sending adverts, so no other node takes over.
       - alert: MasterWithoutVirtualIp
         expr: standfast_vrrp_addresses_missing > 0
         for: 30s
@@ -48,7 +48,7 @@ groups:
         expr: changes(standfast_vrrp_last_transition_seconds[10m]) > 4
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.vrrp_instance }} changes its state again and again on {{ $labels.instance }}"
+          summary: "{{ $labels.vrrp_instance }} is flapping on {{ $labels.instance }}"
           action: "standfast events {{ $labels.vrrp_instance }}"
 
       - alert: VirtualIpWithoutBackup
@@ -56,11 +56,11 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.vrrp_instance }}: {{ $labels.instance }} could not take over (FAULT)"
+          summary: "{{ $labels.vrrp_instance }}: {{ $labels.instance }} cannot take over (FAULT)"
           action: "standfast explain {{ $labels.vrrp_instance }}"
 
-      # With a weight there is no FAULT, and a single node that announces nothing has none either. Leave out what is
-      # meant to fail on the BACKUP, or with `reverse`: standfast_tracker_up{name!="is_primary"}.
+      # Covers failures that cause no FAULT: weighted trackers, and a single node that stops announcing. Exclude trackers
+      # that are expected to fail on the BACKUP or use `reverse`: standfast_tracker_up{name!="is_primary"}.
       - alert: TrackerDown
         expr: standfast_tracker_up == 0
         for: 5m
@@ -90,25 +90,25 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }}: the last configuration was refused, the one before is in force"
+          summary: "{{ $labels.instance }}: the last reload was refused; the previous configuration is active"
           action: "standfast check"
 
-      # Its metrics are missing meanwhile, so that the other rules say nothing of it.
+      # While a role is down its metrics are missing, so the other rules cannot fire.
       - alert: RoleDown
         expr: standfast_role_up == 0
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }}: the {{ $labels.role }} role does not run, or does not answer"
+          summary: "{{ $labels.instance }}: the {{ $labels.role }} role is not running or not responding"
           action: "standfast status; journalctl -u standfast -u keepalived -n 50"
 
-      # An empty file, or an `include` that finds nothing: there are no metrics for the other rules.
+      # An empty file, or an `include` that matches nothing: there are no metrics for the other rules.
       - alert: NothingConfigured
         expr: standfast_config_generation unless ignoring (role) standfast_role_up{role=~"failover|balancer"}
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }}: keepalived.conf gives it no virtual IP or server"
+          summary: "{{ $labels.instance }}: keepalived.conf configures no virtual IP or virtual server"
           action: "standfast check"
 
       - alert: NodeUnfit
@@ -123,7 +123,7 @@ groups:
         expr: increase(standfast_role_crashes_total[10m]) > 0
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }}: the {{ $labels.role }} role crashed and was started again"
+          summary: "{{ $labels.instance }}: the {{ $labels.role }} role crashed and was restarted"
           action: "journalctl -u standfast -u keepalived; please report it"
 
       - alert: VirtualServerDown
@@ -150,7 +150,7 @@ groups:
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }}: the proxy does not answer"
+          summary: "{{ $labels.instance }}: the proxy does not respond"
           action: "systemctl status standfast-proxy haproxy"
 
       # A worker that dies is replaced before a scrape fails. Reloads count only if they start a process (-sf, new-worker).
@@ -158,17 +158,17 @@ groups:
         expr: changes(haproxy_process_start_time_seconds[10m]) > 2
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }}: the proxy starts anew again and again"
+          summary: "{{ $labels.instance }}: the proxy restarts repeatedly"
           action: "standfast timeline; journalctl -u standfast-proxy -u haproxy"
 
-      # The other threads answer the scrapes.
+      # Scrapes still succeed, because the other threads serve them.
       - alert: ProxyStalled
         expr: standfast_proxy_stalled == 1
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }}: a thread of the proxy stands still, and its clients get no answer"
-          action: "standfast status; a reload starts another worker"
+          summary: "{{ $labels.instance }}: a proxy thread is stalled, and its clients get no response"
+          action: "standfast status; reload to start a new worker"
 
       - alert: BackendWithoutServers
         expr: haproxy_backend_status{state="DOWN"} == 1
@@ -183,16 +183,16 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.server }} of {{ $labels.proxy }} fails the checks of {{ $labels.instance }}"
+          summary: "{{ $labels.server }} of {{ $labels.proxy }} fails its health checks on {{ $labels.instance }}"
           action: "standfast top, or the statistics page"
 
-      # Servers without `check` are never down, and mode tcp has no answers of 5xx.
+      # Servers without `check` are never down, and mode tcp has no 5xx responses.
       - alert: ManyFailedConnections
         expr: rate(haproxy_backend_connection_errors_total[5m]) / rate(haproxy_backend_sessions_total[5m]) > 0.05
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.proxy }} on {{ $labels.instance }}: one client in twenty gets no connection to a server"
+          summary: "{{ $labels.proxy }} on {{ $labels.instance }}: more than 5% of connections to servers fail"
           action: "standfast top, or the statistics page"
 
       - alert: ManyServerErrors
@@ -202,21 +202,21 @@ groups:
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.proxy }} on {{ $labels.instance }} answers one request in twenty with an error"
-          action: "the log's termination letters, explained by: standfast explain"
+          summary: "{{ $labels.proxy }} on {{ $labels.instance }}: more than 5% of responses are 5xx errors"
+          action: "pass the termination state from the log to standfast explain"
 
       - alert: ProxyNearlyFull
         expr: haproxy_process_current_connections / haproxy_process_max_connections > 0.8
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }}: four fifths of maxconn are in use; after that clients wait"
-          action: "raise maxconn in the section global, and LimitNOFILE= of the service"
+          summary: "{{ $labels.instance }}: over 80% of maxconn is in use; at the limit, new clients wait"
+          action: "raise maxconn in the global section, and LimitNOFILE= in the unit"
 
       - alert: FrontendNearlyFull
         expr: haproxy_frontend_current_sessions / haproxy_frontend_limit_sessions > 0.8
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.proxy }} on {{ $labels.instance }}: four fifths of its maxconn are in use; after that clients wait"
-          action: "raise maxconn of the frontend, or in the section defaults"
+          summary: "{{ $labels.proxy }} on {{ $labels.instance }}: over 80% of its maxconn is in use; at the limit, new clients wait"
+          action: "raise maxconn in the frontend or the defaults section"

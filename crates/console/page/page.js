@@ -1,4 +1,4 @@
-// Keeps the page up to date: asks for it again when an event comes, and changes only what is different.
+// Keeps the page up to date: fetches it again after each event and patches only the differences.
 // Without this script the page shows the same, and reloads every ten seconds.
 'use strict';
 
@@ -73,13 +73,13 @@ function entitle(title) {
 
 // An old state must not look like the present one.
 function lost() {
-  entitle(`? No answer – ${nodeName()}`);
+  entitle(`? No response – ${nodeName()}`);
   const head = document.querySelector('body > header');
   if (head.className === 'lost') return;
   head.className = 'lost';
   const time = head.querySelector('time').textContent;
   head.querySelector('b').textContent = '?';
-  document.getElementById('verdict').textContent = `No answer since ${time}`;
+  document.getElementById('verdict').textContent = `No response since ${time}`;
 }
 
 // Makes an element equal to another one. What the reader has opened or written stays.
@@ -161,19 +161,19 @@ async function order({ post, ask: question, virtual, real }) {
     refresh();
     await ask(answer.message ?? `${answer.error}. ${answer.hint ?? ''}`);
   } catch {
-    await ask('There was no answer. Look whether it was done before you try again.');
+    await ask('No response. Check whether the command took effect before you try again.');
   }
 }
 
 // Asks for the token, and keeps it if the page that comes with it allows changes.
 async function enter() {
-  const given = await ask('The token in the file of api_token:', true);
+  const given = await ask('Enter the token from the api_token file:', true);
   if (!given) return;
   const sent = { headers: { Authorization: `Bearer ${given.trim()}` }, cache: 'no-store' };
   const text = await fetch(page(), sent).then((it) => it.text()).catch(() => '');
   if (new DOMParser().parseFromString(text, 'text/html').querySelector('#token[value=true]')) {
     sessionStorage.setItem('token', given.trim());
-  } else await ask('The token was not accepted. Changes need that of api_token, not of api_read_token.');
+  } else await ask('The token was not accepted. Changes need the token from api_token, not api_read_token.');
 }
 
 document.addEventListener('click', async (event) => {

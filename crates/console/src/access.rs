@@ -74,8 +74,8 @@ pub(crate) fn check(
         return Err(lacking(needed, client, head));
     }
     if needed == Right::Change && http::url::is_foreign(head) {
-        return Err(Problem::new(403, "a page of another site sent this request")
-            .hint("only pages of this server may change something"));
+        return Err(Problem::new(403, "cross-origin request refused")
+            .hint("only pages from this server may make changes"));
     }
     Ok(())
 }
@@ -94,7 +94,7 @@ pub(crate) fn right(client: Client, head: &Head, tokens: &[Token]) -> Result<Rig
             .filter_map(|token| given.as_ref()?.right(token.secret.as_ref()?.bytes(), token.right));
         return known.max().ok_or_else(|| {
             Problem::new(401, "this token is not valid")
-                .hint("api_token and api_read_token name the files with the valid ones")
+                .hint("valid tokens are in the files named by api_token and api_read_token")
         });
     }
     let by_address = head.get(b"host").is_none_or(is_address);
@@ -108,23 +108,20 @@ fn lacking(needed: Right, client: Client, head: &Head) -> Problem {
             "only root on the unix socket may see configuration values and script output",
         )
         .hint("use sudo on the node"),
-        Client::Local { .. } => {
-            Problem::new(403, "only root may change something").hint("use sudo")
-        }
+        Client::Local { .. } => Problem::new(403, "only root may make changes").hint("use sudo"),
         Client::Remote { .. } if needed == Right::Read && head.has(b"authorization") => {
-            Problem::new(403, "the proof of another node does not open this path")
+            Problem::new(403, "node authentication does not allow this path")
                 .hint("send a token: Authorization: Bearer TOKEN")
         }
         Client::Remote { .. } if head.has(b"authorization") => {
-            Problem::new(403, "this token allows only to read the state")
-                .hint("use the one of api_token")
+            Problem::new(403, "this token is read-only").hint("use the token from api_token")
         }
         Client::Remote { is_loopback: true } if needed <= Right::Read => {
-            Problem::new(403, "the field Host names neither an address nor localhost")
+            Problem::new(403, "the Host header is neither an IP address nor localhost")
                 .hint("use the address, or send a token: Authorization: Bearer TOKEN")
         }
         Client::Remote { .. } => Problem::new(401, "a token is missing")
-            .hint("send Authorization: Bearer TOKEN, with the token in the file of api_token"),
+            .hint("send Authorization: Bearer TOKEN, with the token from the api_token file"),
     }
 }
 

@@ -117,15 +117,16 @@ impl Link {
         let is_wanted = daemon.is_ok_and(|daemon| daemon.roles.iter().any(|it| it.name == role));
         let needs = if role == FAILOVER { "vrrp_instance" } else { "virtual_server" };
         if is_wanted {
-            Problem::new(503, format!("the {role} role does not run at the moment"))
-                .hint("it is started again; the daemon's log says why it ended")
+            Problem::new(503, format!("the {role} role is not running"))
+                .hint("it is being restarted; the daemon's log shows why it exited")
         } else {
             let absent = Problem::new(404, format!("the configuration has no {needs}"));
             match role {
                 FAILOVER => absent,
                 _ => absent.hint(
-                    "servers of haproxy.cfg: `standfast top` shows them, and the `stats socket` takes orders:\n\
-                     echo 'set server BACKEND/SERVER state drain' | socat - /run/haproxy/admin.sock",
+                    "for servers in haproxy.cfg, use `standfast top` to list them and the `stats socket` \
+                     to change them:\necho 'set server BACKEND/SERVER state drain' | socat - \
+                     /run/haproxy/admin.sock",
                 ),
             }
         }
@@ -238,7 +239,7 @@ impl From<Error> for Problem {
     fn from(error: Error) -> Self {
         let problem = |error: &Error| Self::new(503, error.to_string());
         match &error {
-            Error::Silent => problem(&error).hint("its log says more"),
+            Error::Silent => problem(&error).hint("see the daemon's log for details"),
             Error::Gone(_) => problem(&error).hint("try again"),
             Error::Nothing | Error::Late => problem(&error),
             Error::Internal(cause) => internal(cause),
@@ -266,14 +267,14 @@ async fn fresh<T>(
 
 /// A system call or a part of ours that cannot fail has failed.
 fn internal(error: impl std::fmt::Display) -> Problem {
-    log::warn!("the API: {error}");
-    Problem::new(500, format!("an internal error: {error}"))
+    log::warn!("API: {error}");
+    Problem::new(500, format!("internal error: {error}"))
 }
 
 /// A role answers something else than was asked.
 pub(crate) fn unexpected(reply: &Reply) -> Problem {
     match reply {
         Reply::Error(reason) => Problem::new(409, reason.clone()),
-        other => internal(format!("unexpected answer: {other:?}")),
+        other => internal(format!("unexpected response: {other:?}")),
     }
 }

@@ -77,7 +77,7 @@ impl Place {
         // Whoever may only read over TCP must not keep root from it.
         let count = if matches!(client, Client::Local { .. }) { local } else { remote };
         if count.get() >= MAX_FOLLOWERS {
-            return Err(Problem::new(503, "too many clients follow events").hint("try again"));
+            return Err(Problem::new(503, "too many event stream clients").hint("try again"));
         }
         count.set(count.get() + 1);
         Ok(Self(Rc::clone(count)))
@@ -101,8 +101,8 @@ impl Follower {
         let position = match after {
             None | Some("0") => Position::default(),
             Some(id) => id.parse().map_err(|()| {
-                Problem::new(400, format!("`{id}` is no position"))
-                    .hint("use the id of an event, or 0 for everything that is stored")
+                Problem::new(400, format!("invalid event id `{id}`"))
+                    .hint("use the id of an event, or 0 for all stored events")
             })?,
         };
         let place = Place::take(console, client)?;

@@ -21,8 +21,8 @@ pub(crate) fn of_node(status: &Status) -> Vec<String> {
         match role.state {
             RoleState::Running => {}
             RoleState::Starting => problems.push(format!("the {} role is starting", role.name)),
-            RoleState::Stopped => problems.push(format!("the {} role does not run", role.name)),
-            RoleState::Silent => problems.push(format!("the {} role does not answer", role.name)),
+            RoleState::Stopped => problems.push(format!("the {} role is not running", role.name)),
+            RoleState::Silent => problems.push(format!("the {} role does not respond", role.name)),
         }
     }
     for instance in status.failover.iter().flat_map(|snapshot| &snapshot.instances) {
@@ -49,7 +49,7 @@ pub(crate) fn of_node(status: &Status) -> Vec<String> {
             problems.push(format!("{} is withdrawn: {}", it.name, it.faults.join("; ")));
         }
         if let Some(reason) = &it.unheard {
-            problems.push(format!("no router hears of {}: {reason}", it.name));
+            problems.push(format!("{} is not announced to any router: {reason}", it.name));
         } else {
             let missing = it.missing_addresses().map(Item::address);
             problems.extend(missing.map(|ip| format!("{} is announced without {ip}", it.name)));
@@ -62,9 +62,9 @@ pub(crate) fn of_node(status: &Status) -> Vec<String> {
     if let Some(balancing) = status.balancing.as_ref().filter(|it| !it.ipvs.refused.is_empty()) {
         let mut services = balancing.virtual_servers.iter().flat_map(|it| &it.services);
         if let Some(missing) = services.find(|it| !it.set) {
-            problems.push(format!("the kernel does not have {}", missing.text));
+            problems.push(format!("{} is missing from the kernel", missing.text));
         } else if let Some(empty) = balancing.virtual_servers.iter().find(|it| it.lacks_servers()) {
-            problems.push(format!("the kernel has no real server of {}", empty.name));
+            problems.push(format!("{} has no real server in the kernel", empty.name));
         }
     }
     problems
@@ -110,7 +110,7 @@ mod tests {
         balancing.ipvs.available = true;
         balancing.ipvs.refused.push("the kernel has no scheduler mh".into());
         let status = Status { balancing: Some(balancing), ..Status::default() };
-        assert_eq!(of_node(&status), ["the kernel does not have FWM 3"]);
+        assert_eq!(of_node(&status), ["FWM 3 is missing from the kernel"]);
     }
 
     #[test]
@@ -128,7 +128,7 @@ mod tests {
             balancing.ipvs.refused.push("a server cannot be added".into());
             of_node(&Status { balancing: Some(balancing), ..Status::default() })
         };
-        assert_eq!(problems([(1, false), (0, true)]), ["the kernel has no real server of FWM 3"]);
+        assert_eq!(problems([(1, false), (0, true)]), ["FWM 3 has no real server in the kernel"]);
         assert!(problems([(1, false), (1, true)]).is_empty());
         assert!(problems([(0, false), (0, false)]).is_empty());
     }

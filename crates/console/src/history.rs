@@ -106,7 +106,7 @@ fn time(name: &str, given: Option<String>) -> Result<Option<Timestamp>, Problem>
 }
 
 fn no_number(name: &str, given: &str) -> Problem {
-    Problem::new(400, format!("`{given}` is no value for `{name}`"))
+    Problem::new(400, format!("invalid value `{given}` for `{name}`"))
         .hint("times are seconds since 1970, such as 1795263474")
 }
 

@@ -61,12 +61,12 @@ pub(crate) fn text(status: &Status) -> String {
     if let Some(snapshot) = &status.failover {
         vrrp(&mut text, &snapshot.instances);
         let mut announced =
-            text.gauge("announced", "1 if the routers are told to send clients to this node");
+            text.gauge("announced", "1 if this node announces the instance to the routers");
         for it in &snapshot.announcements {
             announced.add(&[("announce_instance", &it.name)], u8::from(it.is_heard()));
         }
         let mut missing =
-            text.gauge("announce_addresses_missing", "Addresses that an announced instance lacks");
+            text.gauge("announce_addresses_missing", "Addresses missing on an announced instance");
         for it in &snapshot.announcements {
             missing.add(&[("announce_instance", &it.name)], it.missing_addresses().count());
         }
@@ -90,9 +90,9 @@ pub(crate) fn text(status: &Status) -> String {
 fn daemon(text: &mut Text, status: &Status) {
     let daemon = &status.daemon;
     // Not of the type `info`: who reads Prometheus' older format would refuse the whole text.
-    text.gauge("build_info", "The version").add(&[("version", &daemon.version)], 1);
+    text.gauge("build_info", "Standfast version").add(&[("version", &daemon.version)], 1);
     text.gauge("start_time_seconds", "When the daemon started").add(&[], seconds(daemon.started));
-    text.gauge("config_generation", "Number of the configuration in force")
+    text.gauge("config_generation", "Generation of the active configuration")
         .add(&[], daemon.config_generation);
     let nodes = status.failover.iter().map(|it| &it.node);
     let mut nodes = nodes.chain(status.balancing.iter().map(|it| &it.node));
@@ -100,12 +100,11 @@ fn daemon(text: &mut Text, status: &Status) {
         || status.proxies.iter().any(|proxy| proxy.reload_refused.is_some());
     text.gauge("reload_refused", "1 if the last reload was refused").add(&[], u8::from(is_refused));
     let is_stalled = status.proxies.iter().any(|proxy| proxy.stalled && !proxy.stopping);
-    text.gauge("proxy_stalled", "1 if a thread of a proxy stands still")
-        .add(&[], u8::from(is_stalled));
+    text.gauge("proxy_stalled", "1 if a proxy thread is stalled").add(&[], u8::from(is_stalled));
     let is_unfit = status.failover.as_ref().is_some_and(|it| !it.unfit.is_empty());
     text.gauge("unfit", "1 if this node holds virtual IPs only as a last resort")
         .add(&[], u8::from(is_unfit));
-    let mut up = text.gauge("role_up", "1 if a role works");
+    let mut up = text.gauge("role_up", "1 if a role is running and responding");
     for role in daemon.roles.iter().filter(|role| role.name != "console") {
         up.add(&[("role", &role.name)], u8::from(role.state == RoleState::Running));
     }
@@ -122,7 +121,7 @@ fn vrrp(text: &mut Text, instances: &[Instance]) {
             family.add(&[("vrrp_instance", &instance.name)], value(instance));
         }
     };
-    each(text.gauge("vrrp_priority", "Priority in force"), &|i| f64::from(i.priority.effective));
+    each(text.gauge("vrrp_priority", "Effective priority"), &|i| f64::from(i.priority.effective));
     each(text.gauge("vrrp_priority_configured", "Configured priority"), &|i| {
         f64::from(i.priority.base)
     });
@@ -133,14 +132,14 @@ fn vrrp(text: &mut Text, instances: &[Instance]) {
         text.gauge("vrrp_split", "1 if two nodes are MASTER or reject each other's adverts"),
         &|i| f64::from(u8::from(i.is_split())),
     );
-    each(text.gauge("vrrp_two_masters", "1 if this MASTER knows of another one"), &|i| {
+    each(text.gauge("vrrp_two_masters", "1 if this MASTER has detected another MASTER"), &|i| {
         f64::from(u8::from(i.second_master.is_some() || !i.duplicates.is_empty()))
     });
-    each(text.gauge("vrrp_addresses_missing", "Addresses that a MASTER lacks"), &|i| {
+    each(text.gauge("vrrp_addresses_missing", "Addresses missing on a MASTER"), &|i| {
         i.missing_addresses().count() as f64
     });
     let mut state =
-        text.gauge("vrrp_state", "1 for the present state of an instance, 0 for others");
+        text.gauge("vrrp_state", "1 for the current state of an instance, 0 for the others");
     for instance in instances {
         for each in [State::Init, State::Backup, State::Master, State::Fault] {
             let labels = [("vrrp_instance", &*instance.name), ("state", &*each.to_string())];
@@ -161,7 +160,7 @@ fn vrrp(text: &mut Text, instances: &[Instance]) {
             family.add(&[("vrrp_instance", &instance.name)], value(&instance.counters));
         }
     }
-    let mut errors = text.counter("vrrp_errors", "Adverts that were not accepted, by reason");
+    let mut errors = text.counter("vrrp_errors", "Rejected adverts, by reason");
     for Instance { name, counters: c, .. } in instances {
         for (reason, count) in [
             ("length", c.packet_len_err),
@@ -200,10 +199,9 @@ fn bfd(text: &mut Text, sessions: &[Session]) {
     each(text.gauge("bfd_up", "1 if a BFD session is up"), &|it| {
         f64::from(u8::from(it.state == "Up"))
     });
-    each(
-        text.gauge("bfd_detection_seconds", "Silence after which a BFD session goes down"),
-        &|it| it.detection_time.unwrap_or_default(),
-    );
+    each(text.gauge("bfd_detection_seconds", "BFD detection time"), &|it| {
+        it.detection_time.unwrap_or_default()
+    });
     each(text.counter("bfd_failures", "How often a BFD session went down"), &|it| {
         it.failures as f64
     });
@@ -224,15 +222,15 @@ fn balancer(text: &mut Text, balancing: &Balancing) {
     let all = labelled(&balancing.virtual_servers);
     text.gauge("ipvs_available", "1 if the kernel has IPVS")
         .add(&[], u8::from(balancing.ipvs.available));
-    text.counter("ipvs_repairs", "Changes by others that were reverted")
+    text.counter("ipvs_repairs", "External IPVS changes that were reverted")
         .add(&[], balancing.ipvs.repaired);
     let virtual_servers: [Metric<VirtualServer>; 4] = [
         ("virtual_server_up", "1 if a virtual server has its quorum and is in the kernel", |v| {
             (v.state == Health::Up && v.services.iter().all(|it| it.set) && !v.lacks_servers())
                 .into()
         }),
-        ("virtual_server_weight", "Weight of its servers that are up", |v| v.weight),
-        ("virtual_server_quorum", "The required weight", |v| v.quorum.into()),
+        ("virtual_server_weight", "Total weight of the real servers that are up", |v| v.weight),
+        ("virtual_server_quorum", "Weight required for the quorum", |v| v.quorum.into()),
         ("virtual_server_sorry", "1 if the sorry server is in use", |v| {
             v.sorry_server.as_ref().is_some_and(|sorry| sorry.active).into()
         }),
@@ -244,12 +242,16 @@ fn balancer(text: &mut Text, balancing: &Balancing) {
         }
     }
     let real_servers: [Metric<RealServer>; 4] = [
-        ("real_server_up", "1 if a real server is up by its checks", |r| r.is_up().into()),
-        ("real_server_weight", "Its weight in the kernel", |r| r.weight.effective.into()),
-        ("real_server_overridden", "1 if an operator has drained, disabled or weighted it", |r| {
-            r.order.is_some().into()
+        ("real_server_up", "1 if a real server passes its health checks", |r| r.is_up().into()),
+        ("real_server_weight", "Weight of a real server in the kernel", |r| {
+            r.weight.effective.into()
         }),
-        ("real_server_failures", "Consecutive failures of its checks", |r| {
+        (
+            "real_server_overridden",
+            "1 if an operator has drained or disabled a real server, or set its weight",
+            |r| r.order.is_some().into(),
+        ),
+        ("real_server_failures", "Consecutive failed health checks", |r| {
             r.checks.iter().map(|check| u64::from(check.failures)).sum()
         }),
     ];
@@ -261,7 +263,7 @@ fn balancer(text: &mut Text, balancing: &Balancing) {
             family.add(&[("virtual_server", v), ("real_server", &r.name)], value(r));
         }
     }
-    let mut open = text.gauge("ipvs_open_connections", "Connections that the kernel remembers");
+    let mut open = text.gauge("ipvs_open_connections", "Connections in the IPVS connection table");
     for (v, r) in servers() {
         for (state, count) in
             [("active", r.connections.active), ("inactive", r.connections.inactive)]

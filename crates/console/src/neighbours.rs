@@ -173,7 +173,9 @@ impl Neighbours {
         for answer in asking.collect::<Vec<_>>() {
             match answer.await {
                 Ok(Ok(Ok(excerpt))) => excerpts.push(excerpt),
-                Ok(Ok(Err(error))) => log::debug!("the journal of another node: {error}"),
+                Ok(Ok(Err(error))) => {
+                    log::debug!("cannot read the journal of another node: {error}")
+                }
                 Ok(Err(_)) | Err(_) => {}
             }
         }
@@ -212,7 +214,7 @@ impl Neighbours {
                     Ok(Ok(node)) => (known.node, known.error) = (Some(node), None),
                     Ok(Err(error)) => known.error = Some(error.to_string()),
                     Err(_) => {
-                        known.error = Some(format!("no answer within {} s", ANSWER.as_secs()));
+                        known.error = Some(format!("no response within {} s", ANSWER.as_secs()));
                     }
                 }
                 drop(asking);
@@ -307,16 +309,20 @@ async fn ask<T: DeserializeOwned>(
     stream.take(longest).read_to_end(&mut answer).await?;
     let mut head = Head::default();
     let parsed = parse_response(&answer, &mut head, b"GET", &Limits::default(), false);
-    let Ok(Some(parsed)) = parsed else { return Err(io::Error::other("the answer is no HTTP")) };
+    let Ok(Some(parsed)) = parsed else { return Err(io::Error::other("the response is not HTTP")) };
     let body = &answer[parsed.length..];
     match head.status() {
         200 => {}
-        401 => return Err(io::Error::other("it has another token, or its clock differs")),
-        status => return Err(io::Error::other(format!("it answers with status {status}"))),
+        401 => {
+            return Err(io::Error::other(
+                "authentication failed: the node has a different token, or its clock differs",
+            ));
+        }
+        status => return Err(io::Error::other(format!("the node responded with status {status}"))),
     }
     let theirs = head.get(b"proof").unwrap_or_default();
     if !is_same(proof(token, &[ours.as_bytes(), body]).as_bytes(), theirs) {
-        return Err(io::Error::other("what answers there does not have the token"));
+        return Err(io::Error::other("the response is not signed with the token"));
     }
     Ok(serde_json::from_slice(body)?)
 }

@@ -156,7 +156,7 @@ fn unannounced(nodes: &[Node], now: Timestamp) -> Vec<Problem> {
     }
     let (weight, who) = match nodes.iter().all(|node| node.announcements.is_some()) {
         true => (Weight::Outage, "no node"),
-        false => (Weight::Degraded, "no node that answers"),
+        false => (Weight::Degraded, "no reachable node"),
     };
     let mut addresses: BTreeMap<&str, Vec<&Announced>> = BTreeMap::new();
     for it in nodes.iter().flat_map(|node| node.announcements.iter().flatten()) {
@@ -169,7 +169,7 @@ fn unannounced(nodes: &[Node], now: Timestamp) -> Vec<Problem> {
             weight,
             subject: last.name.clone(),
             what: format!("{who} announces {}", last.address),
-            remedy: "look on each node why it does not".to_owned(),
+            remedy: "check on each node why it is withdrawn".to_owned(),
             command: format!("standfast explain {}", last.name),
             since: Some(last.since),
             ..Problem::default()
@@ -203,12 +203,10 @@ pub(crate) fn together(nodes: &[Node], now: Timestamp) -> Vec<Problem> {
         let is_alone = row.states().eq([State::Fault]) && !nodes.iter().skip(1).any(has_answered);
         if is_alone && is_known && !is_short {
             found.push(Problem {
-                what: format!(
-                    "it is not known here whether another node has {}",
-                    row.router.address
-                ),
-                why: "this node is in FAULT, and no other one is asked or answers".to_owned(),
-                remedy: "look on the other nodes".to_owned(),
+                what: format!("unknown whether another node has {}", row.router.address),
+                why: "this node is in FAULT, and no other node is configured or reachable"
+                    .to_owned(),
+                remedy: "check the other nodes".to_owned(),
                 command: "standfast status".to_owned(),
                 weight: Weight::Degraded,
                 ..problem
@@ -225,8 +223,9 @@ pub(crate) fn together(nodes: &[Node], now: Timestamp) -> Vec<Problem> {
             found.push(Problem {
                 weight: Weight::Outage,
                 what: format!("{} are MASTER at the same time", names.join(" and ")),
-                why: "they do not hear each other's adverts".to_owned(),
-                remedy: "does a firewall or the network drop VRRP (IP protocol 112)?".to_owned(),
+                why: "they do not receive each other's adverts".to_owned(),
+                remedy: "check whether a firewall or the network drops VRRP (IP protocol 112)"
+                    .to_owned(),
                 command: "tcpdump -ni any vrrp".to_owned(),
                 ..problem
             });
@@ -236,7 +235,7 @@ pub(crate) fn together(nodes: &[Node], now: Timestamp) -> Vec<Problem> {
         if let Some(reason) = &node.silent {
             found.push(Problem {
                 subject: node.name.clone(),
-                what: "the console does not answer".to_owned(),
+                what: "the node's API is unreachable".to_owned(),
                 why: reason.clone(),
                 ..Problem::default()
             });
@@ -289,7 +288,7 @@ mod tests {
         let unknown = [node("lb1", Some(Fault), 10), node("lb2", None, 0)];
         assert_eq!(found(&unknown), Vec::<String>::new());
         let alone = [node("lb1", Some(Fault), 10)];
-        assert_eq!(found(&alone), ["it is not known here whether another node has 198.51.100.100"]);
+        assert_eq!(found(&alone), ["unknown whether another node has 198.51.100.100"]);
         let silent = Node { silent: Some("timed out".into()), ..Node::default() };
         assert_eq!(found(&[alone[0].clone(), silent])[0], found(&alone)[0]);
     }

@@ -154,7 +154,8 @@ pub(crate) fn refusal(request: &Request, problem: Problem) -> Answer {
         <header class=\"warn\"><h1>{}</h1></header>\n<main><p>{}</p></main>\n",
         problem.error,
         match problem.status {
-            401 => "The password is the token in the file of api_read_token, with any user name.",
+            401 =>
+                "Sign in with any user name and the token from the api_read_token file as the password.",
             _ => problem.hint.as_deref().unwrap_or_default(),
         }
     );

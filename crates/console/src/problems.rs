@@ -17,7 +17,7 @@ const NAMED: usize = 3;
 const CRASH_SHOWN_FOR: f64 = 600.0;
 
 /// What follows from a backend without a server.
-const TURNED_AWAY: &str = "clients are turned away, in mode http with status 503";
+const TURNED_AWAY: &str = "clients are rejected, in mode http with status 503";
 
 /// The subject of what concerns a whole proxy.
 pub const PROXY: &str = "haproxy";
@@ -54,7 +54,7 @@ pub fn of_certificates(served: &[ServedCertificate], now: Timestamp) -> Vec<Prob
         let until = u64::try_from(certificate.until).unwrap_or_default();
         let path = certificate.path.display().to_string();
         (until <= now.secs()).then(|| Problem {
-            why: "clients that are shown it refuse to connect".to_owned(),
+            why: "clients that verify it refuse to connect".to_owned(),
             command: "standfast doctor".to_owned(),
             since: Some(Timestamp::from_micros(until * 1_000_000)),
             ..problem(Weight::Degraded, &path, "the certificate has expired")
@@ -82,15 +82,14 @@ pub(crate) fn of_lost_proxy(status: &Status, past: &[Entry]) -> Option<Problem> 
         let is_master = instances.any(|it| it.state == State::Master);
         return (is_master && status.proxies.iter().all(|it| it.stopping)).then(|| Problem {
             kind: Some(Kind::StoppedProxy),
-            why: "clients are refused, unless another program has taken its place".to_owned(),
+            why: "clients are refused, unless another program listens on its ports".to_owned(),
             command,
             ..problem(Weight::Degraded, PROXY, "the proxy was stopped, and this node is MASTER")
         });
     }
     Some(Problem {
         kind: Some(Kind::LostProxy),
-        why: "it has ended without an order to stop, or its socket in /run/standfast was deleted"
-            .to_owned(),
+        why: "it exited unexpectedly, or its socket in /run/standfast was deleted".to_owned(),
         command,
         ..problem(Weight::Outage, PROXY, "the proxy cannot be reached")
     })
@@ -124,15 +123,15 @@ fn daemon(status: &Status, found: &mut Vec<Problem>) {
             RoleState::Running if role.crashes == 0 => continue,
             RoleState::Running => format!("the {} role was restarted after a crash", role.name),
             RoleState::Starting => format!("the {} role is starting", role.name),
-            RoleState::Stopped => format!("the {} role does not run", role.name),
-            RoleState::Silent => format!("the {} role does not answer", role.name),
+            RoleState::Stopped => format!("the {} role is not running", role.name),
+            RoleState::Silent => format!("the {} role does not respond", role.name),
         };
         let weight = match role.state {
             RoleState::Stopped | RoleState::Silent => Weight::Outage,
             _ => Weight::Degraded,
         };
         found.push(Problem {
-            remedy: "the daemon's log says why".to_owned(),
+            remedy: "the daemon's log shows the cause".to_owned(),
             command: "journalctl -u standfast -u keepalived -n 50".to_owned(),
             ..problem(weight, "", what)
         });
@@ -145,7 +144,7 @@ fn daemon(status: &Status, found: &mut Vec<Problem>) {
     {
         found.push(Problem {
             why: reason.clone(),
-            remedy: "the former configuration stays in force; mend the file and reload".to_owned(),
+            remedy: "the previous configuration stays active; fix the file and reload".to_owned(),
             command: "standfast check".to_owned(),
             ..problem(Weight::Degraded, "", "the last reload was refused")
         });
@@ -157,9 +156,9 @@ fn announcement(of: &Announcement, found: &mut Vec<Problem>) {
     if let Some(reason) = &of.unheard {
         found.push(Problem {
             why: reason.clone(),
-            remedy: "nothing else is needed: it is announced as soon as that is mended".to_owned(),
+            remedy: "the announcement resumes automatically once that is fixed".to_owned(),
             command: "systemctl status frr".to_owned(),
-            ..problem(Weight::Degraded, &of.name, "no router hears of this node")
+            ..problem(Weight::Degraded, &of.name, "no router receives this node's announcement")
         });
     }
     let (weight, what, why, command) = if of.withdrawn_by_operator {
@@ -191,7 +190,7 @@ fn failover(snapshot: &Snapshot, found: &mut Vec<Problem>) {
             let detail = tracked.map(|it| it.detail.clone()).filter(|it| !it.is_empty());
             found.push(Problem {
                 why: instance.faults.join("; "),
-                remedy: detail.map(|it| format!("it says: {it}")).unwrap_or_default(),
+                remedy: detail.map(|it| format!("last result: {it}")).unwrap_or_default(),
                 command: explain.clone(),
                 since: Some(instance.since),
                 // Whether another node serves, only the nodes together show.
@@ -230,7 +229,7 @@ fn failover(snapshot: &Snapshot, found: &mut Vec<Problem>) {
     for tracker in snapshot.trackers.iter().filter(|it| snapshot.lowers_a_priority(it)) {
         found.push(Problem {
             why: tracker.detail.clone(),
-            remedy: format!("the priority of {} is lower for it", snapshot.node.router_id),
+            remedy: format!("this lowers the priority of {}", snapshot.node.router_id),
             since: Some(tracker.since),
             ..problem(Weight::Degraded, &tracker.name, format!("the {} is down", tracker.noun()))
         });
@@ -246,7 +245,7 @@ fn balancer(balancing: &Balancing, found: &mut Vec<Problem>) {
             why: ipvs.problem.clone().unwrap_or_default(),
             remedy: ipvs.remedy.clone().unwrap_or_default(),
             since: Some(ipvs.since),
-            ..problem(Weight::Outage, "IPVS", "nothing is balanced in the kernel")
+            ..problem(Weight::Outage, "IPVS", "load balancing is unavailable")
         });
     }
     for refused in &ipvs.refused {
@@ -269,13 +268,13 @@ fn virtual_server(of: &VirtualServer, found: &mut Vec<Problem>) {
     if of.state == Health::Down {
         let sorry = of.sorry_server.as_ref().filter(|sorry| sorry.active);
         let what = match down.len() {
-            0 => "too few servers take clients".to_owned(),
+            0 => "too few servers are available".to_owned(),
             down => format!("{down} of {all} servers are down"),
         };
         found.push(Problem {
             why: if reason.is_empty() { of.cause.clone() } else { reason },
             remedy: sorry
-                .map(|it| format!("{} answers in their place", it.name))
+                .map(|it| format!("the sorry server {} is active", it.name))
                 .unwrap_or_default(),
             command,
             since: Some(of.since),
@@ -332,34 +331,35 @@ fn proxy(proxy: &ProxyStatus, now: Timestamp, found: &mut Vec<Problem>) {
     if proxy.silent {
         found.push(Problem {
             // For systemd such a proxy is `active (running)`.
-            why: "it runs, and is overloaded, hangs, or was stopped (STAT T)".to_owned(),
+            why: "the process exists, but is overloaded, hangs or was suspended (STAT T)"
+                .to_owned(),
             command: "ps -o pid,stat,pcpu,wchan,cmd -C haproxy".to_owned(),
-            ..problem(Weight::Outage, PROXY, "the proxy does not answer")
+            ..problem(Weight::Outage, PROXY, "the proxy does not respond")
         });
     }
     if proxy.stopping {
         found.push(Problem {
-            why: format!("{} connections are left", proxy.connections),
+            why: format!("{} connections are still open", proxy.connections),
             ..problem(Weight::Intended, PROXY, "the proxy is stopping")
         });
         return;
     }
     if proxy.stalled {
         found.push(Problem {
-            why: "its clients get no answer: it waits for a disk or in a script, or is overloaded"
+            why: "its clients get no response: it is blocked on disk I/O or in a script, or is overloaded"
                 .to_owned(),
-            remedy: "a reload starts another worker".to_owned(),
+            remedy: "reload to start a new worker".to_owned(),
             command: format!("ps -L -o tid,stat,pcpu,wchan,comm -p {}", proxy.pid),
-            ..problem(Weight::Outage, PROXY, "a thread of the proxy stands still")
+            ..problem(Weight::Outage, PROXY, "a proxy thread is stalled")
         });
     }
     if let Some(last) = proxy.exhausted.filter(|last| *last < NOW) {
         found.push(Problem {
             why: format!(
-                "{} connections are open; {last} s ago another one had to wait",
+                "{} connections are open; {last} s ago a new one could not be accepted",
                 proxy.connections
             ),
-            remedy: "more descriptors: LimitNOFILE= in the unit, ulimit-n in `global`".to_owned(),
+            remedy: "raise the limit: LimitNOFILE= in the unit, ulimit-n in `global`".to_owned(),
             command: format!("prlimit --pid {} --nofile", proxy.pid),
             ..problem(Weight::Outage, PROXY, "the proxy has no file descriptors left")
         });
@@ -367,7 +367,7 @@ fn proxy(proxy: &ProxyStatus, now: Timestamp, found: &mut Vec<Problem>) {
     if let Some(reason) = &proxy.reload_refused {
         found.push(Problem {
             why: reason.clone(),
-            remedy: "the former configuration stays in force; mend the file and reload".to_owned(),
+            remedy: "the previous configuration stays active; fix the file and reload".to_owned(),
             command: "standfast check".to_owned(),
             ..problem(Weight::Degraded, PROXY, "the last reload of the proxy was refused")
         });
@@ -375,9 +375,8 @@ fn proxy(proxy: &ProxyStatus, now: Timestamp, found: &mut Vec<Problem>) {
     let is_full = proxy.maxconn.is_some_and(|most| proxy.connections >= most);
     if is_full {
         found.push(Problem {
-            why: format!("{} are open, and that is the limit (maxconn)", proxy.connections),
-            remedy: "more are wanted, or clients and servers are slow to end theirs: `maxconn` in `global`, \
-                     time-outs"
+            why: format!("{} connections are open, which is the limit (maxconn)", proxy.connections),
+            remedy: "raise `maxconn` in `global`, or shorten the timeouts if connections stay open too long"
                 .to_owned(),
             ..problem(Weight::Outage, PROXY, "no more connections are accepted")
         });
@@ -458,7 +457,7 @@ fn backend(backend: &Backend, now: Timestamp, found: &mut Vec<Problem>) {
     // `DOWN 1/2`: its last check has passed.
     let why = match last.state.strip_prefix("DOWN ").and_then(|it| it.split_once('/')) {
         Some((passed, rise)) => {
-            format!("{} is coming back: {passed} of {rise} checks have passed", last.name)
+            format!("{} is recovering: {passed} of {rise} checks have passed", last.name)
         }
         None => last.check.clone(),
     };
@@ -492,7 +491,7 @@ fn withdrawn(backend: &Backend) -> Option<Problem> {
         why: format!("{} is {}, weight {}", server.name, server.state, server.weight),
         remedy: TURNED_AWAY.to_owned(),
         command: format!("standfast explain {}", backend.name),
-        ..problem(weight, &backend.name, "no server takes clients")
+        ..problem(weight, &backend.name, "no server is available")
     })
 }
 
@@ -594,7 +593,7 @@ mod tests {
         let web = Backend { servers: vec![server], ..Backend::default() };
         let mut found = Vec::new();
         backend(&web, Timestamp::default(), &mut found);
-        assert_eq!(found[0].why, "a is coming back: 1 of 2 checks have passed");
+        assert_eq!(found[0].why, "a is recovering: 1 of 2 checks have passed");
     }
 
     #[test]
@@ -634,9 +633,9 @@ mod tests {
         let proxies = vec![ProxyStatus { backends, ..ProxyStatus::default() }];
         let expected = [
             (Outage, "api: 1 of 1 servers are down".to_owned()),
-            (Outage, "dns: no server takes clients".to_owned()),
+            (Outage, "dns: no server is available".to_owned()),
             (Degraded, "web: 1 of 2 servers is down: b".to_owned()),
-            (Intended, "spare: no server takes clients".to_owned()),
+            (Intended, "spare: no server is available".to_owned()),
         ];
         assert_eq!(told(&Status { proxies, ..Status::default() }), expected);
     }

@@ -43,7 +43,7 @@ impl Request {
             let name = decoded(name, true);
             let Some(place) = allowed.iter().position(|allowed| *allowed == name) else {
                 let hint = match allowed.is_empty() {
-                    true => "this path takes none".to_owned(),
+                    true => "this path takes no parameters".to_owned(),
                     false => format!("this path takes {}", allowed.join(", ")),
                 };
                 return Err(Problem::new(400, format!("unknown parameter `{name}`")).hint(hint));
@@ -65,7 +65,7 @@ impl Request {
         let kind = self.head.get(b"content-type").unwrap_or_default();
         let kind = kind.split(|&byte| byte == b';').next().unwrap_or_default();
         if !kind.trim_ascii().eq_ignore_ascii_case(JSON.as_bytes()) {
-            return Err(Problem::new(415, "the body has no JSON")
+            return Err(Problem::new(415, "the request body is not JSON")
                 .hint("send Content-Type: application/json"));
         }
         value(&self.body)
@@ -74,8 +74,8 @@ impl Request {
 
 fn value<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
     serde_json::from_slice(bytes).map_err(|error| {
-        Problem::new(400, format!("the body is not what is expected: {error}"))
-            .hint("/v1/openapi.json describes it")
+        Problem::new(400, format!("invalid request body: {error}"))
+            .hint("see /v1/openapi.json for the format")
     })
 }
 

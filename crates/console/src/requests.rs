@@ -40,11 +40,11 @@ pub(crate) fn choice(request: &Request) -> Result<Choice, Problem> {
             "values",
         ])?;
     let slower_than_ms = slower.map(|text| text.parse()).transpose();
-    let wrong = |_| Problem::new(400, "`slower_than_ms` is no number of milliseconds");
+    let wrong = |_| Problem::new(400, "`slower_than_ms` must be a number of milliseconds");
     let values = match values.as_deref() {
         None | Some("false") => false,
         Some("true") => true,
-        Some(_) => return Err(Problem::new(400, "`values` is true or false")),
+        Some(_) => return Err(Problem::new(400, "`values` must be true or false")),
     };
     let slower_than_ms = slower_than_ms.map_err(wrong)?;
     Ok(Choice {
@@ -80,7 +80,7 @@ impl Tail {
         let place = Place::take(console, client)?;
         let open = connect(console, &choice, &[]).await?;
         if open.is_empty() {
-            return Err(Problem::new(404, "no proxy of Standfast runs on this machine"));
+            return Err(Problem::new(404, "no proxy managed by Standfast is running here"));
         }
         Ok(Self { choice, open, place })
     }
@@ -101,7 +101,7 @@ async fn connect(
             }
             Some(ProxyReply::Error(reason)) => refused = Some(Problem::new(400, reason)),
             None if refused.is_none() => {
-                refused = Some(Problem::new(503, "the proxy does not answer"));
+                refused = Some(Problem::new(503, "the proxy does not respond"));
             }
             // It tells already, has gone, or is of another version.
             _ => {}

@@ -142,7 +142,9 @@ fn listen(frame: &Frame, console: &Rc<Console>) -> Vec<JoinHandle<()>> {
                 let listener = tokio::net::UnixListener::from_std(UnixListener::from(socket))?;
                 tokio::task::spawn_local(server::accept_local(listener, console))
             }
-            Address::Interface(_) => return Err(io::Error::other("nobody connects to it")),
+            Address::Interface(_) => {
+                return Err(io::Error::other("the API cannot listen on an interface"));
+            }
         })
     };
     let accepting = frame

@@ -142,7 +142,7 @@ fn route<'p>(
     }
     let methods = methods.join(", ");
     let hint = format!("use {methods}");
-    let problem = Problem::new(405, "this path does not have this method").hint(hint);
+    let problem = Problem::new(405, "method not allowed for this path").hint(hint);
     Err(Problem { allow: Some(methods), ..problem })
 }
 
@@ -185,7 +185,7 @@ async fn carry_out(
             let seen = link.status().await?;
             match seen.status.find(name) {
                 Ok(Found::Instance(found)) => Answer::json(200, found),
-                Ok(_) => return Err(Problem::new(404, format!("{name} is no vrrp_instance"))),
+                Ok(_) => return Err(Problem::new(404, format!("{name} is not a vrrp_instance"))),
                 Err(reason) => return Err(Problem::new(404, reason)),
             }
         }
@@ -206,8 +206,10 @@ async fn carry_out(
         Endpoint::Explain => {
             let [name] = request.parameters(["name"])?;
             let name = name.ok_or_else(|| {
-                Problem::new(400, "the parameter `name` is missing")
-                    .hint("name a vrrp_instance, a virtual or real server, or a part of the proxy")
+                Problem::new(400, "the parameter `name` is missing").hint(
+                    "name a vrrp_instance, a virtual or real server, or a frontend, backend or \
+                         server of the proxy",
+                )
             })?;
             let seen = link.status().await?;
             match seen.status.find(&name) {
@@ -235,8 +237,8 @@ async fn carry_out(
             if choice.tells_secrets()
                 && access::right(client, &request.head, &tokens)? < Right::Change
             {
-                let reason = "`values`, `condition` and a `path` with parameters can reveal secrets of clients";
-                return Err(Problem::new(403, reason).hint("use sudo, or the token of api_token"));
+                let reason = "`values`, `condition` and a `path` with parameters can reveal secrets that clients send";
+                return Err(Problem::new(403, reason).hint("use sudo, or the token from api_token"));
             }
             return Ok(Reaction::Tail(Box::new(Tail::new(console, client, choice).await?)));
         }
@@ -296,10 +298,13 @@ async fn carry_out(
             };
             if weight.is_some() && action != "weight" || deadline_ms.is_some() && action != "drain"
             {
-                return Err(Problem::new(400, "`weight` or `deadline_ms` has no meaning here"));
+                return Err(Problem::new(
+                    400,
+                    "`weight` or `deadline_ms` is not valid for this command",
+                ));
             }
             if weight.is_some_and(|weight| i32::try_from(weight).is_err()) {
-                return Err(Problem::new(400, format!("the greatest weight is {}", i32::MAX)));
+                return Err(Problem::new(400, format!("the maximum weight is {}", i32::MAX)));
             }
             find_servers(console, &virtual_server, &real_server).await?;
             let order = ServerRequest::Server { virtual_server, real_server, order };
@@ -319,7 +324,7 @@ async fn carry_out(
             let [] = request.parameters([])?;
             let Log { detail } = request.json()?;
             if detail > 2 {
-                return Err(Problem::new(400, "there are the details 0, 1 and 2"));
+                return Err(Problem::new(400, "`detail` must be 0, 1 or 2"));
             }
             let daemon: Daemon = link.supervisor(Question::Detail { detail }).await?;
             Answer::json(200, &Log { detail: daemon.log_detail })

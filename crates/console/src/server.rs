@@ -139,7 +139,7 @@ pub(crate) async fn accept_remote(listener: TcpListener, console: Rc<Console>) {
                 let from = from.ip().to_canonical();
                 let here = stream.local_addr().is_ok_and(|it| it.ip().to_canonical().is_loopback());
                 let is_loopback = here && from.is_loopback();
-                let by = format!("a client of the API at {from}");
+                let by = format!("an API client at {from}");
                 begin(stream, Client::Remote { is_loopback }, Some(from), by, &console);
             }
             Err(error) => pause(&error).await,
@@ -149,7 +149,7 @@ pub(crate) async fn accept_remote(listener: TcpListener, console: Rc<Console>) {
 
 /// Probably out of file descriptors: let some clients finish.
 async fn pause(error: &io::Error) {
-    log::debug!("the API accepts no client: {error}");
+    log::debug!("the API cannot accept a connection: {error}");
     sleep(Duration::from_millis(100)).await;
 }
 
@@ -202,8 +202,8 @@ impl From<io::Error> for Missing {
 
 impl From<Malformed> for Missing {
     fn from(error: Malformed) -> Self {
-        let problem = Problem::new(error.status, format!("not a valid request: {error}"));
-        Self::Refused(problem.hint("speak HTTP/1.1"))
+        let problem = Problem::new(error.status, format!("invalid request: {error}"));
+        Self::Refused(problem.hint("use HTTP/1.1"))
     }
 }
 
@@ -219,7 +219,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 return Ok(());
             }
             let read = timeout(REQUEST, self.request()).await.unwrap_or_else(|_| {
-                let problem = Problem::new(408, "the request did not come in time");
+                let problem = Problem::new(408, "timed out waiting for the request");
                 Err(Missing::Refused(problem))
             });
             let (request, keep_alive) = match read {
@@ -232,10 +232,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             {
                 // Strangers must not fill the log.
                 if matches!(seat.client, Client::Local { is_owner: true }) {
-                    log::warn!(
-                        "an order is not carried out: {} has given up waiting for it",
-                        self.by
-                    );
+                    log::warn!("command not executed: {} disconnected while waiting", self.by);
                 }
                 return Ok(());
             }
@@ -302,7 +299,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             body.extend_from_slice(&self.input[piece.data]);
             self.input.drain(..piece.consumed);
             if body.len() > MAX_BODY {
-                let problem = Problem::new(413, format!("a body has at most {MAX_BODY} bytes"));
+                let problem =
+                    Problem::new(413, format!("the request body exceeds {MAX_BODY} bytes"));
                 return Err(Missing::Refused(problem));
             }
         }

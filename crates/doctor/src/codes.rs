@@ -11,27 +11,50 @@ findings::family! {
     /// ST01xx: the two files of one node.
     Node {
         Unserved = "ST0101" "unserved-address":
-            "keepalived.conf has a virtual IP on which haproxy.cfg listens nowhere, and no virtual_server takes its traffic. Clients are refused there, unless another program serves the address or it is a gateway only.";
+            "keepalived.conf has a virtual IP that no `bind` in haproxy.cfg listens on and no \
+             virtual_server handles. Connections to it are refused, unless another program serves the \
+             address or it is only a gateway.";
         Nowhere = "ST0102" "bind-nowhere":
-            "haproxy.cfg listens on an address that is on no interface of this machine and is no virtual IP of keepalived.conf. The start fails, or, with the sysctl ip_nonlocal_bind, nobody ever gets there.";
+            "haproxy.cfg listens on an address that is neither on an interface of this machine nor a \
+             virtual IP in keepalived.conf. The proxy fails to start or, with the sysctl ip_nonlocal_bind, \
+             receives no traffic on it.";
         WatchesOther = "ST0103" "watches-another-program":
-            "VRRP depends on scripts or processes, and none of them looks at the proxy: when the proxy dies, the node keeps the virtual IP and clients are refused. Often the script was copied from a page about another program.";
+            "VRRP tracks scripts or processes, but none of them checks the proxy. If the proxy dies, the \
+             node keeps the virtual IP and clients are refused. Often the script was copied from a guide \
+             for another program.";
         ClosedPort = "ST0104" "asks-closed-port":
-            "A script that VRRP depends on asks a port of this machine that haproxy.cfg does not open. If no other program does, the check always fails, and the node stays in FAULT or with its lowered priority.";
+            "A tracked script connects to a local port that haproxy.cfg does not listen on. Unless another \
+             program listens there, the check always fails, and the node stays in FAULT or keeps its \
+             lowered priority.";
         AsksMaster = "ST0105" "asks-the-virtual-ip":
-            "A script that VRRP depends on asks the virtual IP. On a BACKUP that is the MASTER's proxy, not its own: the check says nothing about the node that runs it, and fails on all nodes at once.";
+            "A tracked script connects to the virtual IP. On a BACKUP this reaches the MASTER's proxy \
+             instead of the local one, so the check does not test the node that runs it and fails on all \
+             nodes at once.";
         Unwatched = "ST0106" "proxy-not-watched":
-            "Nothing tells VRRP when the proxy dies: the node keeps the virtual IP, and clients are refused until somebody notices.";
+            "VRRP does not track the proxy. If the proxy dies, the node keeps the virtual IP, and clients \
+             are refused until an operator intervenes.";
         NeedsNonlocal = "ST0107" "bind-fails-on-backup":
-            "HAProxy listens on a virtual IP, which a BACKUP does not have: there HAProxy does not start, and after a failover nobody serves. The sysctl net.ipv4.ip_nonlocal_bind (or net.ipv6.ip_nonlocal_bind) allows it, and so does `transparent` behind `bind`. Standfast's own proxy needs neither: it reads in keepalived.conf that the address will come.";
+            "HAProxy listens on a virtual IP, which a BACKUP does not have. HAProxy fails to start on that \
+             node, so clients are refused after a failover. Set the sysctl net.ipv4.ip_nonlocal_bind (or \
+             net.ipv6.ip_nonlocal_bind), or add `transparent` to the `bind` line. Standfast's proxy needs \
+             neither, because it reads the virtual IPs from keepalived.conf.";
         NoSection = "ST0109" "no-such-section":
-            "`track_proxy` names a frontend or backend that haproxy.cfg does not have. What is not there never serves: the node stays in FAULT, or with its lowered priority.";
+            "`track_proxy` names a frontend or backend that is not in haproxy.cfg. It counts as down, so \
+             the node stays in FAULT or keeps its lowered priority.";
         NobodyLeft = "ST0110" "nobody-keeps-the-address":
-            "`track_proxy` names a backend without a weight. When its servers are down they are down for all nodes: each goes to FAULT, nobody has the virtual IP, and clients get no answer instead of a 503. With a weight the node whose proxy reaches servers is preferred, and one keeps the address in any case.";
+            "`track_proxy` names a backend without a weight. If its servers are down, they are down for \
+             all nodes: every node enters FAULT, no node has the virtual IP, and clients get no response \
+             instead of a 503. With a weight, a node whose proxy reaches the servers is preferred, and one \
+             node always keeps the address.";
         WatchesFile = "ST0111" "watches-a-file":
-            "Given a path, killall and pidof look for processes that run this file, whatever their name. Where haproxy is a link to Standfast, they find the daemon for virtual IPs too: the check never fails, and the node keeps the address without a proxy. Where it is HAProxy's file, and the service standfast-proxy runs, they find nothing: the check always fails.";
+            "Given a path, killall and pidof match every process that runs this file, whatever its name. \
+             If haproxy is a link to Standfast, they also match the VRRP daemon: the check never fails, \
+             and the node keeps the address without a proxy. If the path is HAProxy's binary and \
+             standfast-proxy.service is running, they match nothing: the check always fails.";
         LostSticking = "ST0108" "sticking-not-shared":
-            "Clients stay with their server by a stick table that only this node has. After a failover the other node sends them to servers by chance, and sessions that only one server knows are lost. A `peers` section shares the table.";
+            "Session persistence uses a stick table that only this node has. After a failover the other \
+             node balances those clients again, and sessions stored on a single server are lost. A `peers` \
+             section replicates the table.";
     }
 }
 
@@ -39,19 +62,23 @@ findings::family! {
     /// ST02xx: haproxy.cfg of several nodes of a group.
     Group {
         Listens = "ST0201" "pair-listens":
-            "One node listens on a port of the shared address, and another does not: after a failover clients are refused there.";
+            "One node listens on a port of the shared address and another does not. After a failover, \
+             connections to that port are refused.";
         Encrypts = "ST0202" "pair-tls":
-            "One node speaks TLS on a port, and another does not: after a failover no client understands the answer.";
+            "One node uses TLS on a port and another does not. After a failover, clients of that port fail \
+             with protocol errors.";
         Servers = "ST0203" "pair-servers":
-            "A backend has other servers on another node. After a failover clients get answers from elsewhere, or none.";
+            "A backend has different servers on another node. After a failover, requests go to other \
+             servers or fail.";
         Cookies = "ST0204" "pair-cookies":
-            "The cookie that leads clients back to their server differs between the nodes: after a failover they come to another server, and sessions that only one server knows are lost.";
+            "The persistence cookie differs between the nodes. After a failover, clients reach a different \
+             server, and sessions stored on a single server are lost.";
         Missing = "ST0205" "pair-section":
             "A frontend or backend exists on one node only.";
         Mode = "ST0206" "pair-mode":
-            "A proxy speaks HTTP on one node and passes on bytes on another.";
+            "A proxy section has a different `mode` on another node, such as http on one and tcp on the other.";
         Limit = "ST0207" "pair-maxconn":
-            "One node takes fewer connections than another: it may be overwhelmed by what it takes over.";
+            "One node accepts fewer connections than another, so it may be overloaded after a failover.";
     }
 }
 

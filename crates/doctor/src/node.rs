@@ -17,7 +17,8 @@ use crate::watched::{Watched, watched};
 /// Names by which a proxy runs.
 const PROXIES: [&str; 3] = ["haproxy", "standfast", "standfast-proxy"];
 /// Goes with each proposal of `track_proxy`: the files are checked before a migration too.
-const OWN_ONLY: &str = "`track_proxy` needs Standfast for both files: Keepalived ignores it, and with HAProxy itself it means FAULT";
+const OWN_ONLY: &str = "`track_proxy` needs Standfast for both files: Keepalived ignores it, and with the \
+     original HAProxy it causes FAULT";
 /// So many places are shown beside the first one.
 const MORE: usize = 3;
 
@@ -186,12 +187,12 @@ impl<'a> Subject<'a> {
         } else {
             Finding::warning(Node::Unserved, message)
         };
-        finding = finding.at(self.failover.span(first.span), "no `bind` has it");
+        finding = finding.at(self.failover.span(first.span), "no `bind` uses this address");
         for other in others.iter().take(MORE) {
             finding = finding.also(self.failover.span(other.span), "nor this one");
         }
         found.push(finding.help(format!(
-            "if the proxy serves it: `bind {}:PORT` in haproxy.cfg",
+            "if the proxy should serve it, add `bind {}:PORT` to haproxy.cfg",
             if ip.is_ipv6() { format!("[{ip}]") } else { ip.to_string() }
         )));
     }
@@ -208,9 +209,9 @@ impl<'a> Subject<'a> {
             }
             told.push(ip);
             let place = self.proxy.span(bind.place);
-            let message = format!("{ip} is no address of this machine, and no virtual IP");
+            let message = format!("{ip} is neither an address of this machine nor a virtual IP");
             let mut finding = Finding::warning(Node::Nowhere, message)
-                .at(place, "the start fails here, or no client ever comes");
+                .at(place, "the proxy fails to start, or receives no traffic here");
             let virtual_ips: Vec<String> = self
                 .addresses()
                 .filter(|it| it.ip().is_ipv4() == ip.is_ipv4())
@@ -248,7 +249,10 @@ impl<'a> Subject<'a> {
             // Who runs Standfast's proxy may have HAProxy installed all the same.
             Finding::advice(Node::NeedsNonlocal, message)
                 .at(self.proxy.span(bind.place), "only the MASTER has this address")
-                .help(format!("sysctl -w net.{family}.ip_nonlocal_bind=1, and in /etc/sysctl.d"))
+                .help(format!(
+                    "run sysctl -w net.{family}.ip_nonlocal_bind=1, and add the setting to \
+                     /etc/sysctl.d"
+                ))
                 .help("Standfast's own proxy does not need it"),
         );
     }
@@ -277,12 +281,15 @@ impl<'a> Subject<'a> {
                 }
                 Some(Watched::File(path)) if path.ends_with("/haproxy") => {
                     is_watched = true;
-                    let message =
-                        format!("`{}` cannot tell whether Standfast's proxy runs", script.name);
+                    let message = format!(
+                        "`{}` cannot detect whether Standfast's proxy is running",
+                        script.name
+                    );
                     found.push(
                         Finding::warning(Node::WatchesFile, message)
-                            .at(place, format!("looks for processes of the file {path}"))
-                            .help("write `haproxy` without its folder, or `track_proxy` in place of the script").help(OWN_ONLY),
+                            .at(place, format!("matches processes that run the file {path}"))
+                            .help("write `haproxy` without its directory, or use `track_proxy` instead of \
+                                 the script").help(OWN_ONLY),
                     );
                 }
                 Some(Watched::Program(name) | Watched::File(name)) => {
@@ -312,27 +319,24 @@ impl<'a> Subject<'a> {
             (_, Some((place, own, name)), _) => found.push(
                 Finding::warning(
                     Node::WatchesOther,
-                    format!("{own} watches {name}, and nobody the proxy"),
+                    format!("{own} checks {name}, but the proxy is not tracked"),
                 )
                 .at(place, "haproxy.cfg is served by haproxy")
-                .help("when the proxy dies, the node keeps the virtual IP: write `track_proxy`")
+                .help("if the proxy dies, the node keeps the virtual IP: add `track_proxy`")
                 .help(OWN_ONLY),
             ),
             (_, None, Some(address)) => {
                 let (who, block) = match self.moves(address.ip()) {
                     true => ("VRRP", "vrrp_instance"),
-                    false => ("it", "announce_instance"),
+                    false => ("the announcement", "announce_instance"),
                 };
                 found.push(
                     Finding::advice(
                         Node::Unwatched,
-                        format!("{} stays here when the proxy dies", address.ip()),
+                        format!("{} stays on this node if the proxy dies", address.ip()),
                     )
-                    .at(
-                        self.failover.span(address.span),
-                        format!("nothing that {who} depends on is the proxy"),
-                    )
-                    .help(format!("write `track_proxy` in the {block}"))
+                    .at(self.failover.span(address.span), format!("{who} does not track the proxy"))
+                    .help(format!("add `track_proxy` to the {block}"))
                     .help(OWN_ONLY),
                 );
             }
@@ -359,12 +363,12 @@ impl<'a> Subject<'a> {
                     self.model.announcements.iter().flat_map(|it| &it.tracks.proxies);
                 let may_weigh = announced.all(|it| it.name.span != tracked.name.span);
                 if kind == "backend" && tracked.weight.value == 0 && shared && may_weigh {
-                    let message = format!("nobody has the address while '{name}' has no server");
+                    let message = format!("no node has the address while '{name}' has no server");
                     found.push(
                         Finding::warning(Node::NobodyLeft, message)
                             .at(
                                 self.failover.span(tracked.name.span),
-                                "a FAULT on all nodes at once",
+                                "all nodes enter FAULT at once",
                             )
                             .help(format!("write `track_proxy backend {name} weight -60`")),
                     );
@@ -374,10 +378,7 @@ impl<'a> Subject<'a> {
             let all = self.sections().map(|it| &*it.name);
             let mut finding =
                 Finding::warning(Node::NoSection, format!("haproxy.cfg has no {kind} '{name}'"))
-                    .at(
-                        self.failover.span(tracked.name.span),
-                        "never serves, so this is a failure",
-                    );
+                    .at(self.failover.span(tracked.name.span), "not found, so it counts as down");
             if let Some(close) = closest(name, all) {
                 finding = finding.help(format!("did you mean '{close}'?"));
             }
@@ -395,10 +396,13 @@ impl<'a> Subject<'a> {
     ) -> Option<Finding> {
         if let Some(ip) = ip.filter(|ip| self.moves(*ip)) {
             return Some(
-                Finding::warning(Node::AsksMaster, format!("`{script}` asks the virtual IP {ip}"))
-                    .at(place, "on a BACKUP that is the MASTER's proxy")
-                    .help("`track_proxy` asks the own one, without a script")
-                    .help(OWN_ONLY),
+                Finding::warning(
+                    Node::AsksMaster,
+                    format!("`{script}` connects to the virtual IP {ip}"),
+                )
+                .at(place, "on a BACKUP this reaches the MASTER's proxy")
+                .help("`track_proxy` checks the local proxy, without a script")
+                .help(OWN_ONLY),
             );
         }
         let local = [IpAddr::from([127, 0, 0, 1]), IpAddr::from([0, 0, 0, 0, 0, 0, 0, 1])];
@@ -423,10 +427,11 @@ impl<'a> Subject<'a> {
             return None;
         }
         let asked = ip.map_or_else(|| "localhost".to_owned(), |ip| ip.to_string());
-        let message =
-            format!("`{script}` asks port {port} of {asked}, which the proxy does not open");
+        let message = format!(
+            "`{script}` connects to port {port} of {asked}, which the proxy does not listen on"
+        );
         let mut finding = Finding::warning(Node::ClosedPort, message)
-            .at(place, "fails, unless another program answers");
+            .at(place, "fails, unless another program listens there");
         if let Some(other) = self.listeners().find(opens) {
             finding = finding.also(
                 self.proxy.span(other.bind.place),
@@ -454,8 +459,8 @@ impl<'a> Subject<'a> {
                     Node::LostSticking,
                     format!("after a failover, clients of '{}' lose their server", section.name),
                 )
-                .at(self.proxy.span(rule.when.place), "the other node does not know the table")
-                .help("a `peers` section with both nodes, and `peers NAME` behind `stick-table`"),
+                .at(self.proxy.span(rule.when.place), "the table is not replicated to the other node")
+                .help("add a `peers` section with both nodes, and `peers NAME` to the `stick-table` line"),
             );
         }
     }

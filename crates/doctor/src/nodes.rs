@@ -105,8 +105,7 @@ impl Pair<'_> {
                     if let Some(twin) = twin.filter(|it| it.tls.is_none() && bind.tls.is_some()) {
                         let there =
                             if std::ptr::eq(side, self.one) { self.other } else { self.one };
-                        let message =
-                            format!("port {} speaks TLS on one node only", address.port());
+                        let message = format!("port {} uses TLS on one node only", address.port());
                         found.push(
                             Finding::error(Group::Encrypts, message)
                                 .at(there.span(twin.place), "without `ssl`")
@@ -117,7 +116,7 @@ impl Pair<'_> {
                 };
                 found.push(
                     Finding::error(Group::Listens, format!("only one node listens on {lacking}"))
-                        .at(place, "here, and on the other node nobody")
+                        .at(place, "missing on the other node")
                         .help("after a failover clients are refused; write the same `bind` on all nodes"),
                 );
             }
@@ -157,7 +156,7 @@ impl Pair<'_> {
                 Mode::Http => "http".to_owned(),
                 Mode::Udp => "udp".to_owned(),
             };
-            let message = format!("'{}' has another mode on the other node", one.name);
+            let message = format!("'{}' has a different mode on the other node", one.name);
             let finding = Finding::error(Group::Mode, message);
             found.push(both(finding, (one.place, word(one.mode)), (other.place, word(other.mode))));
         }
@@ -181,10 +180,10 @@ impl Pair<'_> {
             let Some(server) = counted.find(|it| !has_address(twins, it)) else { continue };
             let namesake = twins.servers.iter().find(|it| it.name == server.name);
             let (place, text) = match namesake {
-                Some(other) => (other.place, "the same name, another address"),
-                None => (twins.place, "there"),
+                Some(other) => (other.place, "same name, different address"),
+                None => (twins.place, "the section on the other node"),
             };
-            let message = format!("'{}' has other servers on the other node", one.name);
+            let message = format!("'{}' has different servers on the other node", one.name);
             found.push(
                 Finding::warning(Group::Servers, message)
                     .at(here.span(server.place), "not on the other node")
@@ -227,7 +226,7 @@ impl Pair<'_> {
         if one != other {
             let (few, many, place, also) =
                 if one < other { (one, other, a, b) } else { (other, one, b, a) };
-            let message = format!("one node takes {few} connections, another {many}");
+            let message = format!("one node accepts {few} connections, another {many}");
             found.push(Finding::advice(Group::Limit, message).at(place, "").also(also, ""));
         }
     }

@@ -336,7 +336,7 @@ fn replace_vmacs(ours: &Subject) -> Outcome {
     lab.wait_address(1, VIP.into(), true, Duration::ZERO, LIMIT).ok_or_else(|| lab.story())?;
     lab.start(2, ours, &(path(2) + &watched(100)))?;
     let explained = || lab.node(2).command("/run/lab/standfast explain A").ok();
-    wait_slowly(LIMIT, || explained()?.contains("BFD misses it").then_some(()))
+    wait_slowly(LIMIT, || explained()?.contains("BFD detects").then_some(()))
         .ok_or_else(|| lab.story())?;
     let of_file = |bfd: &Bfd| bfd.multiplier == 25;
     wait_until(LIMIT, || last(&lab, 1, |bfd| of_file(bfd) && bfd.state == UP))

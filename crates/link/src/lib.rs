@@ -43,19 +43,19 @@ const MAX_ANSWER: u64 = 256 << 20;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The supervisor does not answer in time, or has gone.
-    #[error("the daemon does not answer")]
+    #[error("the daemon does not respond")]
     Silent,
     /// The supervisor has nothing to tell.
-    #[error("the daemon has no answer")]
+    #[error("the daemon returned no result")]
     Nothing,
     /// The connection to a role has ended.
-    #[error("the role has gone: {0}")]
+    #[error("lost the connection to the role: {0}")]
     Gone(io::Error),
     /// A role does not answer in time.
-    #[error("the role did not answer in time")]
+    #[error("the role did not respond in time")]
     Late,
     /// A system call or a part of ours that cannot fail has failed.
-    #[error("an internal error: {0}")]
+    #[error("internal error: {0}")]
     Internal(#[from] io::Error),
 }
 

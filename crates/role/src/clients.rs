@@ -109,7 +109,7 @@ impl Clients {
             let Call { asked, by, answer } = match self.calls.try_recv().ok()? {
                 // We stood still, and it has told of a failure: nobody expects the order to be carried out now.
                 Wish::Call(Call { by: Some(by), .. }, client) if has_hung_up(&client) => {
-                    log::warn!("an order is not carried out: {by} has given up waiting for it");
+                    log::warn!("command not executed: {by} disconnected while waiting");
                     continue;
                 }
                 Wish::Call(call, _) => call,
@@ -126,7 +126,7 @@ impl Clients {
                 Asked::Own(value) => match serde_json::from_value(value) {
                     Ok(own) => Asked::Own(own),
                     Err(error) => {
-                        let reason = format!("not a request that this role knows: {error}");
+                        let reason = format!("unknown request for this role: {error}");
                         let _ = answer.try_send(Reply::Error(reason));
                         continue;
                     }
@@ -207,7 +207,7 @@ fn serve(
                 }
             },
             Err(error) => {
-                write_reply(&mut stream, &Reply::Error(format!("not a request: {error}")))?;
+                write_reply(&mut stream, &Reply::Error(format!("invalid request: {error}")))?;
                 continue;
             }
         };
@@ -235,7 +235,7 @@ fn serve(
             // A follower comes again by itself.
             None if events.is_some() => return Ok(()),
             None => {
-                return write_reply(&mut stream, &Reply::Error("the role did not answer".into()));
+                return write_reply(&mut stream, &Reply::Error("the role did not respond".into()));
             }
         }
         if let Some(events) = events {
@@ -368,7 +368,9 @@ mod tests {
         let mut client = connect(&clients);
         let mut reader = lines(&client);
         client.write_all(b"nonsense\n{\"request\":\"handover\",\"instance\":\"A\"}\n").unwrap();
-        assert!(matches!(read(&mut reader), Reply::Error(text) if text.contains("not a request")));
+        assert!(
+            matches!(read(&mut reader), Reply::Error(text) if text.contains("invalid request"))
+        );
         let call = within(CLIENT_TIMEOUT, || clients.next_call::<Value>(&Records::default()));
         let Call { asked, answer, .. } = call.unwrap();
         let Asked::Own(value) = asked else { panic!("{asked:?}") };
@@ -431,7 +433,10 @@ mod tests {
         let mut client = connect(&clients);
         let _ = client.write_all(b"nonsense\n");
         let told = read(&mut lines(&client));
-        assert!(matches!(&told, Reply::Error(text) if text.contains("not a request")), "{told:?}");
+        assert!(
+            matches!(&told, Reply::Error(text) if text.contains("invalid request")),
+            "{told:?}"
+        );
         drop(others);
         let begun = std::time::Instant::now();
         loop {

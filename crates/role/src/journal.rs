@@ -178,7 +178,7 @@ impl Journal {
         let Self { queue, ended, .. } = self;
         drop(queue);
         if ended.recv_timeout(LAST_LINES) == Err(RecvTimeoutError::Timeout) {
-            log::warn!("the last events are not in the journal: the disk does not answer");
+            log::warn!("the last events are not in the journal: the disk write timed out");
         }
     }
 }
@@ -216,15 +216,15 @@ impl Frame {
             self.add_record(event(death.at, Severity::Error, DIED, text));
         }
         let (kind, text) = if self.launch.release {
-            ("cleaned-up", format!("what the {role} role left in the kernel is removed"))
+            ("cleaned-up", format!("removed the kernel state left by the {role} role"))
         } else if self.launch.continues {
             let version = env!("CARGO_PKG_VERSION");
-            ("upgraded", format!("the {role} role goes on with Standfast {version}"))
+            ("upgraded", format!("the {role} role was upgraded to Standfast {version}"))
         } else if self.launch.restarts > 0 {
-            ("restarted", format!("the {role} role was started again and goes on as before"))
+            ("restarted", format!("the {role} role was restarted and resumed its state"))
         } else {
             let version = env!("CARGO_PKG_VERSION");
-            ("started", format!("the {role} role of Standfast {version} starts with {file}"))
+            ("started", format!("the {role} role of Standfast {version} started with {file}"))
         };
         self.add_record(event(now, Severity::Info, kind, text));
     }
@@ -232,7 +232,7 @@ impl Frame {
     /// A reload is in force.
     pub(crate) fn tell_reload(&mut self, generation: u64) {
         let Reason { by, changes } = std::mem::take(&mut self.reason);
-        let mut text = format!("configuration {generation} is in force");
+        let mut text = format!("reloaded (generation {generation})");
         if !changes.is_empty() {
             text.push_str(": ");
             text.push_str(&changes.join("; "));
@@ -243,7 +243,7 @@ impl Frame {
     /// A planned stop begins.
     pub(crate) fn tell_stop(&mut self) {
         let by = std::mem::take(&mut self.reason).by;
-        self.tell(STOPPING, format!("the {} role is told to stop", self.launch.role), by);
+        self.tell(STOPPING, format!("the {} role is stopping", self.launch.role), by);
     }
 
     /// Logs and records an order of an operator. `subject`: the instance concerned, if it is one.
@@ -252,10 +252,10 @@ impl Frame {
             timestamp(sys::clock::unix_now()),
             Severity::Info,
             "order",
-            format!("order: {order}"),
+            format!("command: {order}"),
         );
         record.subject = subject.map(str::to_owned);
-        record.cause = by.map(|by| format!("given by {by}"));
+        record.cause = by.map(|by| format!("requested by {by}"));
         crate::log_record(&record);
         self.add_record(record);
     }
@@ -264,7 +264,7 @@ impl Frame {
     fn tell(&mut self, kind: &str, text: String, by: Option<String>) {
         let now = timestamp(sys::clock::unix_now());
         let mut record = event(now, Severity::Info, kind, text);
-        record.cause = by.map(|by| format!("asked for by {by}"));
+        record.cause = by.map(|by| format!("requested by {by}"));
         self.add_record(record);
     }
 
@@ -388,7 +388,7 @@ impl Writer {
     fn tell_cut_off(&mut self, last: &Entry) {
         let Some(event) = last.event().filter(|event| event.kind != STOPPED) else { return };
         let text = if last.boot != self.origin.boot {
-            "the machine went down without a stop: it lost its power, crashed or was reset"
+            "the machine went down without a clean shutdown: power loss, crash or reset"
         } else if self.origin.role == PROXY {
             "the proxy was killed before it could stop"
         } else {
@@ -472,9 +472,9 @@ impl Writer {
                     Admission::Refused => {}
                     Admission::Admitted { left_out, repeated } => {
                         if left_out > 0 {
-                            let text = format!("{left_out} events are not in the journal");
+                            let text = format!("{left_out} events were dropped from the journal");
                             let mut note = event(record.time, Severity::Warning, "left-out", text);
-                            note.cause = Some("too much happened at once".to_owned());
+                            note.cause = Some("too many events at once".to_owned());
                             self.write(note, up, Routers::default(), 0);
                         }
                         self.write(record, up, routers, repeated);
@@ -508,7 +508,7 @@ impl Writer {
                     remove_progress(&path);
                 }
             }
-            (Err(error), _) => log::warn!("webhooks stay as they are: {error}"),
+            (Err(error), _) => log::warn!("webhooks stay unchanged: {error}"),
         }
     }
 

@@ -94,7 +94,7 @@ impl Frame {
                     log::info!("Reloading");
                     let sockets = std::mem::take(&mut self.next_sockets);
                     let Some(file) = descriptors.into_iter().next() else {
-                        let reason = "no configuration came with the order".to_owned();
+                        let reason = "the reload command carried no configuration".to_owned();
                         self.reloaded(generation, Err(reason));
                         continue;
                     };
@@ -107,8 +107,8 @@ impl Frame {
                         Severity::Error,
                         None,
                         "reload-refused",
-                        format!("Reload refused, the running configuration stays: {reason}"),
-                        Some("standfast check tells every finding".to_owned()),
+                        format!("Reload refused, the running configuration stays active: {reason}"),
+                        Some("run `standfast check` to see all findings".to_owned()),
                     );
                     self.reload_refused = Some(reason);
                     self.send(&FromRole::RefusalNoted);
@@ -133,7 +133,7 @@ impl Frame {
                 Ok(ToRole::Answer { id }) => {
                     self.answers.push((id, descriptors.into_iter().next()));
                 }
-                Err(error) => log::warn!("the supervisor says something unknown: {error}"),
+                Err(error) => log::warn!("unknown message from the supervisor: {error}"),
             }
         }
         None
@@ -209,7 +209,7 @@ impl Frame {
             }
             // The supervisor has checked the configuration: this is an internal or system error.
             Err(reason) => {
-                log::error!("reload failed, the running configuration stays: {reason}");
+                log::error!("reload failed, the running configuration stays active: {reason}");
                 self.send(&FromRole::ReloadFailed { generation, reason });
             }
         }
@@ -232,7 +232,7 @@ impl Frame {
             match bytes.and_then(|bytes| self.channel.send(&bytes, &[])) {
                 Ok(()) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return false,
-                Err(error) => log::debug!("the supervisor does not listen: {error}"),
+                Err(error) => log::debug!("cannot send to the supervisor: {error}"),
             }
             self.unsent.pop_front();
         }

@@ -70,10 +70,10 @@ const UNUSED: u32 = 65533;
 pub fn become_nobody(who: &str) {
     // A container may know root only: the capabilities are what counts then.
     if let Err(error) = sys::users::become_ids_apart(NOBODY, NOBODY, UNUSED) {
-        log::debug!("{who} cannot run as nobody: {error}");
+        log::debug!("{who} cannot run as user nobody: {error}");
     }
     if let Err(error) = caps::keep_only(&[]) {
-        log::warn!("{who} keeps its capabilities: {error}");
+        log::warn!("{who} cannot drop its capabilities: {error}");
     }
 }
 

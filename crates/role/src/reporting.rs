@@ -106,7 +106,7 @@ impl Frame {
     pub fn listen(&mut self) {
         match Clients::new(self.bell.clone()) {
             Ok(clients) => self.clients = Some(clients),
-            Err(error) => log::warn!("status and orders are not available: {error}"),
+            Err(error) => log::warn!("status and commands are unavailable: {error}"),
         }
         self.lacks_clients = self.clients.is_none();
     }
@@ -159,7 +159,7 @@ impl Frame {
             }
         });
         if let Err(error) = written {
-            log::error!("{name} was not written: {error}");
+            log::error!("cannot write {name}: {error}");
         }
     }
 }

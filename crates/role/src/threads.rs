@@ -98,7 +98,7 @@ impl Frame {
             {
                 Ok(mailer) => self.mailer = Some(mailer),
                 Err(error) => {
-                    log::error!("no alerts can be mailed: {error}");
+                    log::error!("cannot send e-mail alerts: {error}");
                     self.unstarted_mail = Some(config);
                 }
             },
@@ -193,15 +193,14 @@ impl Frame {
             }
             Report::ScriptDropped { subject, program, reason } => {
                 let text = format!("{subject}: {} was not run: {reason}", program.display());
-                let hint = "scripts take longer than changes come".to_owned();
+                let hint = "state changes occur faster than the scripts finish".to_owned();
                 self.note(Severity::Error, about(&subject), "script-dropped", text, Some(hint));
             }
             Report::Fifo { path, event } => self.fifo_report(path.display().to_string(), &event),
             Report::Stopped { unfinished_scripts, unread_lines } => {
                 if unfinished_scripts + unread_lines > 0 {
                     log::warn!(
-                        "{unfinished_scripts} scripts were not finished and {unread_lines} FIFO \
-                         lines not read"
+                        "{unfinished_scripts} scripts did not finish and {unread_lines} FIFO lines were not read"
                     );
                 }
             }
@@ -218,14 +217,20 @@ impl Frame {
             }
             FifoEvent::CannotOpen(why) => log::error!("notify FIFO {path}: {why}"),
             FifoEvent::Full => {
-                log::warn!("notify FIFO {path} is full, nobody reads it; lines are kept");
+                log::warn!(
+                    "notify FIFO {path} is full because it is not being read; buffering lines"
+                );
             }
-            FifoEvent::CaughtUp => log::info!("notify FIFO {path}: all kept lines were written"),
+            FifoEvent::CaughtUp => {
+                log::info!("notify FIFO {path}: all buffered lines were written")
+            }
             FifoEvent::Dropped(count) => {
-                log::error!("notify FIFO {path}: {count} lines were dropped, nobody reads it");
+                log::error!(
+                    "notify FIFO {path}: {count} lines were dropped because it is not being read"
+                );
             }
             FifoEvent::ReaderEnded { outcome, restart_in } => {
-                log::warn!("reader of {path} {outcome}; started again in {restart_in:.1?}");
+                log::warn!("reader of {path} {outcome}; restarting in {restart_in:.1?}");
             }
         }
     }

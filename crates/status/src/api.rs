@@ -169,7 +169,7 @@ impl ServerRequest {
     pub fn order(&self) -> Option<String> {
         let (virtual_server, real_server, order) = match self {
             Self::Servers { .. } => return None,
-            Self::Retry => return Some("IPVS is opened again".to_owned()),
+            Self::Retry => return Some("reopen IPVS".to_owned()),
             Self::Server { virtual_server, real_server, order } => {
                 (virtual_server, real_server, order)
             }

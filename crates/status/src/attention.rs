@@ -63,7 +63,8 @@ fn of_node(snapshot: &Snapshot) -> Vec<Problem> {
     let unfit = (!snapshot.unfit.is_empty()).then(|| Problem {
         kind: Some(Kind::Unfit),
         why: snapshot.unfit.join("; "),
-        remedy: "until that is fixed, it holds virtual IPs only if no other node does".to_owned(),
+        remedy: "until that is fixed, this node holds virtual IPs only if no other node does"
+            .to_owned(),
         ..problem(Weight::Degraded, "", "this node is unfit")
     });
     let of = |mishap: &Record| Problem {
@@ -141,14 +142,16 @@ fn silent(instance: &Instance, now: Timestamp, found: &mut Vec<Problem>) {
         let ago = peer.heard_ago.unwrap_or_default();
         found.push(Problem {
             kind: Some(Kind::SilentNode),
-            why: "it failed, stands still or is cut off, and this node is MASTER in its place"
+            why: "it has failed, hangs or is unreachable, so this node took over as MASTER"
                 .to_owned(),
-            remedy: "look there: `standfast status`, `standfast doctor`, the cable".to_owned(),
+            remedy:
+                "on that node, run `standfast status` and `standfast doctor`, and check the link"
+                    .to_owned(),
             since: before(now, ago),
             ..problem(
                 Weight::Degraded,
                 &instance.name,
-                &format!("{} (priority {priority}) is silent", peer.address),
+                &format!("{} (priority {priority}) has stopped sending adverts", peer.address),
             )
         });
     }
@@ -164,9 +167,11 @@ fn held_back(instance: &Instance, found: &mut Vec<Problem>) {
         return;
     };
     found.push(Problem {
-        why: format!("the master {} has priority {theirs}, ours is {ours}, but not all members would preempt", master.address),
-        remedy: "look on the master for a check that fails: a weight moves a sync group only if it counts in each member".to_owned(),
-        ..problem(Weight::Degraded, &instance.name, &format!("the sync group {group} holds it back"))
+        why: format!("the master {} has priority {theirs} and this node has {ours}, but not all members of \
+             the group would preempt", master.address),
+        remedy: "look for a failing check on the master: a weight moves a sync group only if it applies to \
+             every member".to_owned(),
+        ..problem(Weight::Degraded, &instance.name, &format!("the sync group {group} prevents it from preempting"))
     });
 }
 
@@ -189,10 +194,11 @@ fn cut_off(instance: &Instance, snapshot: &Snapshot, found: &mut Vec<Problem>) {
         return;
     }
     found.push(Problem {
-        why: "the network of this instance may not reach this node, or the master; or the master lacks the instance".to_owned(),
-        remedy: "look at switch port, VLAN and firewall before the group moves".to_owned(),
+        why: "this node or the master may be disconnected from the instance's network, or the master does \
+             not have the instance".to_owned(),
+        remedy: "check the switch port, VLAN and firewall before the group fails over".to_owned(),
         since: before(now, silent),
-        ..problem(Weight::Degraded, &instance.name, &format!("hears no master, and the sync group {group} keeps it BACKUP"))
+        ..problem(Weight::Degraded, &instance.name, &format!("receives no adverts, but the sync group {group} keeps it BACKUP"))
     });
 }
 
@@ -235,14 +241,14 @@ fn flapping(tracker: &Tracker) -> Problem {
     Problem {
         why: format!("{} changes{last}", changes.len()),
         remedy: if kind == "script" {
-            "find out why the check fails in turn; `fall` and `rise` of the vrrp_script forgive single \
-             failures"
+            "find out why the check fails intermittently; `fall` and `rise` in the vrrp_script tolerate \
+             single failures"
                 .to_owned()
         } else {
             String::new()
         },
         since: changes.first().copied(),
-        ..problem(Weight::Degraded, name, &format!("the {noun} fails and recovers in turn"))
+        ..problem(Weight::Degraded, name, &format!("the {noun} is flapping"))
     }
 }
 
@@ -259,8 +265,8 @@ fn equals(instance: &Instance, snapshot: &Snapshot, found: &mut Vec<Problem>) {
     };
     let Some(peer) = instance.peers.iter().find(is_equal) else { return };
     found.push(Problem {
-        why: "the higher address wins, after each failure and start".to_owned(),
-        remedy: "give each node a priority of its own, and `state MASTER` to one of them only"
+        why: "the node with the higher address wins every election".to_owned(),
+        remedy: "give each node a different priority, and set `state MASTER` on only one of them"
             .to_owned(),
         ..problem(
             Weight::Degraded,
@@ -287,7 +293,7 @@ mod tests {
         let mut snapshot = Snapshot { instances, ..Snapshot::default() };
         for (seconds, is_told) in [(9, false), (20, true)] {
             snapshot.time = Timestamp::from_micros(seconds * 1_000_000);
-            let told = all(&snapshot).iter().any(|it| it.what.starts_with("hears no master"));
+            let told = all(&snapshot).iter().any(|it| it.what.starts_with("receives no adverts"));
             assert_eq!(told, is_told, "after {seconds} s");
         }
     }

@@ -110,7 +110,7 @@ impl Status {
         let known = known.chain(groups.map(|it| it.name.as_str()));
         let known = known.chain(all().map(|it| &*it.name));
         Err(format!(
-            "there is no {wanted} {name}; there are: {}",
+            "there is no {wanted} {name}; available: {}",
             list_of(&known.collect::<Vec<_>>())
         ))
     }
@@ -189,7 +189,9 @@ impl Daemon {
         let works = |role: &Role| matches!(&*role.name, "failover" | "balancer");
         // One that runs has its console at least.
         let is_idle = !self.roles.is_empty() && !self.roles.iter().any(works);
-        is_idle.then(|| format!("{} gives this node no virtual IP or server", self.config_file))
+        is_idle.then(|| {
+            format!("{} configures no virtual IP or virtual server for this node", self.config_file)
+        })
     }
 }
 

@@ -220,7 +220,7 @@ pub fn check_version(path: &Path) -> io::Result<()> {
 
 /// Adds the name of the older part to its error: callers only know `path`.
 fn of_older(path: &Path, error: &io::Error) -> io::Error {
-    io::Error::new(error.kind(), format!("its older part {}: {error}", older(path).display()))
+    io::Error::new(error.kind(), format!("rotated file {}: {error}", older(path).display()))
 }
 
 /// Reads the next line; 0: there is none.
@@ -387,7 +387,7 @@ mod tests {
 
         std::fs::rename(&path, older(&path)).unwrap();
         std::fs::write(&path, current).unwrap();
-        let message = format!("its older part {}: {message}", older(&path).display());
+        let message = format!("rotated file {}: {message}", older(&path).display());
         assert_eq!(Journal::open(&path).unwrap_err().to_string(), message);
         assert_eq!(check_version(&path).unwrap_err().to_string(), message);
     }

@@ -77,9 +77,9 @@ impl FromStr for Part {
             None if text == "haproxy" => Ok(Self::Proxy),
             Some(("frontend", name)) => Ok(Self::Frontend(name.to_owned())),
             Some(("backend", name)) => Ok(Self::Backend(name.to_owned())),
-            _ => {
-                Err(format!("`{text}` is no part of a proxy: haproxy, frontend NAME, backend NAME"))
-            }
+            _ => Err(format!(
+                "invalid proxy component `{text}`: expected haproxy, frontend NAME or backend NAME"
+            )),
         }
     }
 }
@@ -409,15 +409,17 @@ impl Failures {
         let is_one_in = |part: u64| self.recent.saturating_mul(part) >= self.among;
         let is_many = self.recent >= Self::MANY;
         let is_several = self.recent >= Self::SEVERAL;
-        let (is_outage, is_notable) = match self.nature {
+        let (is_severe, is_notable) = match self.nature {
             Nature::Fault => {
                 (is_one_in(2) || is_several && is_one_in(20), is_many && is_one_in(100))
             }
-            Nature::Stray => (is_many && is_one_in(2), is_one_in(2) || is_many && is_one_in(20)),
+            Nature::Stray => (false, is_one_in(2) || is_many && is_one_in(20)),
             Nature::Idle => return None,
         };
+        // What any client can cause, a failed handshake included, is never an outage.
+        let is_outage = is_severe && !self.ended.is_empty();
         let weight = if is_outage { Weight::Outage } else { Weight::Degraded };
-        (self.is_current() && (is_outage || is_notable)).then_some(weight)
+        (self.is_current() && (is_severe || is_notable)).then_some(weight)
     }
 
     /// How often, in words.
@@ -425,7 +427,7 @@ impl Failures {
         let Self { ended, count, recent, among, .. } = self;
         let code = if ended.is_empty() { String::new() } else { format!(" ({ended}--)") };
         let share =
-            if recent < among { format!(", lately {recent} of {among}") } else { String::new() };
+            if recent < among { format!(", recently {recent} of {among}") } else { String::new() };
         format!("{count} times{code}{share}")
     }
 
@@ -439,20 +441,22 @@ impl Failures {
         match termination::explain(&self.ended) {
             Some(_) if self.is_unrouted() => "no backend was chosen".to_owned(),
             Some(_) if !self.reason.is_empty() => {
-                format!("no connection to the server: {}", self.reason)
+                format!("cannot connect to the server: {}", self.reason)
             }
             Some(ended) => ended.summary.to_owned(),
-            None => format!("handshakes of clients fail: {}", self.reason),
+            None => format!("client handshakes fail: {}", self.reason),
         }
     }
 
     /// What to check next; may be empty.
     pub fn next(&self) -> &'static str {
         match termination::explain(&self.ended) {
-            Some(_) if self.is_unrouted() => "is a `use_backend` or `default_backend` missing?",
+            Some(_) if self.is_unrouted() => {
+                "check for a missing `use_backend` or `default_backend`"
+            }
             Some(_) if self.reason.contains("certificate") => {
-                "who issues the certificate, and is it renewed? `ca-file`, `verifyhost` and `sni` say what is \
-                 expected of a server"
+                "check who issued the server's certificate and whether it was renewed; `ca-file`, `verifyhost` and \
+                 `sni` define what the proxy expects"
             }
             Some(ended) => ended.next,
             None => "",
@@ -538,14 +542,16 @@ mod tests {
             (Nature::Stray, 3, 203, None),
             (Nature::Stray, 3, 3, degraded),
             (Nature::Stray, 30, 300, degraded),
-            (Nature::Stray, 30, 40, outage),
+            (Nature::Stray, 30, 40, degraded),
             (Nature::Fault, 3, 203, None),
             (Nature::Fault, 30, 1000, degraded),
             (Nature::Fault, 3, 30, outage),
             (Nature::Fault, 1, 1, outage),
             (Nature::Idle, 30, 30, None),
         ] {
-            let failures = Failures { nature, count: 50, recent, among, ..Failures::default() };
+            let handshakes = Failures { nature, count: 50, recent, among, ..Failures::default() };
+            assert_eq!(handshakes.weight(), weight.and(degraded), "{handshakes:?}");
+            let failures = Failures { ended: "SC".to_owned(), ..handshakes };
             assert_eq!(failures.weight(), weight, "{failures:?}");
             assert_eq!(Failures { last: 60, ..failures }.weight(), None);
         }

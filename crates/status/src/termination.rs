@@ -20,215 +20,226 @@ pub struct Termination {
 
 /// The first letter: the cause.
 const CAUSES: &[(u8, &str, &str)] = &[
-    (b'-', "nobody's", "it ended as it should"),
-    (b'C', "the client's", "the client closed or lost its connection"),
-    (b'c', "the client's", "the client was silent for longer than allowed"),
-    (b'S', "the server's", "the server closed, refused or lost the connection"),
-    (b's', "the server's", "the server was silent for longer than allowed"),
-    (b'P', "the proxy's", "the proxy refused it: a rule, a limit, or a message that is not valid"),
-    (b'L', "the proxy's", "the proxy answered itself, without a server"),
-    (b'R', "the proxy's", "the proxy had no memory, descriptors or ports left"),
-    (b'I', "the proxy's", "the proxy found an error of its own: please report it"),
+    (b'-', "none", "the session ended normally"),
+    (b'C', "client", "the client closed or lost its connection"),
+    (b'c', "client", "the client timed out"),
+    (b'S', "server", "the server closed, refused or lost the connection"),
+    (b's', "server", "the server timed out"),
+    (
+        b'P',
+        "proxy",
+        "the proxy aborted the session because of a rule, a limit or an invalid message",
+    ),
+    (b'L', "proxy", "the proxy responded locally, without a server"),
+    (b'R', "proxy", "the proxy ran out of memory, file descriptors or ports"),
+    (b'I', "proxy", "internal error in the proxy: please report it"),
     (
         b'D',
-        "the proxy's",
-        "the server went down, and `on-marked-down shutdown-sessions` ended its sessions",
+        "proxy",
+        "the server went down, and `on-marked-down shutdown-sessions` closed its sessions",
     ),
     (
         b'U',
-        "the proxy's",
-        "an active server came back, and `on-marked-up shutdown-backup-sessions` ended those of the backup",
+        "proxy",
+        "an active server came back, and `on-marked-up shutdown-backup-sessions` closed the backup \
+         server's sessions",
     ),
     (
         b'K',
-        "an operator's",
-        "an operator ended it (`shutdown session`, `shutdown sessions server`)",
+        "operator",
+        "an operator closed the session (`shutdown session`, `shutdown sessions server`)",
     ),
 ];
 
 /// The second letter: the phase.
 const PHASES: &[(u8, &str)] = &[
     (b'-', "after everything was sent"),
-    (b'R', "before the request had come completely; no server has seen it"),
-    (b'Q', "while it waited in a queue for a server"),
-    (b'C', "while the connection to the server was being made"),
-    (b'H', "before the head of the server's answer had come"),
-    (b'D', "while data was on its way"),
-    (b'L', "while the client took the last data; the server had finished"),
-    (b'T', "while the client was made to wait by a `tarpit` rule"),
+    (b'R', "before the request was complete; no server received it"),
+    (b'Q', "while waiting in the queue for a server"),
+    (b'C', "while connecting to the server"),
+    (b'H', "while waiting for the response headers"),
+    (b'D', "during the data transfer"),
+    (b'L', "while sending the last data to the client; the server had finished"),
+    (b'T', "while a `tarpit` rule delayed the client"),
 ];
 
 /// The meaning of a pair, the timeout or limit concerned, and what to check next; both may be
 /// empty.
 const PAIRS: &[(&str, &str, &str, &str)] = &[
-    ("--", "all went well", "", ""),
+    ("--", "the session completed normally", "", ""),
     (
         "CC",
-        "the client gave up before the connection to the server stood",
+        "the client aborted before the connection to the server was established",
         "",
-        "is the server alive, and is it checked (`check`)? People wait less than a long `timeout connect`",
+        "check that the server is up and has a health check (`check`); clients abort before a long \
+         `timeout connect` expires",
     ),
     (
         "CD",
-        "the client closed or lost its connection while data was on its way",
+        "the client closed or lost its connection during the data transfer",
         "",
-        "single ones are people who leave; many from one network mean that something there cuts connections",
+        "occasional aborts are normal; many from one network suggest that a device there drops connections",
     ),
     (
         "cD",
-        "the client neither sent nor took data for too long",
+        "the client neither sent nor read data before the timeout",
         "timeout client (after an upgrade to WebSocket: timeout tunnel)",
-        "does the application keep quiet connections open on purpose? Then the time-out is too short",
+        "if the application keeps idle connections open on purpose, raise the timeout",
     ),
     (
         "CH",
-        "the client gave up before the server answered",
+        "the client aborted before the server responded",
         "",
-        "how long the server takes to answer: Tr in other lines of this address",
+        "the server's response time: Tr in other log lines for this URL",
     ),
     (
         "cH",
-        "the client did not send the rest of its request, or its time ran out before the server answered",
+        "the client did not send the rest of its request, or timed out before the server responded",
         "timeout client",
-        "`timeout client` should not be shorter than `timeout server`; uploads that stall point to the network (MTU)",
+        "`timeout client` should not be shorter than `timeout server`; stalled uploads suggest a network \
+         problem (MTU)",
     ),
     (
         "CQ",
-        "the client gave up while it waited in a queue",
+        "the client aborted while waiting in the queue",
         "maxconn of the server",
-        "`qcur` and `qmax` of the statistics; is the server slow, or its `maxconn` too low?",
+        "`qcur` and `qmax` in the statistics: the server may be slow, or its `maxconn` too low",
     ),
     (
         "CR",
         "the client closed before its request was complete",
         "",
-        "port scans, checks of others and spare connections of browsers do so: `option http-ignore-probes` hides them",
+        "typical of port scans, external health checks and browser preconnects; `option \
+         http-ignore-probes` hides them",
     ),
     (
         "cR",
-        "the request did not come completely in time; the client was told 408",
+        "the request was not complete before the timeout; the client got 408",
         "timeout http-request (without it: timeout client)",
-        "spare connections of browsers: `option http-ignore-probes`; otherwise a slow network, or an attack by slowness",
+        "browser preconnects (`option http-ignore-probes` hides them), a slow network or a Slowloris attack",
     ),
     (
         "CT",
-        "the client gave up while a `tarpit` rule made it wait",
+        "the client aborted while a `tarpit` rule delayed it",
         "timeout tarpit",
-        "was the rule meant for this request? `standfast try` names it",
+        "check that the rule was meant for this request; `standfast try` shows which rule matches",
     ),
-    ("LR", "the proxy answered itself: a redirect, `return`, the statistics page", "", ""),
+    ("LR", "the proxy responded locally: a redirect, `return` or the statistics page", "", ""),
     (
         "LH",
-        "the proxy answered instead of the server: `http-response return` or `redirect`",
+        "the proxy replaced the server's response: `http-response return` or `redirect`",
         "",
         "",
     ),
     (
         "SC",
-        "no server was up, or the one that was asked refused the connection or could not be reached",
+        "no server was up, or the selected server refused the connection or was unreachable",
         "",
-        "is a server of the backend up, and does it listen at this address and port? A firewall that rejects, or a \
-         missing route, looks the same",
+        "check that a server of the backend is up and listens on this address and port; a firewall reject \
+         or a missing route looks the same",
     ),
     (
         "sC",
-        "the server did not take the connection in time",
+        "the connection to the server timed out",
         "timeout connect",
-        "is the machine up, does a firewall drop packets, is the service's queue of connections full?",
+        "check that the host is up, that no firewall drops packets, and that the service's listen backlog \
+         is not full",
     ),
     (
         "SD",
-        "the server broke the connection while data was on its way",
+        "the server aborted the connection during the data transfer",
         "",
-        "the server's log of that moment: a crash, a restart, or a limit of its own",
+        "the server's log at that time: a crash, a restart or one of its own limits",
     ),
     (
         "sD",
-        "the server neither sent nor took data for too long",
+        "the server neither sent nor read data before the timeout",
         "timeout server (after an upgrade to WebSocket: timeout tunnel)",
-        "a firewall on the way that forgets quiet connections, or a time-out too short for long answers",
+        "a firewall that drops idle connections, or a timeout that is too short for slow responses",
     ),
     (
         "SH",
-        "the server closed before its answer had come; the client was told 502",
+        "the server closed the connection before responding; the client got 502",
         "",
-        "the server's log of that moment: did it crash on this request, or was it restarted?",
+        "the server's log at that time: it may have crashed on this request or been restarted",
     ),
     (
         "sH",
-        "the server did not answer in time; the client was told 504",
+        "the server did not respond in time; the client got 504",
         "timeout server",
-        "what the server was busy with: slow queries, a full pool of workers. A longer time-out only hides it",
+        "what the server was doing: slow queries, an exhausted worker pool. A longer timeout only hides \
+         the problem",
     ),
     (
         "sQ",
-        "no server had room for the request in time; the client was told 503",
+        "the request timed out in the queue; the client got 503",
         "timeout queue (without it: timeout connect), and maxconn of the servers",
-        "`qcur` and `qmax` of the statistics; are servers down, slow, or is their `maxconn` too low?",
+        "`qcur` and `qmax` in the statistics: servers may be down or slow, or their `maxconn` too low",
     ),
     (
         "PC",
-        "the proxy made no connection to the server: it has too many",
+        "the proxy did not connect to the server because it reached its connection limit",
         "maxconn of the process, ulimit-n",
-        "`show info`: CurrConns beside Maxconn",
+        "`show info`: compare CurrConns with Maxconn",
     ),
     (
         "IH",
-        "the request cannot be put to an application of FastCGI",
+        "the request cannot be passed to a FastCGI application",
         "",
-        "a path that is not encoded as it should be, one with `%00`, or none at all: mostly somebody looks for holes",
+        "a path that is missing, badly encoded or contains `%00`; usually a vulnerability scan",
     ),
     (
         "PD",
-        "the proxy stopped a body whose chunks are not valid",
+        "the proxy aborted a body with invalid chunked encoding",
         "",
-        "the program that sent it: it breaks the rules of HTTP",
+        "the program that sent the body: it violates HTTP",
     ),
     (
         "PH",
-        "the proxy did not pass on the server's answer",
+        "the proxy blocked the server's response",
         "",
-        "an `http-response deny` rule, or an answer that is not valid HTTP; the client was told 502",
+        "an `http-response deny` rule, or an invalid HTTP response; the client got 502",
     ),
     (
         "PR",
         "the proxy refused the request",
         "",
-        "status 400: it is not valid HTTP; otherwise a `deny` or `reject` rule: `standfast try FILE METHOD URL` names it",
+        "status 400 means invalid HTTP; otherwise a `deny` or `reject` rule, which `standfast try FILE \
+         METHOD URL` shows",
     ),
     (
         "PT",
-        "the proxy refused the request after a `tarpit` rule had made the client wait",
+        "the proxy refused the request after a `tarpit` delay",
         "timeout tarpit",
-        "was the rule meant for this request? `standfast try` names it",
+        "check that the rule was meant for this request; `standfast try` shows which rule matches",
     ),
     (
         "RC",
-        "the proxy had no ports, descriptors or memory left for a connection to the server",
+        "the proxy ran out of ports, file descriptors or memory while connecting to the server",
         "ulimit-n, net.ipv4.ip_local_port_range",
-        "the proxy's own messages of that moment say what was missing",
+        "the proxy's log at that time shows which resource ran out",
     ),
 ];
 
 /// The third letter: the client's cookie.
 const SENT: &[(u8, &str)] = &[
-    (b'N', "the client sent none"),
-    (b'I', "the client's names no server that is known"),
-    (b'D', "the client's names a server that was down"),
-    (b'V', "the client came back to the server that its cookie names"),
-    (b'E', "the client's was unused for longer than `maxidle`, and did not count"),
-    (b'O', "the client's was older than `maxlife`, and did not count"),
-    (b'U', "the client's did not count: another rule chose the server"),
+    (b'N', "the client sent no cookie"),
+    (b'I', "the client's cookie names an unknown server"),
+    (b'D', "the client's cookie names a server that was down"),
+    (b'V', "the request went to the server named in the client's cookie"),
+    (b'E', "the client's cookie was ignored: unused for longer than `maxidle`"),
+    (b'O', "the client's cookie was ignored: older than `maxlife`"),
+    (b'U', "the client's cookie was ignored: another rule chose the server"),
 ];
 
 /// The fourth letter: the cookie in the response.
 const GIVEN: &[(u8, &str)] = &[
-    (b'N', "it got none"),
-    (b'I', "it got one from the proxy"),
-    (b'U', "it got a newer date in it"),
-    (b'P', "it got the server's own as it was"),
-    (b'R', "it got the server's own, changed by the proxy"),
-    (b'D', "the server's own was taken away"),
+    (b'N', "no cookie was set"),
+    (b'I', "the proxy inserted a cookie"),
+    (b'U', "the proxy updated the cookie's date"),
+    (b'P', "the server's cookie was passed on unchanged"),
+    (b'R', "the proxy rewrote the server's cookie"),
+    (b'D', "the proxy removed the server's cookie"),
 ];
 
 fn meaning(table: &[(u8, &'static str)], letter: u8) -> Option<&'static str> {
@@ -271,13 +282,17 @@ mod tests {
     #[test]
     fn letters_say_what_happened_whose_it_was_and_which_limit_struck() {
         let ended = explain("sC--").unwrap();
-        assert_eq!(ended.summary, "the server did not take the connection in time");
-        assert_eq!((ended.side, ended.limit), ("the server's", "timeout connect"));
+        assert_eq!(ended.summary, "the connection to the server timed out");
+        assert_eq!((ended.side, ended.limit), ("server", "timeout connect"));
         let ended = explain("--VN").unwrap();
-        let cookie = "the client came back to the server that its cookie names; it got none";
-        assert_eq!((ended.summary, ended.cookie.as_deref()), ("all went well", Some(cookie)));
+        let cookie =
+            "the request went to the server named in the client's cookie; no cookie was set";
+        assert_eq!(
+            (ended.summary, ended.cookie.as_deref()),
+            ("the session completed normally", Some(cookie))
+        );
         // A pair that is not in the table is made of its letters.
-        assert_eq!(explain("KD").unwrap().side, "an operator's");
+        assert_eq!(explain("KD").unwrap().side, "operator");
         for wrong in ["", "s", "VI_1", "sX--", "sCx-", "sC-", "ß--"] {
             assert_eq!(explain(wrong), None, "{wrong}");
         }

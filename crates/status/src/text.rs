@@ -15,7 +15,7 @@ pub mod balancing;
 const HISTORY_SHOWN: usize = 12;
 
 /// Who is master, for an instance that takes no part in elections.
-pub const NOT_LISTENING: &str = "not known: adverts are ignored in this state";
+pub const NOT_LISTENING: &str = "unknown: adverts are ignored in this state";
 
 /// The overview: one line per instance, then all problems. `local_time` formats a time as
 /// `2026-11-21 12:17:54`.
@@ -24,7 +24,7 @@ pub fn status(snapshot: &Snapshot, local_time: &dyn Fn(Timestamp) -> String) -> 
     let node = &snapshot.node;
     let _ = writeln!(
         out,
-        "{}: {} (configuration {} of {})",
+        "{}: {} (generation {}, loaded {})",
         node.router_id,
         node.config_file,
         node.config_generation,
@@ -83,12 +83,12 @@ pub fn status(snapshot: &Snapshot, local_time: &dyn Fn(Timestamp) -> String) -> 
             let _ = writeln!(out, "! {}: FAULT: {fault}", i.name);
         }
         for waiting in &i.waiting_for {
-            let _ = writeln!(out, "! {}: waits for {waiting}", i.name);
+            let _ = writeln!(out, "! {}: waiting for {waiting}", i.name);
         }
         if i.handed_over {
             let _ = writeln!(
                 out,
-                "! {0}: handed over; `standfast handover {0} --undo` takes part again",
+                "! {0}: handed over; `standfast handover {0} --undo` rejoins the election",
                 i.name
             );
         }
@@ -104,7 +104,7 @@ pub fn status(snapshot: &Snapshot, local_time: &dyn Fn(Timestamp) -> String) -> 
     let fails =
         |t: &&Tracker| t.kind == "script" && t.state == "down" || snapshot.lowers_a_priority(t);
     for Tracker { kind, name, since, detail, .. } in snapshot.trackers.iter().filter(fails) {
-        let _ = writeln!(out, "! {kind} {name} fails since {}: {detail}", local_time(*since));
+        let _ = writeln!(out, "! {kind} {name} failing since {}: {detail}", local_time(*since));
     }
     for notice in &snapshot.notices {
         let _ = writeln!(out, "! {notice}");
@@ -114,7 +114,7 @@ pub fn status(snapshot: &Snapshot, local_time: &dyn Fn(Timestamp) -> String) -> 
 
 /// A BFD session.
 fn bfd(session: &Session, now: Timestamp) -> String {
-    let name = session.name.as_deref().unwrap_or("for a fast takeover");
+    let name = session.name.as_deref().unwrap_or("for fast takeover");
     let since = short_duration(session.since.until(now));
     let mut text = format!("bfd {name}: {} with {} for {since}", session.state, session.neighbor);
     let seconds = |time: f64| Duration::try_from_secs_f64(time).unwrap_or_default();
@@ -180,13 +180,13 @@ pub fn explain(
         row("fault", fault);
     }
     for waiting in &i.waiting_for {
-        row("waits for", waiting);
+        row("waiting for", waiting);
     }
     if let Some(group) = &i.group {
         row("group", &format!("{group}: its members change state together"));
     }
     if i.yielding {
-        row("yielding", "its end is announced; it waits until the successor is heard");
+        row("yielding", "resigned; waiting for an advert from the new master");
     }
     if i.handed_over {
         row("handed over", "by an operator: it stays BACKUP until the master fails");
@@ -212,14 +212,14 @@ pub fn explain(
         i.ip_version,
         i.source.map_or(String::new(), |s| format!(", from {s}")),
     );
-    row("speaks", &place);
+    row("protocol", &place);
     row(
         "timers",
         &format!(
-            "an advert every {} s; the master counts as down after {:.3} s of silence{}",
+            "an advert every {} s; the master is declared down after {:.3} s without one{}",
             i.master_interval,
             i.master_down,
-            i.master_down_in.map_or(String::new(), |s| format!(", in {s:.2} s from now")),
+            i.master_down_in.map_or(String::new(), |s| format!(", {s:.2} s from now")),
         ),
     );
     if let Some(takeover) = &i.takeover {
@@ -229,19 +229,16 @@ pub fn explain(
         (_, State::Master) => row("master", "this node"),
         (Some(master), _) => row("master", &peer_text(master)),
         (None, State::Init | State::Fault) => row("master", NOT_LISTENING),
-        (None, _) => row("master", "nobody is heard"),
+        (None, _) => row("master", "no adverts received"),
     }
     for watcher in &i.watched_by {
-        row(
-            "watched by",
-            &format!("{watcher}, by BFD: it takes over soon after this node's death"),
-        );
+        row("watched by", &format!("{watcher}, with BFD: it takes over quickly if this node dies"));
     }
     if i.peers.is_empty() {
         let text = if !i.is_split() {
-            "no other router has been heard for this VRID"
+            "no adverts from other routers for this VRID"
         } else {
-            "heard, but no advert was accepted"
+            "adverts were received, but all were rejected"
         };
         row("others", text);
     }
@@ -272,16 +269,20 @@ fn explain_group(
 }
 
 fn takeover_text(takeover: &Takeover) -> String {
-    let within = format!("within {:.2} s of the master's death", takeover.within);
+    let within = format!("within {:.2} s if the master dies", takeover.within);
     match (takeover.bfd, takeover.distrusted) {
         (Some(detection), _) => {
-            format!("{within}: BFD misses it after {detection:.2} s, and it is asked once more")
+            format!(
+                "{within}: BFD detects the failure after {detection:.2} s, then the master is probed \
+                 once more"
+            )
         }
         (None, Some(left)) => format!(
-            "{within}, by its adverts alone: BFD lost it while it was there, and does not count for \
-             {left:.0} s"
+            "{within}, by adverts only: BFD reported a false failure and is ignored for {left:.0} s"
         ),
-        (None, None) => format!("{within}, by its adverts alone: there is no BFD session with it"),
+        (None, None) => {
+            format!("{within}, by adverts only: there is no BFD session with the master")
+        }
     }
 }
 
@@ -376,17 +377,17 @@ fn sum(i: &Instance) -> String {
         let _ = write!(text, " {sign} {} ({} {})", term.adds.abs(), term.kind, term.name);
     }
     if p.total != i64::from(p.effective) {
-        let _ = write!(text, "; the sum {} is held within 1 to 254", p.total);
+        let _ = write!(text, "; the sum {} is clamped to the range 1 to 254", p.total);
     }
     if p.base == 255 {
-        text.push_str("; 255 is the address owner, which no weight changes");
+        text.push_str("; priority 255 marks the address owner and ignores weights");
     }
     text
 }
 
 fn term_text(term: &Term) -> String {
     let effect = match term.weight {
-        None => "its failure means FAULT".to_owned(),
+        None => "FAULT if it fails".to_owned(),
         Some(weight) => {
             format!("weight {weight}{}", if term.reverse { " reverse" } else { "" })
         }
@@ -401,9 +402,9 @@ fn peer_text(peer: &Peer) -> String {
     }
     match peer.heard_ago {
         Some(ago) => {
-            let _ = write!(text, ", last heard {} ago", long_duration(ago));
+            let _ = write!(text, ", last advert {} ago", long_duration(ago));
         }
-        None => text.push_str(", not heard so far"),
+        None => text.push_str(", no advert received yet"),
     }
     if peer.configured {
         text.push_str(", configured peer");

@@ -46,7 +46,7 @@ impl<'de> Deserialize<'de> for Timestamp {
         if secs.is_finite() && secs >= 0.0 {
             Ok(Self { micros: (secs * 1e6).round() as u64 })
         } else {
-            Err(serde::de::Error::custom("a time stamp is a number of seconds, not negative"))
+            Err(serde::de::Error::custom("a timestamp must be a non-negative number of seconds"))
         }
     }
 }

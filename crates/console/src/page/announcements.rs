@@ -43,9 +43,11 @@ fn colour(state: Reach) -> &'static str {
 
 fn order(out: &mut String, of: &Announcement) {
     let (order, text, question) = match (of.withdrawn_by_operator, of.state) {
-        (true, _) => ("reclaim", "Announce again", "is announced whenever this node can serve"),
+        (true, _) => {
+            ("reclaim", "Announce again", "will be announced whenever this node can serve it")
+        }
         (_, Reach::Announced) => {
-            ("handover", "Withdraw", "is served only by other nodes then, if they announce it")
+            ("handover", "Withdraw", "will be served only by the other nodes that announce it")
         }
         _ => return,
     };

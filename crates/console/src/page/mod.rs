@@ -152,7 +152,7 @@ impl View<'_> {
         let (outages, degraded) = (count(Weight::Outage), count(Weight::Degraded));
         let many = |count, what| format!("{count} {what}{}", if count == 1 { "" } else { "s" });
         let verdict = match (outages, degraded) {
-            (0, 0) => "All is well".to_owned(),
+            (0, 0) => "No problems".to_owned(),
             (0, _) => many(degraded, "problem"),
             (_, 0) => many(outages, "outage"),
             _ => format!("{}, {}", many(outages, "outage"), many(degraded, "problem")),
@@ -216,15 +216,15 @@ impl View<'_> {
         let daemon = &self.status.daemon;
         put!(
             out,
-            "<footer>\n<p>Standfast {}, up {}. Configuration {} of {}.</p>\n",
+            "<footer>\n<p>Standfast {}, up {}. Configuration generation {} from {}.</p>\n",
             daemon.version,
             html::Span(daemon.started.until(self.now)),
             daemon.config_generation,
             daemon.config_file
         );
         let (label, value) = match self.may_change {
-            true => ("You may make changes.", "Forget the token"),
-            false => ("You may read. A token allows changes.", "Enter a token"),
+            true => ("Read-write access.", "Forget the token"),
+            false => ("Read-only access. Changes need a token.", "Enter a token"),
         };
         put!(
             out,

@@ -43,7 +43,7 @@ pub(super) fn write(out: &mut String, view: &View<'_>) {
         let more = if shown.is_empty() { "" } else { "more " };
         put!(
             out,
-            "<p class=\"more\">{} {}are well. <a href=\"{}\">Show all</a></p>\n",
+            "<p class=\"more\">{} {}are healthy. <a href=\"{}\">Show all</a></p>\n",
             folded,
             more,
             all.address()
@@ -56,10 +56,10 @@ fn node(out: &mut String, node: &Node, is_here: bool) {
     put!(out, "<p class=\"node\"><b>{}</b> ", node.name);
     match &node.silent {
         None if is_here => out.push_str("<small>this node</small>"),
-        None if node.version.is_empty() => out.push_str("<small>by its adverts</small>"),
+        None if node.version.is_empty() => out.push_str("<small>from its adverts</small>"),
         None => put!(out, "<small>up {}</small>", Span(node.started.until(node.time))),
         Some(reason) => {
-            put!(out, "<small class=\"silent\" title=\"{}\">does not answer</small>", reason);
+            put!(out, "<small class=\"silent\" title=\"{}\">unreachable</small>", reason);
         }
     }
     out.push_str("</p>");
@@ -84,7 +84,7 @@ fn row(out: &mut String, view: &View<'_>, row: &Row<'_>) {
     {
         explain(out, view, instance, row);
     } else {
-        out.push_str("<p>This node does not have it.</p>");
+        out.push_str("<p>Not configured on this node.</p>");
     }
     out.push_str("</details>\n");
 }
@@ -128,14 +128,14 @@ fn explain(out: &mut String, view: &View<'_>, instance: &Instance, row: &Row<'_>
         put!(out, "<p class=\"bad\">{}</p>", text);
     }
     for text in &instance.waiting_for {
-        put!(out, "<p>It waits for {}</p>", text);
+        put!(out, "<p>Waiting for {}</p>", text);
     }
     out.push_str("<dl>");
     let master = match (&instance.master, instance.state) {
         (_, State::Master) => "this node".to_owned(),
         (Some(master), _) => master.address.to_string(),
         (None, State::Init | State::Fault) => status::text::NOT_LISTENING.to_owned(),
-        (None, _) => "nobody is heard".to_owned(),
+        (None, _) => "no adverts received".to_owned(),
     };
     put!(out, "<dt>Master now</dt><dd>{}</dd>", master);
     let items = instance.addresses.iter().chain(&instance.routes).chain(&instance.rules);
@@ -151,7 +151,7 @@ fn explain(out: &mut String, view: &View<'_>, instance: &Instance, row: &Row<'_>
     }
     put!(
         out,
-        "<dt>Adverts</dt><dd>VRID {} on {}, every {} s; dead after {} s of silence</dd>",
+        "<dt>Adverts</dt><dd>VRID {} on {}, every {} s; master down after {} s without one</dd>",
         instance.vrid,
         instance.interface.as_deref().unwrap_or("unicast"),
         instance.master_interval,
@@ -178,7 +178,7 @@ fn sum(out: &mut String, view: &View<'_>, instance: &Instance, row: &Row<'_>) {
     priority.terms.iter().for_each(|term| self::term(out, term));
     put!(
         out,
-        "<tr class=\"total\"><th>in force</th><td></td><td>{}</td></tr>\n",
+        "<tr class=\"total\"><th>effective</th><td></td><td>{}</td></tr>\n",
         priority.effective
     );
     for (cell, node) in row.cells.iter().zip(&view.nodes.nodes).skip(1) {
@@ -217,8 +217,10 @@ fn term(out: &mut String, term: &Term) {
 
 fn orders(out: &mut String, instance: &Instance) {
     let (order, text, question) = match (instance.handed_over, instance.state) {
-        (true, _) => ("reclaim", "Take part again", "may become MASTER here again"),
-        (_, State::Master) => ("handover", "Hand over", "goes to another node, without a gap"),
+        (true, _) => ("reclaim", "Rejoin the election", "may become MASTER on this node again"),
+        (_, State::Master) => {
+            ("handover", "Hand over", "will move to another node without downtime")
+        }
         _ => return,
     };
     put!(

@@ -182,10 +182,10 @@ pub(super) fn write(out: &mut String, view: &View<'_>) {
     let folded = services.len() - shown.len();
     if is_searching {
         let all = Asked { search: String::new(), ..view.asked.clone() };
-        let what = if shown.is_empty() { "Nothing has this name." } else { "" };
+        let what = if shown.is_empty() { "No matches." } else { "" };
         put!(
             out,
-            "<p class=\"more\">{} <a href=\"{}#services\">End the search</a></p>\n",
+            "<p class=\"more\">{} <a href=\"{}#services\">Clear the search</a></p>\n",
             what,
             all.address()
         );
@@ -194,7 +194,7 @@ pub(super) fn write(out: &mut String, view: &View<'_>) {
         let more = if shown.is_empty() { "" } else { "more " };
         put!(
             out,
-            "<p class=\"more\">{} {}are well. <a href=\"{}#services\">Show all</a></p>\n",
+            "<p class=\"more\">{} {}are healthy. <a href=\"{}#services\">Show all</a></p>\n",
             folded,
             more,
             all.address()
@@ -326,7 +326,7 @@ fn servers(out: &mut String, view: &View<'_>, service: &Service<'_>, left: &mut 
     let folded = service.servers.len() - shown.len();
     let all = Asked { search: plain(service.name), ..view.asked.clone() };
     if folded > 0 && all.search == view.asked.search {
-        put!(out, "<p class=\"more\">{} more: search for one of them.</p>\n", folded);
+        put!(out, "<p class=\"more\">{} more: use the search to find them.</p>\n", folded);
     } else if folded > 0 {
         put!(
             out,

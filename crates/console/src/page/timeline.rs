@@ -46,7 +46,9 @@ pub(super) fn write(out: &mut String, view: &View<'_>) {
     if rows.is_empty() && events.is_empty() {
         return;
     }
-    out.push_str("<section id=\"timeline\">\n<header><h2>Timeline</h2><nav aria-label=\"Length\">");
+    out.push_str(
+        "<section id=\"timeline\">\n<header><h2>Timeline</h2><nav aria-label=\"Time range\">",
+    );
     for (seconds, name) in SPANS {
         let asked = Asked { span: Some(seconds), ..view.asked.clone() };
         let current = if seconds == span { "true" } else { "false" };

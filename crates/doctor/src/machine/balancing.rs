@@ -25,11 +25,8 @@ pub(super) fn balancing(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             found.push(
                 Complaint::error(
                     "no-forwarding",
-                    format!(
-                        "{} is 0, and real servers are reached by NAT",
-                        setting.replace('/', ".")
-                    ),
-                    "Answers of the real servers are not passed on: connections time out.",
+                    format!("{} is 0, but real servers use NAT", setting.replace('/', ".")),
+                    "Responses from the real servers are not forwarded, so connections time out.",
                 )
                 .mend(format!(
                     "sysctl -w {}{}=1",
@@ -62,7 +59,7 @@ fn modules(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                     "IPVS is not loaded, and modules cannot be loaded here",
                     "No virtual_server works.",
                 )
-                .mend("on the host of the container: modprobe ip_vs"),
+                .mend("on the container's host: modprobe ip_vs"),
             );
         }
         return;
@@ -72,7 +69,7 @@ fn modules(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             Complaint::error(
                 "no-ipvs",
                 "the kernel has no IPVS",
-                "No virtual_server works. Small kernels for virtual machines leave it out.",
+                "No virtual_server works. Minimal kernels for virtual machines omit IPVS.",
             )
             .mend("apt install linux-image-amd64")
             .mend("apt install linux-modules-extra-$(uname -r)"),
@@ -90,7 +87,7 @@ fn modules(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             Complaint::error(
                 "no-scheduler",
                 format!("the kernel has no scheduler {}", missing.join(", ")),
-                "It refuses the virtual servers that ask for it.",
+                "The kernel rejects the virtual servers that use it.",
             )
             .mend("lb_algo wlc"),
         );

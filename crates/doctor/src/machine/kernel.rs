@@ -38,9 +38,9 @@ pub(super) fn kernel(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         found.push(
             Complaint::advice(
                 "unmarked-addresses",
-                format!("Linux {major}.{minor} does not keep who added an address"),
-                "If the whole daemon is killed, the next one takes a virtual IP that stayed for one of your own, \
-                 and never removes it.",
+                format!("Linux {major}.{minor} does not record which program added an address"),
+                "If the whole daemon is killed, the next one mistakes a leftover virtual IP for a static \
+                 address and never removes it.",
             )
             .mend("upgrade to Linux 5.18 or later"),
         );
@@ -57,18 +57,18 @@ pub(super) fn clock(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
     if subject.facts.clock_is_kept != Some(false) {
         return;
     }
-    let what = "nothing keeps the clock right";
+    let what = "the clock is not synchronized";
     let stamped = subject.model.vrrp.iter().any(|it| matches!(it.auth, Auth::Hmac(_)));
     let complaint = if stamped {
-        let why = "auth_hmac drops adverts whose time is wrong: the nodes stop hearing each other.";
+        let why = "auth_hmac drops adverts with a wrong timestamp, so the nodes stop accepting each \
+             other's adverts.";
         Complaint::error("clock-not-kept", what, why)
     } else {
-        let why =
-            "Logs of two nodes cannot be compared, and certificates are judged by a wrong date.";
+        let why = "Logs of different nodes cannot be compared, and certificates are validated against a wrong date.";
         Complaint::warning("clock-not-kept", what, why)
     };
     found.push(complaint.mend(if subject.facts.lacks_timekeeper {
-        "install chrony, or another program for NTP"
+        "install chrony or another NTP client"
     } else {
         "timedatectl set-ntp true"
     }));
@@ -79,8 +79,8 @@ pub(super) fn disks(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
     found.push(
         Complaint::error(
             "disk-full",
-            format!("nothing can be written to {}", subject.facts.full_folders.join(", ")),
-            "The disk is full: files that are saved now end up empty or cut short, logs are lost.",
+            format!("no space left in {}", subject.facts.full_folders.join(", ")),
+            "The disk is full: files saved now end up empty or truncated, and logs are lost.",
         )
         .mend(format!("df -h {first}"))
         .mend("journalctl --vacuum-size=100M"),
@@ -101,8 +101,9 @@ pub(super) fn capabilities(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
     found.push(
         Complaint::error(
             "capabilities-denied",
-            format!("nobody here may have {}", missing.join(" and ")),
-            "The container or service was started without: addresses, adverts or low ports are refused.",
+            format!("missing capabilities: {}", missing.join(" and ")),
+            "The container or service was started without them, so adding addresses, sending adverts or \
+             binding low ports fails.",
         )
         .mend(format!("docker run {} …", options.join(" "))),
     );

@@ -70,7 +70,7 @@ impl Complaint {
         let command = command.into();
         let settings = command.strip_prefix("sysctl -w ").filter(|it| !it.contains("&&"));
         let lasts = settings.map(|settings| {
-            format!("printf '%s\\n' {settings} >>/etc/sysctl.d/60-standfast.conf     # for the next start")
+            format!("printf '%s\\n' {settings} >>/etc/sysctl.d/60-standfast.conf     # persist across reboots")
         });
         self.remedy.push(command);
         self.remedy.extend(lasts);

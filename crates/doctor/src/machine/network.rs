@@ -16,8 +16,8 @@ pub(super) fn firewall(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         let mut why = format!("{}{rest}.", first.to_uppercase());
         let remedy = barrier.remedy();
         if !remedy.contains("--permanent") {
-            why += " Such a rule is gone when the firewall is loaded anew, as at the next start of the machine: \
-                    write it into its files too.";
+            why += " Such a rule is lost when the firewall is reloaded or the machine reboots: add it to \
+                 the firewall's configuration too.";
         }
         found.push(Complaint::error("firewall-drops-vrrp", barrier.to_string(), &why).mend(remedy));
     }
@@ -26,9 +26,10 @@ pub(super) fn firewall(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         found.push(
             Complaint::warning(
                 "firewall-drops-clients",
-                format!("the firewall drops clients of {address}: {place}"),
-                "While this node is MASTER or announced they do not reach the proxy, and that moves no address. Open the port \
-                 in the firewall's files, or with one of these commands, which open it to everybody at all addresses.",
+                format!("the firewall drops connections to {address}: {place}"),
+                "While this node is MASTER or announced, clients cannot reach the proxy, and this does not \
+                 trigger a failover. Open the port in the firewall's configuration, or use one of these \
+                 commands, which open it for all sources and addresses.",
             )
             .mend(format!("ufw allow {port}/tcp"))
             .mend(firewalld(&format!("--add-port={port}/tcp"))),
@@ -44,8 +45,8 @@ pub(super) fn firewall(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         found.push(
             Complaint::error(
                 "connection-table-full",
-                format!("the firewall tracks {kept} connections, and {most} is the limit"),
-                "Above the limit new connections are dropped, whoever they are for.",
+                format!("the conntrack table has {kept} entries, and the limit is {most}"),
+                "Above the limit, the kernel drops new connections to all services.",
             )
             .mend(format!("sysctl -w net.netfilter.nf_conntrack_max={}", most * 4)),
         );
@@ -58,16 +59,16 @@ fn closed_to_bfd(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         found.push(complaint.mend(firewalld(&format!("--add-port={port}/udp"))));
     };
     for (port, place) in &subject.facts.closed_bfd {
-        let what = format!("the firewall drops BFD at UDP port {port}: {place}");
-        let why = "A `bfd_instance` stays down, and with it what tracks it. Open the port to the neighbour in the \
-                   firewall's files, or to everybody with one of these commands.";
+        let what = format!("the firewall drops BFD on UDP port {port}: {place}");
+        let why = "The `bfd_instance` stays down, and so does everything that tracks it. Open the port for \
+             the neighbour in the firewall's configuration, or for all sources with one of these commands.";
         tell(*port, Complaint::warning("firewall-drops-bfd", what, why));
     }
     if let Some((port, place)) = &subject.facts.closed_takeover {
-        let what = format!("the firewall drops the fast takeover at UDP port {port}: {place}");
-        let why = "If this node dies as MASTER, it is missed by its adverts, as with Keepalived, and not after 0.2 s. \
-                   Open the port to the other nodes in the firewall's files, or to everybody with one of these \
-                   commands. Or remove `fast_takeover`.";
+        let what = format!("the firewall drops fast takeover packets on UDP port {port}: {place}");
+        let why = "If this node dies as MASTER, failover waits for the advert timeout, as with Keepalived, \
+             instead of 0.2 s. Open the port for the other nodes in the firewall's configuration, or for all \
+             sources with one of these commands. Or remove `fast_takeover`.";
         tell(*port, Complaint::advice("firewall-slows-takeover", what, why));
     }
 }
@@ -104,7 +105,7 @@ pub(super) fn interfaces(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                     Complaint::error(
                         "no-address",
                         format!("{name} has no IPv4 address of its own"),
-                        "Adverts need one as their source: the virtual router stays in FAULT.",
+                        "Adverts need a source address, so the virtual router stays in FAULT.",
                     )
                     .mend(format!("ip address add ADDRESS/PREFIX dev {name}")),
                 );
@@ -124,7 +125,7 @@ pub(super) fn interfaces(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             found.push(
                 Complaint::error(
                     "ipv6-disabled",
-                    format!("IPv6 is switched off on {name}"),
+                    format!("IPv6 is disabled on {name}"),
                     "The kernel refuses the virtual IPv6 addresses.",
                 )
                 .mend(format!("sysctl -w net/ipv6/conf/{name}/disable_ipv6=0")),
@@ -148,7 +149,7 @@ fn state(interface: &Interface, found: &mut Vec<Complaint>) {
         found.push(
             Complaint::error(
                 "interface-down",
-                format!("{name} is switched off"),
+                format!("{name} is administratively down"),
                 "The virtual router stays in FAULT.",
             )
             .mend(format!("ip link set {name} up")),
@@ -158,7 +159,8 @@ fn state(interface: &Interface, found: &mut Vec<Complaint>) {
             Complaint::error(
                 "no-carrier",
                 format!("{name} has no carrier"),
-                "The virtual router stays in FAULT: a cable, a switch port or the other end is missing.",
+                "The virtual router stays in FAULT. Check the cable, the switch port and the device at the \
+                 other end.",
             )
             .mend(format!("ethtool {name}")),
         );
@@ -172,8 +174,8 @@ fn bond(interface: &Interface, found: &mut Vec<Complaint>) {
         found.push(
             Complaint::warning(
                 "bond-unwatched",
-                format!("the bond {name} does not look at its links"),
-                "A dead link goes on carrying every second packet, adverts among them.",
+                format!("the bond {name} has no link monitoring"),
+                "A dead link stays in use and loses its share of the packets, including adverts.",
             )
             .mend(format!("echo 100 > /sys/class/net/{name}/bonding/miimon")),
         );
@@ -185,7 +187,7 @@ fn bond(interface: &Interface, found: &mut Vec<Complaint>) {
             Complaint::warning(
                 "bond-degraded",
                 format!("the bond {name} has lost {}", dead.join(", ")),
-                "The next link that fails takes the machine off the network.",
+                "One more link failure may disconnect the machine.",
             )
             .mend(format!("cat /proc/net/bonding/{name}")),
         );
@@ -202,9 +204,9 @@ fn multicast(subject: &Subject<'_>, instance: &Instance, name: &str, found: &mut
             found.push(
                 Complaint::error(
                     "cloud-without-multicast",
-                    format!("`{}` uses multicast, which {cloud} does not carry", instance.name),
-                    "No node hears another, and both become MASTER. ARP does not move an address there \
-                     either: the provider's API has to, called by a notify script.",
+                    format!("`{}` uses multicast, which {cloud} does not support", instance.name),
+                    "The nodes receive no adverts from each other, and both become MASTER. ARP cannot move \
+                     an address there either: a notify script must call the provider's API.",
                 )
                 .mend(unicast),
             );
@@ -214,7 +216,7 @@ fn multicast(subject: &Subject<'_>, instance: &Instance, name: &str, found: &mut
             Complaint::error(
                 "no-multicast",
                 format!("{name} cannot send to multicast groups"),
-                "No node hears another, and both become MASTER.",
+                "The nodes receive no adverts from each other, and both become MASTER.",
             )
             .mend(format!("ip link set {name} multicast on"))
             .mend(unicast),
@@ -247,9 +249,9 @@ pub(super) fn duplicates(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             found.push(
                 Complaint::error(
                     "duplicate-address",
-                    format!("{address} is on {interface}, not put there by the daemon; {others} has it too"),
-                    "Clients reach one or the other. If the address is in the interface's own configuration too, it comes back: \
-                     take it out there.",
+                    format!("{address} is on {interface}, but the daemon did not add it; {others} has it too"),
+                    "Clients reach either machine. If the address is also in the interface's static \
+                     configuration, remove it there, or it will come back.",
                 )
                 .mend(remedy),
             );
@@ -259,13 +261,13 @@ pub(super) fn duplicates(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         let complaint = Complaint::error(
             "duplicate-address",
             format!("{who} have {address}, on {}", answer.interface),
-            "Clients reach one or the other, as their ARP tables have it.",
+            "Clients reach either machine, depending on their ARP caches.",
         );
         found.push(if subject.is_virtual(address.into()) {
             complaint
                 .mend("standfast status; standfast doctor     # on the other machine too")
                 .mend("standfast check --pair FILE1 FILE2")
-                .mend("ip -brief link     # on each node: a MAC that none has is a stranger's")
+                .mend("ip -brief link     # on each node; an unknown MAC belongs to another host")
         } else {
             complaint.mend(format!("ip neighbour show {address}"))
         });
@@ -288,9 +290,9 @@ fn gateways(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         found.push(
             Complaint::warning(
                 "no-default-route",
-                format!("there is no default route, and /etc/network/interfaces names the gateway {gateway}"),
-                "Clients of other networks get no answer from this node, and that moves no address. The kernel drops \
-                 the route when the interface is switched off, or loses its address.",
+                format!("there is no default route, although /etc/network/interfaces names the gateway {gateway}"),
+                "Clients in other networks get no response from this node, and this does not trigger a \
+                 failover. The kernel removes the route when the interface goes down or loses its address.",
             )
             .mend(format!("ip route add default via {gateway} dev {name}")),
         );
@@ -312,8 +314,9 @@ pub(super) fn arp(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         found.push(
             Complaint::error(
                 "answers-for-loopback",
-                format!("this machine answers ARP for {} on lo, by {}", own.address, interface.name),
-                "A real server of direct routing must leave that to the balancer: clients come here past it.",
+                format!("this machine replies to ARP requests for {} (on lo) via {}", own.address, interface.name),
+                "With direct routing, only the load balancer may reply. Otherwise clients bypass it and \
+                 connect to this real server.",
             )
             .mend("sysctl -w net.ipv4.conf.all.arp_ignore=1 net.ipv4.conf.all.arp_announce=2"),
         );
@@ -331,8 +334,9 @@ pub(super) fn arp(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             Complaint::warning(
                 "vmac-answers-no-arp",
                 format!("all/arp_filter is on, and `{}` has a VMAC", instance.name),
-                "Unless routing rules lead the answers through the VMAC, it answers no ARP request: clients lose the \
-                 virtual IP a while after each takeover. Set arp_filter for single interfaces instead.",
+                "Unless routing rules send the replies through the VMAC, it ignores ARP requests, and \
+                 clients lose the virtual IP shortly after each takeover. Set arp_filter on individual \
+                 interfaces instead.",
             )
             .mend("sysctl -w net.ipv4.conf.all.arp_filter=0"),
         );
@@ -350,8 +354,8 @@ pub(super) fn arp(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 Complaint::warning(
                     "reverse-path-filter",
                     format!("{name} has no IPv4 address of its own, and rp_filter is {level}"),
-                    "On such an interface a loose filter is strict too. Unless the route to the other node leads \
-                     through it, a BACKUP hears no adverts and becomes MASTER again and again.",
+                    "On such an interface, loose mode acts like strict mode. Unless the route to the other \
+                     node uses this interface, a BACKUP receives no adverts and repeatedly becomes MASTER.",
                 )
                 .mend(format!(
                     "sysctl -w net/ipv4/conf/all/rp_filter=0 net/ipv4/conf/{name}/rp_filter=0"
@@ -374,8 +378,9 @@ pub(super) fn arp(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         found.push(
             Complaint::warning(
                 "reverse-path-filter",
-                format!("{name} and {} are in one subnet, and rp_filter is strict", other.name),
-                "The kernel drops adverts that come in by the interface that it would not answer by.",
+                format!("{name} and {} are in the same subnet, and rp_filter is strict", other.name),
+                "The kernel drops adverts that arrive on a different interface than the route back to \
+                 their sender.",
             )
             .mend(format!("sysctl -w net/ipv4/conf/{name}/rp_filter=2")),
         );

@@ -53,7 +53,7 @@ fn absent(facts: &Facts, found: &mut Vec<Complaint>) {
             Complaint::advice(
                 "daemon-not-configured",
                 format!("keepalived.service is enabled, but {} is missing or empty", file.display()),
-                "This node takes over no virtual IP. Where only the proxy is wanted, nothing is wrong.",
+                "This node cannot take over a virtual IP. If you use only the proxy, ignore this.",
             )
             .mend("for a virtual IP: write or restore keepalived.conf, then `systemctl start keepalived`"),
         );
@@ -61,8 +61,9 @@ fn absent(facts: &Facts, found: &mut Vec<Complaint>) {
         found.push(
             Complaint::error(
                 "daemon-does-not-run",
-                format!("{service}.service does not run, though it is enabled"),
-                "This node takes over no virtual IP. After a mistake in the file it is not started again by itself.",
+                format!("{service}.service is enabled, but not running"),
+                "This node cannot take over a virtual IP. After a configuration error, the service is not \
+                 restarted automatically.",
             )
             .mend(format!("journalctl -u {service} -n 50"))
             .mend(format!("standfast check && systemctl start {service}")),
@@ -77,8 +78,9 @@ fn without_file(facts: &Facts, service: &str, found: &mut Vec<Complaint>) {
     found.push(
         Complaint::error(
             "configuration-gone",
-            format!("{service}.service runs with {}, which does not exist any more", file.display()),
-            "It will not start again. A purge of the original's package deletes this file; `dnf remove` leaves it as .rpmsave.",
+            format!("{service}.service runs with {}, which no longer exists", file.display()),
+            "The service will fail at its next start. Purging the Keepalived or HAProxy package deletes \
+             this file; `dnf remove` renames it to .rpmsave.",
         )
         .mend("restore the file from the other node or a backup")
         .mend("standfast check"),
@@ -101,8 +103,8 @@ fn idle(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         found.push(
             Complaint::warning(
                 "configuration-empty",
-                format!("the daemon runs, and {} is empty", file.display()),
-                "Once it has started with this file, the node takes over no virtual IP.",
+                format!("the daemon is running, but {} is empty", file.display()),
+                "Once the daemon starts with this file, the node cannot take over a virtual IP.",
             )
             .mend("restore the file from the other node or a backup, then reload"),
         );
@@ -123,8 +125,8 @@ fn outdated(facts: &Facts, role: &str, found: &mut Vec<Complaint>) {
     found.push(
         Complaint::warning(
             "old-version-runs",
-            format!("{daemon} runs another version than the one that is installed"),
-            "What the update has mended is not mended here. It can go over without an interruption.",
+            format!("{daemon} is running a different version than the installed one"),
+            "The installed update is not running yet. You can switch to it without downtime.",
         )
         .mend(command),
     );
@@ -164,10 +166,10 @@ fn untracked(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         found.push(
             Complaint::error(
                 "track-proxy-ignored",
-                "the Keepalived that runs here ignores `track_proxy`",
+                "Keepalived is running here and ignores `track_proxy`",
                 "When the proxy dies, this node keeps the virtual IP, and clients are refused.",
             )
-            .mend("as long as Keepalived runs: a vrrp_script with `pidof haproxy`"),
+            .mend("while you run Keepalived, use a vrrp_script with `pidof haproxy`"),
         );
     }
 }
@@ -193,10 +195,12 @@ fn misdirected(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             found.push(
                 Complaint::error(
                     "checks-another-service",
-                    "a vrrp_script asks for standfast-proxy.service, and the proxy runs as haproxy.service",
-                    "The check fails though the proxy serves. When that is so on all nodes, none may have the virtual IP.",
+                    "a vrrp_script checks standfast-proxy.service, but the proxy runs as haproxy.service",
+                    "The check fails although the proxy works. If this happens on all nodes, the virtual \
+                     IP may be lost.",
                 )
-                .mend("in keepalived.conf: `systemctl is-active haproxy standfast-proxy`, which is content with either; then reload"),
+                .mend("in keepalived.conf: `systemctl is-active haproxy standfast-proxy`, which accepts \
+                     either; then reload"),
             );
             return;
         }
@@ -220,13 +224,13 @@ pub(super) fn rivals(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             && let Some(theirs) = rival(subject, theirs)
         {
             let why = if original == "keepalived" {
-                "Where both hold the same addresses, each takes away or puts back what the other does. Look into its file \
-                 before you end it: addresses that only it has go with it."
+                "If both manage the same addresses, they undo each other's changes. Check Keepalived's \
+                 configuration before you stop it: addresses that only it manages will be removed."
             } else {
-                "The system gives each new connection to one of them, as it likes."
+                "The kernel gives each new connection to either of them."
             };
             let what = format!(
-                "{original} (process {}) and Standfast (process {}) both run",
+                "{original} (process {}) and Standfast (process {}) are both running",
                 theirs.pid, ours.pid
             );
             // Standfast's service may have the same name, and others (a cluster's manager) start more than this.
@@ -241,8 +245,8 @@ pub(super) fn rivals(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             found.push(
                 Complaint::warning(
                     "both-enabled",
-                    format!("{original}.service and {own}.service both start with the machine"),
-                    "Only one can serve: after the next start it may be the other one.",
+                    format!("{original}.service and {own}.service are both enabled"),
+                    "Only one of them can run, and after a reboot it may be the wrong one.",
                 )
                 .mend(format!("systemctl disable {original}")),
             );
@@ -252,10 +256,11 @@ pub(super) fn rivals(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             found.push(
                 Complaint::warning(
                     "original-is-back",
-                    format!("{original}.service runs, though {own}.service is enabled in its place"),
-                    "Who starts it by the old name, as a hook, a playbook or another unit may, ends ours. After the next start of the machine ours runs again.",
+                    format!("{original}.service is running, although {own}.service is enabled instead"),
+                    "A hook, playbook or unit that starts the old service stops Standfast's service. After \
+                     a reboot, Standfast's service runs again.",
                 )
-                .mend(format!("journalctl -u {original} -n 50     # since when; see migrate.md, step 3"))
+                .mend(format!("journalctl -u {original} -n 50     # shows when it started; see migrate.md"))
                 .mend(format!("systemctl start {own}")),
             );
         } else if let Some(service) = running(true).and_then(|it| it.service.as_deref())
@@ -265,8 +270,8 @@ pub(super) fn rivals(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             found.push(
                 Complaint::warning(
                     "not-enabled",
-                    format!("{service}.service runs, and does not start with the machine"),
-                    "After the next start nobody takes its place.",
+                    format!("{service}.service is running, but not enabled"),
+                    "It will not start after a reboot.",
                 )
                 .mend(format!("systemctl enable {service}")),
             );
@@ -291,10 +296,11 @@ fn left_behind(facts: &Facts, used: &str, former: &str, found: &mut Vec<Complain
             Complaint::warning(
                 "settings-of-another-service",
                 format!("{used}.service lacks settings or files that {former}.service has"),
-                "A password in `Environment=` is empty here, limits are others, and files behind another `-f` are not read.",
+                "Variables from `Environment=`, such as passwords, are empty, limits differ, and \
+                 additional `-f` files are not read.",
             )
             .mend(format!("systemctl cat {former}"))
-            .mend(format!("systemctl edit {used}     # see migrate.md, step 1")),
+            .mend(format!("systemctl edit {used}     # see migrate.md")),
         );
     }
     still_needed(facts, used, former, found);
@@ -307,10 +313,11 @@ fn still_needed(facts: &Facts, used: &str, former: &str, found: &mut Vec<Complai
         found.push(
             Complaint::error(
                 "needs-another-service",
-                format!("{service}.service still needs {former}, which {used}.service has replaced"),
-                "It stops with that service, or starts it and so ends the other one; and it does not start without a program that it runs.",
+                format!("{service}.service still depends on {former}, which {used}.service has replaced"),
+                "It stops with the old service, or starts the old service and thereby stops the new one. \
+                 It also fails to start if it runs a program that was removed.",
             )
-            .mend(format!("systemctl edit {service}     # see migrate.md, step 1")),
+            .mend(format!("systemctl edit {service}     # see migrate.md")),
         );
     }
 }
@@ -318,10 +325,10 @@ fn still_needed(facts: &Facts, used: &str, former: &str, found: &mut Vec<Complai
 pub(super) fn scripts(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
     for script in &subject.facts.scripts {
         let complaint = if script.is_fatal {
-            let why = "It is not run. If it is a tracked check, this node is unfit.";
+            let why = "The script is not run. If it is a tracked check, this node is unfit.";
             Complaint::error("script-not-runnable", script.problem.clone(), why)
         } else {
-            let why = "It runs, but not as it should.";
+            let why = "The script runs, but not as intended.";
             Complaint::advice("script-remark", script.problem.clone(), why)
         };
         let remedy = if script.remedy.is_empty() {

@@ -17,9 +17,9 @@ pub(super) fn proxy(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         found.push(
             Complaint::error(
                 "proxy-does-not-run",
-                format!("no proxy runs, though {service} is enabled"),
-                "Clients are refused, and with `track_proxy` another node must have the virtual IP. \
-                 Once systemd has given up, the proxy does not come back by itself.",
+                format!("no proxy is running, although {service} is enabled"),
+                "Clients are refused, and with `track_proxy` another node must hold the virtual IP. Once \
+                 systemd reaches its restart limit, the proxy stays down.",
             )
             .mend(format!("journalctl -u {service} -n 50"))
             .mend("standfast check")
@@ -32,10 +32,10 @@ pub(super) fn proxy(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         found.push(
             Complaint::error(
                 "tracks-original",
-                "`track_proxy` does not see the HAProxy that runs here",
-                "It knows only Standfast's proxy, and fails without it: FAULT, or a lower priority.",
+                "`track_proxy` cannot see the HAProxy running here",
+                "It tracks only Standfast's proxy, so it fails and causes FAULT or a lower priority.",
             )
-            .mend("in place of `track_proxy`: a vrrp_script with `pidof haproxy`"),
+            .mend("instead of `track_proxy`, use a vrrp_script with `pidof haproxy`"),
         );
     }
     for program in &subject.facts.programs {
@@ -45,7 +45,7 @@ pub(super) fn proxy(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 Complaint::error(
                     "descriptors-used-up",
                     format!(
-                        "{} (process {}) uses {used} of {most} descriptors",
+                        "{} (process {}) uses {used} of {most} file descriptors",
                         program.role, program.pid
                     ),
                     "Above the limit new connections wait or are refused, and checks fail.",
@@ -60,8 +60,9 @@ pub(super) fn proxy(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         found.push(
             Complaint::warning(
                 "variables-not-loaded",
-                format!("the proxy runs without the present value of {names}"),
-                "A reload keeps the variables of the start: a new one is empty, also as a password. A restart ends all connections.",
+                format!("the proxy is running without the current value of {names}"),
+                "A reload keeps the environment from startup, so a new variable is empty, even a password. \
+                 A restart closes all connections.",
             )
             .mend(format!("systemctl daemon-reload; systemctl restart {service}")),
         );
@@ -74,7 +75,7 @@ pub(super) fn proxy(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 folder.without,
             )
             .mend(format!("install -d {}", folder.path.display()))
-            .mend("in the unit: RuntimeDirectory=NAME, for a folder in /run"),
+            .mend("in the unit: RuntimeDirectory=NAME, for a directory in /run"),
         );
     }
     let Some(config) = subject.proxy else { return };
@@ -86,9 +87,9 @@ pub(super) fn proxy(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 Complaint::error(
                     "too-few-descriptors",
                     format!(
-                        "maxconn {maxconn} needs {needs} descriptors, and fs.nr_open is {most}"
+                        "maxconn {maxconn} needs {needs} file descriptors, but fs.nr_open is {most}"
                     ),
-                    "The proxy starts with fewer connections than it should take, or not at all.",
+                    "The proxy starts with a lower connection limit, or fails to start.",
                 )
                 .mend(format!("sysctl -w fs.nr_open={}", needs.next_power_of_two())),
             );
@@ -108,7 +109,8 @@ pub(super) fn proxy(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             Complaint::error(
                 "proxy-fails-on-backup",
                 format!("as a BACKUP, HAProxy cannot listen on the virtual IP {}", address.ip()),
-                "It does not start there, and after a failover nobody serves. (Standfast's proxy can.)",
+                "HAProxy fails to start, so clients are refused after a failover. Standfast's proxy is not \
+                 affected.",
             )
             .mend(format!("sysctl -w net.{family}.ip_nonlocal_bind=1")),
         );
@@ -120,9 +122,13 @@ pub fn unreachable_proxy(facts: &Facts) -> Option<Complaint> {
     let proxy = facts.programs.iter().find(|it| it.role == "haproxy" && it.is_ours)?;
     let complaint = Complaint::error(
         "proxy-socket-gone",
-        format!("the proxy runs (process {}), and its socket in /run/standfast is gone", proxy.pid),
-        "It serves, and nobody can ask it. `track_proxy` counts it as down, at the latest after an upgrade or a \
-         restart of the daemon. A restart of the proxy makes the socket anew, and ends its connections.",
+        format!(
+            "the proxy is running (process {}), but its socket in /run/standfast is missing",
+            proxy.pid
+        ),
+        "It serves clients, but its status cannot be queried. `track_proxy` treats it as down, at the \
+         latest after an upgrade or restart of the daemon. Restarting the proxy recreates the socket and \
+         closes its connections.",
     );
     Some(complaint.mend(programs::order(facts, "restart", programs::proxy_service(facts))))
 }
@@ -132,31 +138,31 @@ fn of_authorities(facts: &Facts, reload: &str, found: &mut Vec<Complaint>) {
     for (path, until) in &facts.ending_authorities {
         let (path, why) = (
             path.display(),
-            "From then on every client or server that this file is to verify is refused.",
+            "After expiry, every client or server that is verified against this file is rejected.",
         );
         let complaint = if *until < facts.now {
             Complaint::error(
                 "authority-expired",
-                format!("all authorities in {path} have expired"),
+                format!("all CA certificates in {path} have expired"),
                 why,
             )
         } else {
             let what = format!(
-                "the last authority in {path} expires within {} day(s)",
+                "the last CA certificate in {path} expires within {} day(s)",
                 (until - facts.now) / DAY + 1
             );
             Complaint::warning("authority-expires", what, why)
         };
-        found.push(complaint.mend("add the authority's new certificate there").mend(reload));
+        found.push(complaint.mend("add the CA's new certificate to the file").mend(reload));
     }
     for path in &facts.expired_lists {
         found.push(
             Complaint::error(
                 "revocation-list-expired",
                 format!("a revocation list in {} has expired", path.display()),
-                "Every client or server with a certificate of that authority is refused, revoked or not.",
+                "Every client or server with a certificate from that CA is rejected, whether revoked or not.",
             )
-            .mend("put the authority's present list there, and take out those of keys that it no longer uses")
+            .mend("install the CA's current CRL, and remove CRLs for keys that the CA no longer uses")
             .mend(reload),
         );
     }
@@ -169,11 +175,11 @@ fn of_authorities(facts: &Facts, reload: &str, found: &mut Vec<Complaint>) {
         found.push(
             Complaint::warning(
                 "revocation-list-missing",
-                format!("{} has no revocation list of the authority '{first}'{others}", path.display()),
-                "With a `crl-file`, each authority of a chain needs a list, the root too. Every client or server below \
-                 one that has none is refused.",
+                format!("{} has no revocation list for the CA '{first}'{others}", path.display()),
+                "With `crl-file`, every CA in a chain needs a CRL, including the root. Clients and servers \
+                 whose chain has a CA without one are rejected.",
             )
-            .mend("add a list that is signed with the authority's present key, or take the authority out of `ca-file`")
+            .mend("add a CRL signed with the CA's current key, or remove the CA from `ca-file`")
             .mend(reload),
         );
     }
@@ -181,8 +187,12 @@ fn of_authorities(facts: &Facts, reload: &str, found: &mut Vec<Complaint>) {
         found.push(
             Complaint::warning(
                 "revocation-list-not-loaded",
-                format!("{} is new, and the proxy still uses the list before", path.display()),
-                "Certificates that were revoked since are accepted. Once the old list has expired, all of that authority are refused.",
+                format!(
+                    "{} has changed, but the proxy still uses the previous revocation list",
+                    path.display()
+                ),
+                "Newly revoked certificates are still accepted. Once the old list expires, all \
+                 certificates from that CA are rejected.",
             )
             .mend(reload),
         );
@@ -192,9 +202,9 @@ fn of_authorities(facts: &Facts, reload: &str, found: &mut Vec<Complaint>) {
             Complaint::warning(
                 "chain-expired",
                 format!("the intermediate certificate in {} has expired", path.display()),
-                "Clients that do not know a newer one refuse to connect.",
+                "Clients that do not have a newer one refuse to connect.",
             )
-            .mend("put the authority's present chain there")
+            .mend("install the CA's current chain in the file")
             .mend(reload),
         );
     }
@@ -213,9 +223,9 @@ pub(super) fn certificates(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 Complaint::error(
                     "certificate-not-loaded",
                     format!(
-                        "{path} is new, and the proxy still serves the one before, which {end}"
+                        "{path} has changed, but the proxy still serves the previous certificate, which {end}"
                     ),
-                    "It reads the file at a reload: whatever renews it should ask for one.",
+                    "The proxy reads the file on reload, so the renewal hook should reload it.",
                 )
                 .mend(&reload),
             );
@@ -227,8 +237,8 @@ pub(super) fn certificates(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             found.push(
                 Complaint::warning(
                     "certificate-not-saved",
-                    format!("{path} {end}, and the proxy serves a newer one from its memory"),
-                    "A reload or a restart brings back the one in the file.",
+                    format!("{path} {end}, but the proxy serves a newer certificate from memory"),
+                    "A reload or restart reverts to the certificate in the file.",
                 )
                 .mend("write the new certificate into that file before the next reload"),
             );
@@ -240,7 +250,11 @@ pub(super) fn certificates(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 1 => format!("{path} expired yesterday"),
                 days => format!("{path} expired {days} days ago"),
             };
-            Complaint::error("certificate-expired", what, "The other side refuses the connection.")
+            Complaint::error(
+                "certificate-expired",
+                what,
+                "Peers that verify it refuse the connection.",
+            )
         } else if is_overdue {
             let what = match left / DAY {
                 0 => format!("{path} expires today"),
@@ -250,7 +264,7 @@ pub(super) fn certificates(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             Complaint::warning(
                 "certificate-expires",
                 what,
-                "Whatever renews it should have done so by now; afterwards nobody can connect.",
+                "It should have been renewed by now. After it expires, clients cannot connect.",
             )
         } else {
             continue;
@@ -260,7 +274,7 @@ pub(super) fn certificates(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         } else if certificate.is_of_frontend {
             complaint.mend("certbot renew").mend(&reload)
         } else {
-            complaint.mend("put a new certificate there").mend(&reload)
+            complaint.mend("install a new certificate in the file").mend(&reload)
         });
     }
 }

@@ -28,8 +28,8 @@ pub(super) fn routing(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         found.push(
             Complaint::error(
                 "no-routing-daemon",
-                "FRR's bgpd does not answer",
-                "No router hears which addresses are announced, and none sends clients here. A restart of FRR \
+                "FRR's bgpd does not respond",
+                "No router receives the announcements, so no clients reach this node. Restarting FRR \
                  interrupts its other protocols, such as OSPF.",
             )
             .mend("apt install frr")
@@ -41,8 +41,9 @@ pub(super) fn routing(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         found.push(
             Complaint::error(
                 "shared-router-id",
-                format!("FRR has taken the announced address {id} for its router id"),
-                "All nodes have the same one then, and sessions end whenever it is announced or withdrawn.",
+                format!("FRR uses the announced address {id} as its router ID"),
+                "All nodes then have the same router ID, and BGP sessions reset whenever the address is \
+                 announced or withdrawn.",
             )
             .mend("in `router bgp`: bgp router-id OWN-ADDRESS"),
         );
@@ -51,10 +52,10 @@ pub(super) fn routing(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         found.push(
             Complaint::warning(
                 "router-without-bfd",
-                format!("BGP with {neighbour} is up, and BFD is not"),
-                "If this node dies, the router sends it clients until BGP's hold time is over, often for three \
-                 minutes. BFD needs UDP port 3784 in the firewall (4784 over several hops), `bfdd=yes` in \
-                 /etc/frr/daemons, and a router that is set up for it.",
+                format!("BGP with {neighbour} is up, but BFD is not"),
+                "If this node dies, the router keeps sending it clients until the BGP hold time expires, \
+                 often three minutes. BFD needs UDP port 3784 open in the firewall (4784 for multihop), \
+                 `bfdd=yes` in /etc/frr/daemons, and BFD configured on the router.",
             )
             .mend("vtysh -c 'show bfd peers'"),
         );
@@ -64,7 +65,7 @@ pub(super) fn routing(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         found.push(
             Complaint::error(
                 "not-announced",
-                format!("{address} is on {ANNOUNCED}, and FRR tells no neighbour"),
+                format!("{address} is on {ANNOUNCED}, but FRR advertises it to no neighbour"),
                 "No router sends clients to this node.",
             )
             .mend("vtysh -c 'show bgp summary'")
@@ -83,7 +84,7 @@ fn loopback(subject: &Subject<'_>, announced: &[IpAddr], found: &mut Vec<Complai
             Complaint::error(
                 "announced-address-on-loopback",
                 format!("{} is on {name} too", address.address),
-                "FRR prefers the address there, and does not announce that of Standfast.",
+                "FRR prefers the address on that interface and does not announce Standfast's.",
             )
             .mend(format!("ip address del {address} dev {name}")),
         );

@@ -243,7 +243,7 @@ fn the_proxy_needs_descriptors_certificates_and_the_address() {
         examine(&subject).complaints[0].remedy,
         [
             "sysctl -w net.ipv4.ip_nonlocal_bind=1",
-            "printf '%s\\n' net.ipv4.ip_nonlocal_bind=1 >>/etc/sysctl.d/60-standfast.conf     # for the next start",
+            "printf '%s\\n' net.ipv4.ip_nonlocal_bind=1 >>/etc/sysctl.d/60-standfast.conf     # persist across reboots",
         ]
     );
     facts.enabled.insert("standfast-proxy".to_owned());

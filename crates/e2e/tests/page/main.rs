@@ -72,7 +72,7 @@ fn failover() -> Outcome {
     };
     browser.wait(&cell(1, "MASTER"));
     browser.wait(&cell(2, "BACKUP"));
-    browser.wait("document.getElementById('verdict').textContent === 'All is well'");
+    browser.wait("document.getElementById('verdict').textContent === 'No problems'");
     // This is the same document until the end, and what the reader has opened stays open.
     browser.value("document.getElementById('r-WEB').open = window.isSame = true");
 
@@ -81,13 +81,13 @@ fn failover() -> Outcome {
     lab.daemon(1).kill_tree();
     browser.wait(&cell(2, "MASTER"));
     browser.value("getSelection().empty()");
-    browser.wait("document.body.textContent.includes('does not answer')");
+    browser.wait("document.body.textContent.includes('unreachable')");
     // Events without a pause, as of many servers that flap.
     browser.value("setInterval(() => events.onmessage(), 20)");
     lab.start(1, subject, &config(1, 200))?;
     browser.wait(&cell(1, "MASTER"));
     browser.wait(&cell(2, "BACKUP"));
-    browser.wait("document.getElementById('verdict').textContent === 'All is well'");
+    browser.wait("document.getElementById('verdict').textContent === 'No problems'");
     assert_eq!(browser.value("window.isSame && document.getElementById('r-WEB').open"), true);
     browser.wait("document.querySelectorAll('#timeline rect.master').length > 1");
     assert_eq!(browser.complaints, Vec::<String>::new());
@@ -102,7 +102,7 @@ fn failover() -> Outcome {
 
     // The daemon of this node is gone: what is shown is no more the present.
     lab.daemon(2).kill_tree();
-    browser.wait("document.getElementById('verdict').textContent.startsWith('No answer since')");
+    browser.wait("document.getElementById('verdict').textContent.startsWith('No response since')");
     Ok(())
 }
 
@@ -123,7 +123,7 @@ fn background(browser: &mut Browser) {
     let hide = "Object.defineProperty(document, 'hidden', { value: true, configurable: true })";
     assert_eq!(browser.value(&format!("{hide}, {tell}")), "lb2");
     browser.value(&format!("delete document.hidden, {tell}"));
-    browser.wait("document.title.includes('All is well')");
+    browser.wait("document.title.includes('No problems')");
 }
 
 /// The answer to an earlier order does not take the place of the question that is open.
@@ -153,5 +153,5 @@ fn tokens(browser: &mut Browser) {
         browser.wait("isClosed");
     }
     enter(browser, CHANGE_TOKEN);
-    browser.wait("document.body.textContent.includes('You may make changes')");
+    browser.wait("document.body.textContent.includes('Read-write access')");
 }

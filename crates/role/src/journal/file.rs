@@ -72,7 +72,7 @@ impl Keeper {
         match self.try_write(text) {
             Ok(is_new) => {
                 if std::mem::take(&mut self.failed) {
-                    log::info!("journal {}: it is written again", self.path.display());
+                    log::info!("journal {}: writable again", self.path.display());
                 }
                 text.clear();
                 self.retry_at = None;

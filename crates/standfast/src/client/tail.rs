@@ -210,7 +210,7 @@ mod tests {
         let text = line(&Passed { retries: 1, ..late }, true);
         assert!(text.contains("\x1b[1;31m504\x1b[0m   5.00 s"), "{text}");
         assert!(text.contains("(server 5.00 s, 1 retry)\n"), "{text}");
-        let why = "the server did not answer in time; the client was told 504 (sH--)\n";
+        let why = "the server did not respond in time; the client got 504 (sH--)\n";
         assert!(text.ends_with(why), "{text}");
         let down = Passed { status: Some(503), termination: "SC--".into(), ..request() };
         assert!(line(&down, false).contains("refused the connection"));

@@ -181,7 +181,7 @@ mod tests {
         let text = explain(line).unwrap().text();
         for part in [
             "198.51.100.7: GET /x?a=\\\"b HTTP/1.1: 504\n",
-            "  because      sHVN: the server did not answer in time; the client was told 504\n",
+            "  because      sHVN: the server did not respond in time; the client got 504\n",
             "  limit        timeout server\n",
             "  way          frontend web (TLS), backend api, server a1\n",
             "  time         6005 ms in all\n",
@@ -219,7 +219,9 @@ mod tests {
             "10.0.1.2:33313 [06/Feb/2026:12:12:51.443] fnt bck/srv1 0/0/5007 212 -- 0/0/0/0/3 0/0";
         let text = explain(line).unwrap().text();
         assert!(
-            text.starts_with("10.0.1.2: a TCP session\n  because      --: all went well\n"),
+            text.starts_with(
+                "10.0.1.2: a TCP session\n  because      --: the session completed normally\n"
+            ),
             "{text}"
         );
         assert!(text.contains("5007 ms for the data (Td)"), "{text}");

@@ -126,8 +126,7 @@ mod tests {
     #[test]
     fn letters_are_told_in_rows() {
         let text = explain("sC--").unwrap().text();
-        let begin =
-            "sC--: the server did not take the connection in time\n  side         the server's\n";
+        let begin = "sC--: the connection to the server timed out\n  side         server\n";
         assert!(text.starts_with(begin), "{text}");
         assert!(text.contains("\n  limit        timeout connect\n"), "{text}");
         assert!(explain_letters("--").unwrap().text().lines().count() == 1);

@@ -158,5 +158,5 @@ fn deserted(stage: &mut Stage) {
     wait_told(stage, "/v1/nodes", "no node announces 203.0.113.80");
     wait_told(stage, "/", "1 outage");
     stage.lab.daemon(2).signal(Signal::SIGTERM);
-    wait_told(stage, "/", "no node that answers announces 2001:db8:80::80");
+    wait_told(stage, "/", "no reachable node announces 2001:db8:80::80");
 }

@@ -396,9 +396,9 @@ fn given_up(stage: &mut Stage) {
     let answers = || (ask(stage, "GET", "/v1/servers", "").0 == 200).then_some(());
     wait_until(LIMIT, answers).expect("the balancer");
     let outcomes = |count| {
-        let told = || stage.lines("order: ") + stage.lines("an order is not carried out");
+        let told = || stage.lines("command: ") + stage.lines("command not executed");
         wait_until(LIMIT, || (told() == count).then_some(())).expect("a word about the order");
-        assert_eq!(stage.lines("order: "), 0, "it was carried out");
+        assert_eq!(stage.lines("command: "), 0, "it was carried out");
     };
     let balancer = stage.wait_pid("/run/checkers.pid");
     send(balancer, Signal::SIGSTOP);

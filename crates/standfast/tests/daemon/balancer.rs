@@ -262,7 +262,7 @@ fn without_ipvs(stage: &mut Stage) {
     assert_eq!(ipvs["available"], there, "{ipvs}");
     let status = stage.run("standfast", &["status"]);
     let told = text(&status.stdout);
-    assert_eq!(told.contains("nothing is balanced"), !there, "{told}");
+    assert_eq!(told.contains("load balancing is unavailable"), !there, "{told}");
     assert_eq!(told.contains("remedy:") && told.contains("modprobe ip_vs"), !there, "{told}");
     // Its checks run all the same, and so does VRRP.
     wait_real(stage, SICK, |r| r["state"] == "DOWN");
@@ -396,7 +396,7 @@ fn short(stage: &mut Stage) {
 fn few_threads(stage: &mut Stage) {
     let (_, before) = start_both(stage);
     // The first two are for the journal and for scripts.
-    restart_without(stage, "clone3:when=3+", "status and orders are not available");
+    restart_without(stage, "clone3:when=3+", "status and commands are unavailable");
     wait_answer(stage, Some(before));
 }
 
@@ -491,7 +491,11 @@ fn orders(stage: &mut Stage) {
     wait_answer(stage, Some(balancer));
     wait_real(stage, UNCHECKED, |r| r["weight"]["effective"] == 3);
     let listed = stage.run("standfast", &["server", "list", "198.51.100.100"]);
-    assert!(text(&listed.stdout).contains("has weight 3 by order"), "{}", text(&listed.stdout));
+    assert!(
+        text(&listed.stdout).contains("has weight 3, set by an operator"),
+        "{}",
+        text(&listed.stdout)
+    );
     ordered(stage, &["disable", "all", "198.51.100.3"]);
     wait_real(stage, UNCHECKED, |r| r["order"]["order"] == "disable");
     ordered(stage, &["enable", "all", "all"]);

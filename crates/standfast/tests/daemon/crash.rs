@@ -200,7 +200,7 @@ fn memory(stage: &mut Stage) {
     stage.wait_line_since("Startup complete", since);
     assert_eq!(trackers(stage), before);
     let status = text(&stage.run("standfast", &["status"]).stdout);
-    assert!(status.contains("! script chk fails since"), "{status}");
+    assert!(status.contains("! script chk failing since"), "{status}");
     assert!(status.contains(" as user root\n"), "{status}");
     // The output is not saved: the next run brings it back.
     let explained = || text(&stage.run("standfast", &["explain", "A"]).stdout);

@@ -74,7 +74,7 @@ fn firewall(stage: &mut Stage) {
     let rule = "nft insert rule inet filter input ip saddr 203.0.113.0/24 tcp dport 80 accept";
     stage.lab.node(1).command(rule).expect("nft");
     let said = with_proxy(stage, &text);
-    let is_closed = |port| said.contains(&format!("drops clients of {VIP}:{port}:"));
+    let is_closed = |port| said.contains(&format!("drops connections to {VIP}:{port}:"));
     assert_eq!([80, 443, 8404, 3306].map(is_closed), [false, true, false, true], "{said}");
     assert!(said.contains("--add-port=443/tcp") && !said.contains("--reload"), "{said}");
 
@@ -94,7 +94,7 @@ fn firewall(stage: &mut Stage) {
     stage.write("/run/announced.cfg", "listen web\n bind :80,:443\n");
     let output = stage.run("standfast", &["doctor", "--json", PATH, "/run/announced.cfg"]);
     let said = String::from_utf8_lossy(&output.stdout);
-    let is_closed = |port| said.contains(&format!("drops clients of 203.0.113.80:{port}:"));
+    let is_closed = |port| said.contains(&format!("drops connections to 203.0.113.80:{port}:"));
     assert_eq!([80, 443].map(is_closed), [false, true], "{said}");
 }
 
@@ -263,7 +263,7 @@ fn stalled(stage: &mut Stage) {
     let connect = || stage.lab.node(1).run(|| std::net::TcpStream::connect(("127.0.0.1", 80)));
     let _client = wait_until(LIMIT, || connect().ok()).expect("it listens");
     let doctor = || text(&stage.run("standfast", &["doctor", "/run/h.cfg"]).stdout);
-    let is_told = || doctor().contains("a thread of the proxy stands still").then_some(());
+    let is_told = || doctor().contains("a proxy thread is stalled").then_some(());
     assert!(wait_until(LIMIT, is_told).is_some(), "{}", doctor());
 }
 
@@ -462,7 +462,7 @@ fn device(stage: &mut Stage) {
     ] {
         stage.write(PATH, &CONFIG.replace(".100/24", &format!(".100/24 {words}")));
         let said = text(&stage.run("standfast", &["doctor", PATH]).stdout);
-        assert_eq!(said.contains("inner is switched off"), is_told, "{said}");
+        assert_eq!(said.contains("inner is administratively down"), is_told, "{said}");
     }
 }
 

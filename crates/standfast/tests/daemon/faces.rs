@@ -340,7 +340,7 @@ fn questions(stage: &mut Stage) {
     assert!(text(&by_address.stdout).starts_with("A is MASTER"), "{}", text(&by_address.stderr));
     let unknown = stage.run("standfast", &["explain", "B"]);
     assert_eq!(unknown.status.code(), Some(1));
-    assert!(text(&unknown.stderr).contains("there are: A"));
+    assert!(text(&unknown.stderr).contains("available: A"));
     let events = stage.run("standfast", &["events", "A", "--json"]);
     let events = text(&events.stdout);
     assert!(events.lines().count() > 0);
@@ -386,8 +386,8 @@ fn handover(stage: &mut Stage) {
     let again = stage.run("standfast", &["handover", "A", "--undo"]);
     assert!(again.status.success(), "{}", text(&again.stderr));
     assert_eq!(text(&again.stdout), "A is not handed over on this node\n");
-    stage.wait_line("order: undo the handover of A");
-    assert_eq!(stage.lines("order: A takes part"), 0, "an order is told as its result");
+    stage.wait_line("command: undo the handover of A");
+    assert_eq!(stage.lines("command: A takes part"), 0, "an order is told as its result");
     let output = stage.run("standfast", &["handover", "B"]);
     assert_eq!(output.status.code(), Some(1));
 }
@@ -464,7 +464,7 @@ fn partial_handover(stage: &mut Stage) {
     let again = stage.run("standfast", &["handover", "G"]);
     assert!(!again.status.success() && text(&again.stderr).contains("B was given up"), "{again:?}");
     let status = || text(&stage.run("standfast", &["status"]).stdout);
-    let is_told = || status().contains("B: hears no master").then_some(());
+    let is_told = || status().contains("B: receives no adverts").then_some(());
     assert!(wait_until(LIMIT, is_told).is_some(), "{}", status());
 }
 
@@ -500,7 +500,7 @@ fn other_format(stage: &mut Stage) {
         r#"{"client":"198.51.100.9","method":"POST","status":504,"state":"sH--"}"#,
     ] {
         let told = text(&stage.run("standfast", &["explain", line]).stdout);
-        assert!(told.starts_with("sH--: the server did not answer in time"), "{line}: {told}");
+        assert!(told.starts_with("sH--: the server did not respond in time"), "{line}: {told}");
     }
     for line in
         ["198.51.100.9 web slow/s1 504 GET /", "198.51.100.9 web slow/s1 504 sH-- GET /cD--"]

@@ -75,9 +75,9 @@ fn life(stage: &mut Stage) {
             "the failover role died: signal: 9",
             "the failover role of Standfast",
             "A BACKUP → MASTER because no master was heard",
-            "started again",
-            "is in force: -keepalived.conf:8 priority; +keepalived.conf:8 priority: asked for by",
-            "told to stop: asked for by",
+            "was restarted",
+            "(generation 2): -keepalived.conf:8 priority; +keepalived.conf:8 priority: requested by",
+            "is stopping: requested by",
             "A MASTER → INIT",
             "has stopped",
         ],
@@ -110,7 +110,7 @@ fn nodes(stage: &mut Stage) {
     let all = told(stage, &["timeline", "--with", "/run/lb2.journal"]);
     in_order(
         &all,
-        &["lb1: the failover role is told to stop", "lb2: A BACKUP → MASTER because the master"],
+        &["lb1: the failover role is stopping", "lb2: A BACKUP → MASTER because the master"],
     );
 }
 
@@ -212,7 +212,7 @@ fn late_alerts(stage: &mut Stage) {
     stage.start(CONFIG);
     let shortage = deny(stage.wait_pid("/run/vrrp.pid"), "clone3");
     stage.reload(&format!("{ALERTS}{CONFIG}"));
-    stage.wait_line("no alerts can be mailed");
+    stage.wait_line("cannot send e-mail alerts");
     stage.wait_line("webhooks cannot be called yet");
     stage.wait_line("Reload complete");
     drop(shortage);

@@ -137,7 +137,7 @@ pub(super) fn select<'a, T>(
     let more = names.len().saturating_sub(LISTED);
     names.truncate(LISTED);
     let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-    Err(format!("there is no {what} `{}`; there is {}{more}", text.trim(), names.join(", ")))
+    Err(format!("there is no {what} `{}`; available: {}{more}", text.trim(), names.join(", ")))
 }
 
 #[cfg(test)]
@@ -226,7 +226,7 @@ mod tests {
             assert_eq!(all.real_servers_called(text).map(|r| r.len()), Ok(1), "{text}");
         }
         let refusal = all.real_servers_called("10.0.0.3").unwrap_err();
-        assert_eq!(refusal, "there is no real server `10.0.0.3`; there is [10.0.0.2]:tcp:80");
+        assert_eq!(refusal, "there is no real server `10.0.0.3`; available: [10.0.0.2]:tcp:80");
     }
 
     #[test]

@@ -13,7 +13,7 @@ pub(super) fn status(out: &mut String, snapshot: &Snapshot) {
         return;
     }
     let width = all.iter().map(|it| it.name.chars().count()).max().unwrap_or(0).max(14);
-    let _ = writeln!(out, "{:width$}  {:9}  {:>9}  ADDRESSES", "TO THE ROUTERS", "STATE", "SINCE");
+    let _ = writeln!(out, "{:width$}  {:9}  {:>9}  ADDRESSES", "ANNOUNCEMENT", "STATE", "SINCE");
     for it in all {
         let addresses: Vec<&str> = it.addresses.iter().map(Item::address).collect();
         let _ = writeln!(
@@ -36,21 +36,21 @@ pub(super) fn status(out: &mut String, snapshot: &Snapshot) {
 fn attention(of: &Announcement) -> Vec<String> {
     let mut out = Vec::new();
     if let Some(reason) = &of.unheard {
-        out.push(format!("no router hears of it: {reason}"));
+        out.push(format!("not announced to any router: {reason}"));
     }
     if of.withdrawn_by_operator {
         out.push(format!("withdrawn; `standfast handover {} --undo` announces it again", of.name));
     }
     if of.state == Reach::Withdrawn {
         out.extend(of.faults.iter().cloned());
-        out.extend(of.waiting_for.iter().map(|what| format!("waits for {what}")));
+        out.extend(of.waiting_for.iter().map(|what| format!("waiting for {what}")));
     }
     for item in &of.addresses {
         if of.state == Reach::Announced && !item.set {
             out.push(format!("{} could not be set", item.text));
         } else if item.repaired > 0 {
             let times = times(item.repaired);
-            out.push(format!("{} was removed by somebody and put back, {times}", item.text));
+            out.push(format!("{} was removed by another program and restored, {times}", item.text));
         }
     }
     out
@@ -77,11 +77,9 @@ pub(super) fn explain(
         "means",
         match it.state {
             Reach::Announced => {
-                "routers send clients to this node, and to the others that announce it"
+                "routers send clients to this node and to the others that announce it"
             }
-            Reach::Draining => {
-                "routers are told to send clients elsewhere; what is on its way is served"
-            }
+            Reach::Draining => "the route is withdrawn; traffic that still arrives is served",
             Reach::Withdrawn => "routers send no clients to this node",
         },
     );
@@ -102,13 +100,13 @@ pub(super) fn explain(
         }
     }
     for waiting in &it.waiting_for {
-        row("waits for", waiting);
+        row("waiting for", waiting);
     }
     if it.withdrawn_by_operator {
         row("withdrawn", &format!("until `standfast handover {} --undo`", it.name));
     }
     if let Some(reason) = &it.unheard {
-        row("attention", &format!("no router hears of it: {reason}"));
+        row("attention", &format!("not announced to any router: {reason}"));
     }
     let state =
         |item: &Item| format!("{} ({})", item.text, if item.set { "set" } else { "not set" });
@@ -142,7 +140,7 @@ mod tests {
         let mut snapshot = Snapshot { time, announcements: vec![web], ..Snapshot::default() };
         let text = crate::text::status(&snapshot, &|_| String::new());
         assert!(text.contains("web             ANNOUNCED         7s  198.51.100.80\n"), "{text}");
-        assert!(text.contains("! web: no router hears of it: bgpd does not run\n"), "{text}");
+        assert!(text.contains("! web: not announced to any router: bgpd does not run\n"), "{text}");
         assert!(!text.contains("no vrrp_instance"), "{text}");
 
         let tracker = Tracker {

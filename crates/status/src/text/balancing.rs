@@ -63,13 +63,13 @@ fn problems(out: &mut String, snapshot: &Balancing) {
         );
     }
     if !ipvs.available {
-        let why = ipvs.problem.as_deref().unwrap_or("not looked for yet");
-        let _ = writeln!(out, "! nothing is balanced: {why}");
+        let why = ipvs.problem.as_deref().unwrap_or("not checked yet");
+        let _ = writeln!(out, "! load balancing is unavailable: {why}");
         if let Some(remedy) = &ipvs.remedy {
             let _ = writeln!(out, "  remedy: {remedy}");
         }
         if let Some(seconds) = ipvs.retry_in {
-            let _ = writeln!(out, "  it is tried again in {}", long_duration(seconds));
+            let _ = writeln!(out, "  next attempt in {}", long_duration(seconds));
         }
     }
     for refused in &ipvs.refused {
@@ -79,7 +79,7 @@ fn problems(out: &mut String, snapshot: &Balancing) {
         let what = if ipvs.repaired == 1 { "change" } else { "changes" };
         let _ = writeln!(
             out,
-            "! {} {what} of somebody else to our part of the IPVS table put right",
+            "! reverted {} external {what} to Standfast's IPVS entries",
             ipvs.repaired
         );
     }
@@ -92,14 +92,18 @@ fn attention(out: &mut String, v: &VirtualServer, snapshot: &Balancing) {
         let _ = writeln!(out, "! {} is DOWN: {cause}", v.name);
     }
     if let Some(sorry) = v.sorry_server.as_ref().filter(|s| s.active) {
-        let _ = writeln!(out, "! {}: the sorry server {} answers", v.name, sorry.name);
+        let _ = writeln!(out, "! {}: the sorry server {} is active", v.name, sorry.name);
     }
     if v.suspended {
-        let _ = writeln!(out, "  {}: its address is not here, its checks wait", v.name);
+        let _ = writeln!(
+            out,
+            "  {}: checks are suspended because its address is not on this host",
+            v.name
+        );
     }
     // Missing IPVS is reported once, above.
     for service in v.services.iter().filter(|s| !s.set && snapshot.ipvs.available) {
-        let _ = writeln!(out, "! {}: the kernel does not have {}", v.name, service.text);
+        let _ = writeln!(out, "! {}: {} is missing from the kernel", v.name, service.text);
     }
     let mut down = v.real_servers.iter().filter(|r| r.state == Health::Down && r.order.is_none());
     for r in down.by_ref().take(DOWN_SHOWN) {
@@ -195,7 +199,7 @@ fn list(out: &mut String, v: &VirtualServer, now: Timestamp) {
         }
     }
     if let Some(sorry) = &v.sorry_server {
-        let state = if sorry.active { "answers" } else { "waits" };
+        let state = if sorry.active { "active" } else { "on standby" };
         let _ = writeln!(out, "  sorry server {} {state}", sorry.name);
     }
 }
@@ -238,7 +242,7 @@ fn explain_virtual(
         row("because", &v.cause);
     }
     row("quorum", &quorum_text(v));
-    row("balances", &format!("{} by {}", v.settings.scheduler, v.settings.forwarding));
+    row("balancing", &format!("{} by {}", v.settings.scheduler, v.settings.forwarding));
     let services = v.services.iter().map(|service| {
         let state = if service.set { "in the kernel" } else { "not in the kernel" };
         format!("{} ({state})", service.text)
@@ -246,7 +250,7 @@ fn explain_virtual(
     rows(out, "services", services);
     let mut row = |label: &str, text: &str| wrap(out, label, text);
     if let Some(sorry) = &v.sorry_server {
-        let state = if sorry.active { "answers now" } else { "answers when the quorum is lost" };
+        let state = if sorry.active { "active" } else { "used when the quorum is lost" };
         row("sorry server", &format!("{} {state}", sorry.name));
     }
     if v.suspended {
@@ -284,7 +288,7 @@ fn explain_real(
         row("found by", &format!("the DNS name {name}"));
     }
     if r.order.is_some() {
-        row("an operator", &order_text(r));
+        row("override", &order_text(r));
     }
     row("weight", &weight_text(r));
     let set = if r.set { "in the kernel" } else { "not in the kernel" };
@@ -295,7 +299,7 @@ fn explain_real(
         &format!("{} active, {} inactive, {} persistent", c.active, c.inactive, c.persistent),
     );
     if r.checks.is_empty() {
-        row("checks", "none: it counts as up");
+        row("checks", "none: always considered up");
     }
     rows(out, "checks", r.checks.iter().map(|check| check_text(check, now)));
     let about = |record: &&Record| record.message.contains(&r.name);
@@ -306,9 +310,9 @@ fn quorum_text(v: &VirtualServer) -> String {
     let up = u64::from(v.quorum) + u64::from(v.hysteresis);
     let down = v.quorum.saturating_sub(v.hysteresis);
     if v.hysteresis == 0 {
-        format!("weight {} serves, {} is needed", v.weight, v.quorum)
+        format!("weight {} is up, {} required", v.weight, v.quorum)
     } else {
-        format!("weight {} serves; gained at {up}, lost below {down}", v.weight)
+        format!("weight {} is up; gained at {up}, lost below {down}", v.weight)
     }
 }
 
@@ -332,10 +336,10 @@ fn check_text(check: &Check, now: Timestamp) -> String {
     if check.suspended {
         text.push_str(", suspended");
     } else if let Some(next) = check.next_in {
-        let _ = write!(text, ", again in {}", long_duration(next));
+        let _ = write!(text, ", next in {}", long_duration(next));
     }
     if check.failures > 0 && check.state != Health::Down {
-        let _ = write!(text, ", {} forgiven", times(check.failures));
+        let _ = write!(text, ", {} tolerated", times(check.failures));
     }
     if check.adds != 0 {
         let _ = write!(text, ", adds {:+} to the weight", check.adds);
@@ -369,18 +373,18 @@ fn order_text(r: &RealServer) -> String {
     };
     let order = match r.order {
         Some(Order::Weight { weight }) => {
-            format!("has weight {weight} by order, {} configured", r.weight.configured)
+            format!("has weight {weight}, set by an operator; {} configured", r.weight.configured)
         }
-        Some(Order::Drain { finished: true, .. }) => "is drained by order".to_owned(),
+        Some(Order::Drain { finished: true, .. }) => "was drained by an operator".to_owned(),
         Some(Order::Drain { deadline_in, .. }) => {
             let Connections { active, inactive, .. } = r.connections;
             let until = deadline_in
                 .map_or(String::new(), |left| format!(", at most {} more", long_duration(left)));
             format!(
-                "is draining by order: {active} active and {inactive} inactive connections{until}"
+                "is being drained by an operator: {active} active and {inactive} inactive connections{until}"
             )
         }
-        Some(Order::Disable) => "is disabled by order".to_owned(),
+        Some(Order::Disable) => "was disabled by an operator".to_owned(),
         None => String::new(),
     };
     order + &reach
@@ -388,7 +392,7 @@ fn order_text(r: &RealServer) -> String {
 
 fn reason(r: &RealServer) -> &str {
     match r.cause.as_str() {
-        "" if r.address.is_none() => "its name has no answer",
+        "" if r.address.is_none() => "its DNS name does not resolve",
         "" => "no check has succeeded yet",
         cause => cause,
     }
@@ -473,7 +477,7 @@ mod tests {
              [198.51.100.1]:tcp:80  UP        1m05s      1/3       1       1       2\n\
              ! [198.51.100.1]:tcp:80: [10.0.0.3]:tcp:80 is DOWN for 1m05s: HTTP 503, wanted \
              200-299, from 10.0.0.3:80 after 41 ms\n  \
-             [198.51.100.1]:tcp:80: [10.0.0.4]:tcp:80 is draining by order: 2 active and 1 \
+             [198.51.100.1]:tcp:80: [10.0.0.4]:tcp:80 is being drained by an operator: 2 active and 1 \
              inactive connections, at most 20 s more\n"
         );
     }
@@ -488,7 +492,7 @@ mod tests {
              [10.0.0.3]:tcp:80  DOWN      1m05s  0 of 1       0         0\n  \
              [10.0.0.4]:tcp:80  DRAINING    10s  0 of 1       2         1\n  \
              [10.0.0.3]:tcp:80: HTTP 503, wanted 200-299, from 10.0.0.3:80 after 41 ms\n  \
-             [10.0.0.4]:tcp:80 is draining by order: 2 active and 1 inactive connections, at most \
+             [10.0.0.4]:tcp:80 is being drained by an operator: 2 active and 1 inactive connections, at most \
              20 s more\n  \
              sorry server [10.0.0.9]:tcp:80 waits\n"
         );
@@ -504,7 +508,7 @@ mod tests {
             ..Ipvs::default()
         };
         assert!(status(&all).starts_with(
-            "! nothing is balanced: the kernel has no IPVS\n  remedy: modprobe ip_vs\n  it is \
+            "! load balancing is unavailable: the kernel has no IPVS\n  remedy: modprobe ip_vs\n  it is \
              tried again in 12 s\n"
         ));
     }
@@ -514,7 +518,7 @@ mod tests {
         let local = |t: Timestamp| format!("t{}", t.secs());
         let text = explain(&snapshot(), "198.51.100.1:80", &local).unwrap();
         assert!(text.starts_with("[198.51.100.1]:tcp:80 is UP since t100 (1 min 5 s)\n"), "{text}");
-        assert!(text.contains("  quorum       weight 1 serves, 1 is needed\n"), "{text}");
+        assert!(text.contains("  quorum       weight 1 is up, 1 required\n"), "{text}");
         let text = explain(&snapshot(), "10.0.0.3", &local).unwrap();
         assert!(
             text.starts_with(

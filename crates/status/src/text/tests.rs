@@ -79,7 +79,7 @@ fn a_script_that_fails_says_why() {
         ..Tracker::default()
     });
     let time = |t: Timestamp| format!("t{}", t.secs());
-    let line = "! script chk fails since t9: exited with status 1 as user nobody: Operation not";
+    let line = "! script chk failing since t9: exited with status 1 as user nobody: Operation not";
     assert!(status(&snapshot, &time).contains(line));
     let text = explain(&snapshot, "VI_1", &time).unwrap();
     assert!(text.contains("down since t9: exited with status 1 as user nobody:"), "{text}");
@@ -99,7 +99,7 @@ fn status_tells_all_that_lowers_the_priority() {
             ..Tracker::default()
         });
         let text = status(&snapshot, &|_| "then".into());
-        assert!(text.contains(&format!("! {kind} {name} fails since then: why\n")), "{text}");
+        assert!(text.contains(&format!("! {kind} {name} failing since then: why\n")), "{text}");
     }
 }
 
@@ -117,7 +117,8 @@ fn who_has_made_way_is_a_backup_and_no_failure() {
         configured: false,
     }];
     let warns = |snapshot: &Snapshot| {
-        status(snapshot, &|_| String::new()).contains("198.51.100.12 (priority 150) is silent")
+        status(snapshot, &|_| String::new())
+            .contains("198.51.100.12 (priority 150) has stopped sending adverts")
     };
     // Its adverts ended, and so this node took over.
     instance.counters.master_reason = MasterReason::MasterNoResponse;
@@ -157,7 +158,11 @@ fn a_member_that_its_group_holds_back_says_so() {
     for (wanted, is_told) in [(State::Backup, false), (State::Master, true)] {
         snapshot.instances[0].wanted = wanted;
         let text = status(&snapshot, &|_| String::new());
-        assert_eq!(text.contains("! VI_1: the sync group G holds it back"), is_told, "{text}");
+        assert_eq!(
+            text.contains("! VI_1: the sync group G prevents it from preempting"),
+            is_told,
+            "{text}"
+        );
     }
 }
 
@@ -199,7 +204,7 @@ fn two_masters_come_first_with_the_cause() {
         );
         assert!(text.contains("received an invalid passwd"), "{text}");
         assert!(text.contains("auth_pass must be the same"), "{text}");
-        assert!(!text.contains("no other router has been heard"), "{text}");
+        assert!(!text.contains("no adverts from other routers"), "{text}");
     }
 }
 

@@ -125,7 +125,7 @@ fn set_clock(before: &Entry, step: i64) -> Entry {
         to: None,
         message: format!("the clock was set {way} by {}", crate::span(step as f64 / 1e6)),
         cause: None,
-        hint: Some("earlier times are shown as if it had been right".to_owned()),
+        hint: Some("earlier times are corrected for this step".to_owned()),
     };
     Entry { number: 0, peer: None, repeated: 0, what: What::Event(record), ..before.clone() }
 }

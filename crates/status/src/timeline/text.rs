@@ -28,8 +28,7 @@ impl Timeline {
                     many => format!("{many} adverts"),
                 };
                 let text = format!(
-                    "The clock of {} is {} {way} that of {}, as {adverts} show; its times are \
-                     corrected.",
+                    "The clock of {} is {} {way} that of {}, measured from {adverts}; its times are corrected.",
                     clock.node,
                     span(by),
                     self.nodes[0],
@@ -40,7 +39,7 @@ impl Timeline {
         }
         if self.left_out > 0 {
             let text = format!(
-                "{} older events are not shown: --until TIME shows what was before.",
+                "{} older events are not shown: use --until TIME to see them.",
                 self.left_out
             );
             fill(&mut out, 0, &text);
@@ -78,7 +77,7 @@ impl Incident {
         if let Some(last) = self.last {
             let times =
                 if self.again == 1 { "once".into() } else { format!("{} times", self.again) };
-            let _ = writeln!(out, "{:INDENT$}all this {times} more until {}", "", time(last));
+            let _ = writeln!(out, "{:INDENT$}repeated {times} until {}", "", time(last));
         }
         if self.alike > 0 {
             let _ = writeln!(
@@ -111,7 +110,7 @@ impl Line<'_> {
         }
         text.push_str(&self.moment.words());
         if *repeated > 0 {
-            let _ = write!(text, " ({repeated} times more before)");
+            let _ = write!(text, " ({repeated} more times before)");
         }
         if self.again > 0 {
             let (times, last) = (self.again + 1, span(seconds(*at, self.last)));

@@ -48,7 +48,7 @@ pub(super) const SCRIPT: Scenario = Scenario {
         Answer {
             node: 1,
             command: "explain WEB",
-            says: &["chk_web", "fails and recovers", "connection refused", "find out why"],
+            says: &["chk_web", "is flapping", "connection refused", "find out why"],
         },
         Answer {
             node: 1,
@@ -58,7 +58,7 @@ pub(super) const SCRIPT: Scenario = Scenario {
         Answer {
             node: 1,
             command: "doctor",
-            says: &["chk_web", "fails and recovers", "since", "status 1", "Find out why"],
+            says: &["chk_web", "is flapping", "since", "status 1", "Find out why"],
         },
     ],
 };
@@ -131,12 +131,12 @@ pub(super) const FROZEN: Scenario = Scenario {
         Answer {
             node: 2,
             command: "explain WEB",
-            says: &["198.51.100.1", "is silent", "standfast status"],
+            says: &["198.51.100.1", "has stopped sending adverts", "standfast status"],
         },
         Answer {
             node: 2,
             command: "doctor",
-            says: &["198.51.100.1", "is silent", "standfast status"],
+            says: &["198.51.100.1", "has stopped sending adverts", "standfast status"],
         },
         Answer {
             node: 2,

@@ -79,27 +79,27 @@ pub(super) const SLOW: Scenario = Scenario {
         Answer {
             node: 1,
             command: "timeline",
-            says: &["answered with an error", "did not answer in time", "slow queries"],
+            says: &["answered with an error", "did not respond in time", "slow queries"],
         },
         Answer {
             node: 1,
             command: "explain app/web1",
-            says: &["did not answer in time", "504", "slow queries"],
+            says: &["did not respond in time", "504", "slow queries"],
         },
         Answer {
             node: 1,
             command: "explain app",
-            says: &["web1", "did not answer in time", "slow queries"],
+            says: &["web1", "did not respond in time", "slow queries"],
         },
         Answer {
             node: 1,
             command: "explain sH--",
-            says: &["did not answer in time", "timeout server"],
+            says: &["did not respond in time", "timeout server"],
         },
         Answer {
             node: 1,
             command: "doctor",
-            says: &["app/web1", "did not answer in time", "since", "slow queries"],
+            says: &["app/web1", "did not respond in time", "since", "slow queries"],
         },
     ],
 };
