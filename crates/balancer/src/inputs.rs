@@ -1,7 +1,7 @@
 //! Handles inputs: the supervisor's orders, check results, addresses, reports of the other threads,
 //! and clients' requests.
 
-use role::{Asked, Order};
+use role::{ClientRequest, RoleCommand};
 use status::Severity;
 use status::api::{Reply, Request, ServerRequest};
 use status::balancing::ALL;
@@ -17,22 +17,22 @@ impl Balancer {
     // ---- orders -----------------------------------------------------------------------------
 
     pub(crate) fn handle_orders(&mut self) {
-        while let Some(order) = self.frame.next_order() {
+        while let Some(order) = self.frame.next_command() {
             match order {
-                Order::Stop => self.stop(),
-                Order::Reload { generation, configuration } => {
+                RoleCommand::Stop => self.stop(),
+                RoleCommand::Reload { generation, configuration } => {
                     let outcome = self.take_over(generation, configuration);
                     self.frame.reloaded(generation, outcome);
                 }
-                Order::ReloadRefused => {}
-                Order::EndChecks => {
+                RoleCommand::ReloadRefused => {}
+                RoleCommand::EndChecks => {
                     self.checks.checkers.interrupt_scripts();
                     self.ends_checks = true;
                 }
-                Order::Replaced => self.checks.checkers.interrupt_scripts(),
-                Order::Dump(what) => self.dump(what),
-                Order::Session { name, up } => self.checks.checkers.bfd_state(&name, up),
-                Order::Orphaned => {
+                RoleCommand::Replaced => self.checks.checkers.interrupt_scripts(),
+                RoleCommand::Dump(what) => self.dump(what),
+                RoleCommand::Session { name, up } => self.checks.checkers.bfd_state(&name, up),
+                RoleCommand::Orphaned => {
                     self.orphaned = true;
                     if !self.frame.is_stopping() {
                         let text = "the supervisor is gone; the virtual servers end".to_owned();
@@ -72,20 +72,20 @@ impl Balancer {
     pub(crate) fn handle_threads(&mut self) {
         self.take_file_values();
         while let Some(call) = self.frame.next_call::<ServerRequest>() {
-            if let Asked::Own(request) = &call.asked
+            if let ClientRequest::Own(request) = &call.asked
                 && let Some(order) = request.order()
             {
                 self.frame.tell_order(None, &order, call.by);
             }
             let reply = match call.asked {
-                Asked::Common(Request::History { subject }) => {
+                ClientRequest::Common(Request::History { subject }) => {
                     Reply::Records(self.history(subject.as_deref()))
                 }
-                Asked::Common(_) => {
+                ClientRequest::Common(_) => {
                     self.answer_all(call.answer);
                     continue;
                 }
-                Asked::Own(ServerRequest::Servers { virtual_server }) => {
+                ClientRequest::Own(ServerRequest::Servers { virtual_server }) => {
                     match virtual_server.as_deref().filter(|text| *text != ALL) {
                         Some(text) => self.servers(text),
                         None => {
@@ -94,16 +94,18 @@ impl Balancer {
                         }
                     }
                 }
-                Asked::Own(ServerRequest::Server { virtual_server, real_server, order }) => {
-                    self.order(&virtual_server, &real_server, order)
-                }
-                Asked::Own(ServerRequest::Retry) if self.kernel.is_open() => {
+                ClientRequest::Own(ServerRequest::Server {
+                    virtual_server,
+                    real_server,
+                    order,
+                }) => self.order(&virtual_server, &real_server, order),
+                ClientRequest::Own(ServerRequest::Retry) if self.kernel.is_open() => {
                     self.retry_refused();
                     self.kernel.restart_drift_check();
                     self.check_drift();
                     Reply::Done("IPVS is there, the table was compared".to_owned())
                 }
-                Asked::Own(ServerRequest::Retry) => {
+                ClientRequest::Own(ServerRequest::Retry) => {
                     self.ipvs.waiting.push(call.answer);
                     self.open_ipvs(true);
                     continue;

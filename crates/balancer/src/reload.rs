@@ -7,7 +7,7 @@ use std::time::Duration;
 use keepalived_conf::model::global::FlushOnStop;
 use notify::mail::MailConfig;
 use notify::webhook::WebhookConfig;
-use status::api::{Reply, ServerOrder};
+use status::api::{Reply, ServerCommand};
 use status::balancing::{ALL, Health, ServerPattern, VirtualServer};
 use status::{Balancing, Severity};
 
@@ -90,7 +90,7 @@ impl Balancer {
     // ---- operators --------------------------------------------------------------------------
 
     /// Applies an operator's override to all matching real servers.
-    pub(crate) fn order(&mut self, service: &str, server: &str, order: ServerOrder) -> Reply {
+    pub(crate) fn order(&mut self, service: &str, server: &str, order: ServerCommand) -> Reply {
         let snapshot = self.names();
         let services = match snapshot.virtual_servers_called(service) {
             Ok(found) => found,
@@ -110,7 +110,7 @@ impl Balancer {
         }
         let mut done = Vec::new();
         let mut refused = Vec::new();
-        if matches!(order, ServerOrder::Enable) {
+        if matches!(order, ServerCommand::Enable) {
             for service in services.iter().filter(|service| means_every_name(server, service)) {
                 let Some(key) = self.key_of(service) else { continue };
                 for address in self.core.parked(&key) {
@@ -123,7 +123,7 @@ impl Balancer {
         for (service, real) in meant {
             let Some(key) = self.key_of(service) else { continue };
             let Some(address) = real.address else {
-                if matches!(order, ServerOrder::Enable)
+                if matches!(order, ServerCommand::Enable)
                     && self.core.enable_name(&key, &real.name, now())
                 {
                     done.push(format!("{} of {}", real.name, service.name));
@@ -298,15 +298,15 @@ fn means_every_name(text: &str, service: &VirtualServer) -> bool {
 
 /// Converts an override; `None`: nothing to do. `is_for_all`: the order does not name this server.
 fn core_order(
-    order: ServerOrder,
+    order: ServerCommand,
     real: &status::balancing::RealServer,
     is_for_all: bool,
 ) -> Result<Option<Order>, String> {
-    use status::balancing::Order as Known;
+    use status::balancing::Override as Known;
     let advice = if is_for_all { " and stays so" } else { ": enable it" };
     Ok(Some(match order {
-        ServerOrder::Weight { weight: Some(weight) } if !is_for_all => Order::Weight(weight),
-        ServerOrder::Weight { weight } => match (real.order, weight) {
+        ServerCommand::Weight { weight: Some(weight) } if !is_for_all => Order::Weight(weight),
+        ServerCommand::Weight { weight } => match (real.order, weight) {
             (Some(Known::Drain { .. }), _) => {
                 return Err(format!("{} is drained{advice}", real.name));
             }
@@ -317,25 +317,25 @@ fn core_order(
             (Some(Known::Weight { .. }), None) => Order::Enable,
             (None, None) => return Ok(None),
         },
-        ServerOrder::Drain { deadline_ms } => {
+        ServerCommand::Drain { deadline_ms } => {
             Order::Drain { deadline: deadline_ms.map(Duration::from_millis) }
         }
-        ServerOrder::Disable => Order::Disable,
-        ServerOrder::Enable => Order::Enable,
+        ServerCommand::Disable => Order::Disable,
+        ServerCommand::Enable => Order::Enable,
     }))
 }
 
 /// Explains what happens to the clients of a draining server, where this depends on the scheduler.
-fn effect_on_clients(order: ServerOrder, services: &[&VirtualServer]) -> &'static str {
+fn effect_on_clients(order: ServerCommand, services: &[&VirtualServer]) -> &'static str {
     let uses = |names: &[&str]| {
         services.iter().any(|service| names.contains(&service.settings.scheduler.as_str()))
     };
     match order {
-        ServerOrder::Drain { .. } if uses(&["dh"]) => {
+        ServerCommand::Drain { .. } if uses(&["dh"]) => {
             "; the scheduler dh has no fallback: what it sends to this server is refused until the \
              server is out (`server disable` takes it out at once)"
         }
-        ServerOrder::Drain { .. } if uses(&["sh", "mh"]) => {
+        ServerCommand::Drain { .. } if uses(&["sh", "mh"]) => {
             "; its clients go to the other servers with their new connections"
         }
         _ => "",
@@ -357,13 +357,13 @@ fn lost_quorums(before: &Balancing, after: &Balancing) -> String {
     format!("; by that the quorum is lost: {}", list(&names))
 }
 
-fn verb(order: ServerOrder) -> String {
+fn verb(order: ServerCommand) -> String {
     match order {
-        ServerOrder::Weight { weight: Some(weight) } => format!("weight {weight}"),
-        ServerOrder::Weight { weight: None } => "the configured weight".to_owned(),
-        ServerOrder::Drain { .. } => "draining".to_owned(),
-        ServerOrder::Disable => "disabled".to_owned(),
-        ServerOrder::Enable => "enabled".to_owned(),
+        ServerCommand::Weight { weight: Some(weight) } => format!("weight {weight}"),
+        ServerCommand::Weight { weight: None } => "the configured weight".to_owned(),
+        ServerCommand::Drain { .. } => "draining".to_owned(),
+        ServerCommand::Disable => "disabled".to_owned(),
+        ServerCommand::Enable => "enabled".to_owned(),
     }
 }
 

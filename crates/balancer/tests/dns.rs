@@ -15,7 +15,7 @@ use hickory_resolver::proto::op::{Message, MessageType, OpCode, ResponseCode};
 use hickory_resolver::proto::rr::rdata::{A, AAAA, SRV};
 use hickory_resolver::proto::rr::{Name, RData, Record, RecordType};
 use standfast_balancer::{NameServers, Scoped, Source};
-use status::api::ServerOrder;
+use status::api::ServerCommand;
 use support::{Scene, Stage, eventually};
 
 const VIP: &str = "TCP 198.51.100.1:80";
@@ -163,7 +163,7 @@ fn the_status_says_whether_an_order_is_for_a_name_or_for_an_address() {
     let stage = scene(&zone, "4", "real_server web.example.com 80 {\n }");
     stage.await_table(VIP, &[(at("203.0.113.1:80"), 1)]);
     for (server, reach) in [("203.0.113.1", "this"), ("web.example.com", "every")] {
-        stage.server(ServerOrder::Disable, "all", server);
+        stage.server(ServerCommand::Disable, "all", server);
         let shown = status::text::balancing::status(&stage.status());
         assert!(
             shown.contains(&format!("by order (for {reach} address of web.example.com:80")),
@@ -276,10 +276,10 @@ fn enable_reaches_a_server_that_the_answer_lacks() {
     let stage = scene(&zone, "4", "real_server web.example.com 80 {\n }");
     let [first, second, third] = [1, 2, 3].map(|n| (at(&format!("203.0.113.{n}:80")), 1));
     stage.await_table(VIP, &[first, second]);
-    stage.server(ServerOrder::Disable, "all", "203.0.113.1");
+    stage.server(ServerCommand::Disable, "all", "203.0.113.1");
     zone.addresses("web.example.com.", &["203.0.113.2", "203.0.113.3"]);
     stage.await_table(VIP, &[second, third]);
-    stage.server(ServerOrder::Enable, "all", "web.example.com");
+    stage.server(ServerCommand::Enable, "all", "web.example.com");
     zone.addresses("web.example.com.", &["203.0.113.1", "203.0.113.2"]);
     stage.await_table(VIP, &[first, second]);
 }
@@ -287,7 +287,7 @@ fn enable_reaches_a_server_that_the_answer_lacks() {
 /// A container that is made anew gets another address, and its old one goes to the next container.
 #[test]
 fn an_order_for_a_name_stays_with_the_name() {
-    for order in [ServerOrder::Disable, ServerOrder::Drain { deadline_ms: None }] {
+    for order in [ServerCommand::Disable, ServerCommand::Drain { deadline_ms: None }] {
         let zone = Zone::default();
         zone.addresses("a.example.com.", &["203.0.113.1"]);
         zone.addresses("b.example.com.", &["203.0.113.2"]);
@@ -303,7 +303,7 @@ fn an_order_for_a_name_stays_with_the_name() {
                 .then_some(())
         });
         assert_eq!(stage.table(VIP), Some(vec![(second.0.to_string(), 1)]), "{order:?}");
-        stage.server(ServerOrder::Enable, "all", "a.example.com");
+        stage.server(ServerCommand::Enable, "all", "a.example.com");
         stage.await_table(VIP, &[second, third]);
         zone.addresses("a.example.com.", &["203.0.113.4"]);
         zone.addresses("b.example.com.", &["203.0.113.1"]);
@@ -321,15 +321,15 @@ fn the_order_of_a_name_without_an_address_is_shown_and_can_be_ended() {
     let stage = scene(&zone, "4", names);
     let [first, second, third] = [1, 2, 3].map(|n| (at(&format!("203.0.113.{n}:80")), 1));
     stage.await_table(VIP, &[first, second]);
-    stage.server(ServerOrder::Disable, "all", "b.example.com");
+    stage.server(ServerCommand::Disable, "all", "b.example.com");
     zone.addresses("a.example.com.", &["203.0.113.2"]);
     stage.await_table(VIP, &[second]);
     let shown = || {
         let real = &stage.status().virtual_servers[0].real_servers[1];
         (real.address, real.order)
     };
-    assert_eq!(shown(), (None, Some(status::balancing::Order::Disable)));
-    let reply = stage.server(ServerOrder::Enable, "all", "b.example.com");
+    assert_eq!(shown(), (None, Some(status::balancing::Override::Disable)));
+    let reply = stage.server(ServerCommand::Enable, "all", "b.example.com");
     assert!(matches!(reply, status::api::Reply::Done(_)), "{reply:?}");
     assert_eq!(shown(), (None, None));
     zone.addresses("b.example.com.", &["203.0.113.3"]);
@@ -344,7 +344,7 @@ fn a_reload_tells_that_it_drops_the_order_of_a_name_without_an_address() {
     let stage = scene(&zone, "4", &format!("{fixed}\n real_server a.example.com 80 {{\n }}"));
     let [first, second] = [1, 2].map(|n| (at(&format!("203.0.113.{n}:80")), 1));
     stage.await_table(VIP, &[first, second]);
-    stage.server(ServerOrder::Disable, "all", "a.example.com");
+    stage.server(ServerCommand::Disable, "all", "a.example.com");
     zone.addresses("a.example.com.", &["203.0.113.2"]);
     eventually("the name has no address of its own", || {
         stage.status().virtual_servers[0].real_servers[1].address.is_none().then_some(())
@@ -373,7 +373,7 @@ fn an_order_for_one_server_of_a_firewall_mark_is_not_for_its_name() {
         })
     };
     assert_eq!(shown("203.0.113.1:80").name, "[203.0.113.1]:none:80");
-    stage.server(ServerOrder::Disable, "all", "[203.0.113.1]:none:80");
+    stage.server(ServerCommand::Disable, "all", "[203.0.113.1]:none:80");
     zone.addresses("web.example.com.", &["203.0.113.1", "203.0.113.2"]);
     assert_eq!(shown("203.0.113.2:80").order, None);
 }

@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use netlink::ipvs::{Destination, Forwarding, IpvsKernel as _, Request, Service, ServiceKey};
-use status::api::{Reply, Request as Ask, ServerOrder, ServerRequest};
+use status::api::{Reply, Request as Ask, ServerCommand, ServerRequest};
 use status::balancing::Health;
 use status::control::{Dump, FromRole, ToRole};
 use support::{Scene, eventually};
@@ -129,16 +129,17 @@ fn without_ipvs_a_drain_ends_at_once() {
     let scene = Scene::new(&plain());
     scene.ipvs.store(false, Ordering::SeqCst);
     let stage = scene.start();
-    let order = ServerOrder::Drain { deadline_ms: None };
+    let order = ServerCommand::Drain { deadline_ms: None };
     assert!(matches!(stage.server(order, "198.51.100.1:80", "203.0.113.2"), Reply::Done(_)));
     eventually("the drain has ended", || {
         let order = stage.status().virtual_servers[0].real_servers[0].order;
-        matches!(order, Some(status::balancing::Order::Drain { finished: true, .. })).then_some(())
+        matches!(order, Some(status::balancing::Override::Drain { finished: true, .. }))
+            .then_some(())
     });
     stage.ipvs.store(true, Ordering::SeqCst);
     assert!(matches!(stage.ask(&ServerRequest::Retry), Reply::Done(_)));
     stage.await_table(VIP, &[(b, 1)]);
-    assert!(matches!(stage.server(ServerOrder::Enable, "all", "203.0.113.2"), Reply::Done(_)));
+    assert!(matches!(stage.server(ServerCommand::Enable, "all", "203.0.113.2"), Reply::Done(_)));
     stage.await_table(VIP, &[(a, 3), (b, 1)]);
 }
 
@@ -287,7 +288,7 @@ fn who_drains_is_told_what_the_scheduler_does_meanwhile() {
     for (scheduler, told) in [("sh", "go to the other servers"), ("dh", "refused"), ("rr", "")] {
         let text = plain().replace("lb_algo rr", &format!("lb_algo {scheduler}"));
         let stage = Scene::new(&text).start();
-        let order = ServerOrder::Drain { deadline_ms: None };
+        let order = ServerCommand::Drain { deadline_ms: None };
         let Reply::Done(text) = stage.server(order, "198.51.100.1:80", "203.0.113.2") else {
             panic!("it was refused")
         };
@@ -300,7 +301,7 @@ fn who_drains_is_told_what_the_scheduler_does_meanwhile() {
 fn whose_order_costs_the_quorum_is_told_so() {
     let more = "lb_algo rr\n quorum 3\n sorry_server 203.0.113.9 80";
     let stage = Scene::new(&plain().replace("lb_algo rr", more)).start();
-    let disable = |server| match stage.server(ServerOrder::Disable, "all", server) {
+    let disable = |server| match stage.server(ServerCommand::Disable, "all", server) {
         Reply::Done(text) => text,
         other => panic!("{other:?}"),
     };
@@ -393,7 +394,7 @@ fn a_killed_role_s_successor_changes_nothing_and_tells_nobody() {
     let stage = scene.start();
     drop(socket);
     stage.await_table(VIP, &[(other, 1)]);
-    let order = ServerOrder::Weight { weight: Some(7) };
+    let order = ServerCommand::Weight { weight: Some(7) };
     assert!(matches!(stage.server(order, "198.51.100.1:80", &other.to_string()), Reply::Done(_)));
     stage.await_table(VIP, &[(other, 7)]);
     // A copy of what the dead one had kept; it goes on as nobody's business.
@@ -428,13 +429,13 @@ fn a_server_is_drained_until_its_connections_have_ended() {
     stage.await_table(VIP, &[(a, 3), (b, 1)]);
     let key: ServiceKey = VIP.parse().unwrap();
     stage.kernel.lock().set_connections(key, a, 2, 1, 0);
-    let order = ServerOrder::Drain { deadline_ms: None };
+    let order = ServerCommand::Drain { deadline_ms: None };
     assert!(matches!(stage.server(order, "198.51.100.1:80", "203.0.113.2"), Reply::Done(_)));
     stage.await_table(VIP, &[(a, 0), (b, 1)]);
     let status = stage.status();
     let real = &status.virtual_servers[0].real_servers[0];
     assert!(
-        matches!(real.order, Some(status::balancing::Order::Drain { finished: false, .. })),
+        matches!(real.order, Some(status::balancing::Override::Drain { finished: false, .. })),
         "{real:?}"
     );
     assert_eq!((real.connections.active, real.connections.inactive), (2, 1));
@@ -442,8 +443,8 @@ fn a_server_is_drained_until_its_connections_have_ended() {
     stage.await_table(VIP, &[(b, 1)]);
     let status = stage.status();
     let real = &status.virtual_servers[0].real_servers[0];
-    assert!(matches!(real.order, Some(status::balancing::Order::Drain { finished: true, .. })));
-    assert!(matches!(stage.server(ServerOrder::Enable, "all", "203.0.113.2"), Reply::Done(_)));
+    assert!(matches!(real.order, Some(status::balancing::Override::Drain { finished: true, .. })));
+    assert!(matches!(stage.server(ServerCommand::Enable, "all", "203.0.113.2"), Reply::Done(_)));
     stage.await_table(VIP, &[(a, 3), (b, 1)]);
 }
 
@@ -451,8 +452,8 @@ fn a_server_is_drained_until_its_connections_have_ended() {
 fn a_weight_for_all_brings_no_disabled_server_back() {
     let (a, b) = two();
     let stage = Scene::new(&plain()).start();
-    stage.server(ServerOrder::Disable, "all", "203.0.113.2");
-    let order = ServerOrder::Weight { weight: Some(7) };
+    stage.server(ServerCommand::Disable, "all", "203.0.113.2");
+    let order = ServerCommand::Weight { weight: Some(7) };
     let reply = stage.server(order, "all", "all");
     assert!(
         matches!(&reply, Reply::Error(text) if text.ends_with("is disabled and stays so")),
@@ -466,11 +467,11 @@ fn a_weight_for_all_brings_no_disabled_server_back() {
 #[test]
 fn orders_for_servers_that_do_not_exist_say_what_there_is() {
     let stage = Scene::new(&plain()).start();
-    let Reply::Error(text) = stage.server(ServerOrder::Disable, "198.51.100.7:80", "all") else {
+    let Reply::Error(text) = stage.server(ServerCommand::Disable, "198.51.100.7:80", "all") else {
         panic!("it was taken")
     };
     assert!(text.contains("[198.51.100.1]:tcp:80"), "{text}");
-    let Reply::Error(text) = stage.server(ServerOrder::Disable, "all", "203.0.113.9") else {
+    let Reply::Error(text) = stage.server(ServerCommand::Disable, "all", "203.0.113.9") else {
         panic!("it was taken")
     };
     assert!(text.contains("[203.0.113.2]:tcp:80"), "{text}");
@@ -480,11 +481,11 @@ fn orders_for_servers_that_do_not_exist_say_what_there_is() {
 fn an_order_is_for_the_protocol_that_the_real_server_is_named_with() {
     let (a, b) = two();
     let stage = Scene::new(&(plain() + &plain().replace("TCP", "UDP"))).start();
-    let reply = stage.server(ServerOrder::Disable, "all", "[203.0.113.2]:udp:80");
+    let reply = stage.server(ServerCommand::Disable, "all", "[203.0.113.2]:udp:80");
     assert!(matches!(reply, Reply::Done(_)), "{reply:?}");
     stage.await_table("UDP 198.51.100.1:80", &[(b, 1)]);
     stage.await_table(VIP, &[(a, 3), (b, 1)]);
-    let reply = stage.server(ServerOrder::Disable, "tcp:198.51.100.1:80", "udp:203.0.113.3:80");
+    let reply = stage.server(ServerCommand::Disable, "tcp:198.51.100.1:80", "udp:203.0.113.3:80");
     assert!(matches!(reply, Reply::Error(_)), "{reply:?}");
 }
 
@@ -501,7 +502,7 @@ fn an_order_is_for_the_family_of_a_mark_that_has_the_server() {
     let text = marked("inet", "203.0.113.2:80") + &marked("inet6", "[2001:db8::2]:80") + &grouped;
     let stage = Scene::new(&text).start();
     for (mark, server) in [(5, "203.0.113.2"), (5, "2001:db8::2"), (6, "2001:db8::3")] {
-        let reply = stage.server(ServerOrder::Disable, &format!("fwmark:{mark}"), server);
+        let reply = stage.server(ServerCommand::Disable, &format!("fwmark:{mark}"), server);
         assert!(matches!(reply, Reply::Done(_)), "{reply:?}");
     }
     for (shown, name) in stage.status().virtual_servers.iter().zip(["FWM 5", "FWM 5 IPv6"]) {
@@ -620,13 +621,13 @@ fn a_weight_or_a_drain_does_not_remove_a_server_that_was_found_and_has_no_result
     let order = |order, server| {
         assert!(matches!(stage.server(order, "all", server), Reply::Done(_)));
     };
-    order(ServerOrder::Weight { weight: Some(5) }, "all");
+    order(ServerCommand::Weight { weight: Some(5) }, "all");
     stage.await_table(VIP, &[(a, 3), (b, 1)]);
-    order(ServerOrder::Weight { weight: Some(0) }, "203.0.113.2");
+    order(ServerCommand::Weight { weight: Some(0) }, "203.0.113.2");
     stage.await_table(VIP, &[(a, 0), (b, 1)]);
-    order(ServerOrder::Drain { deadline_ms: None }, "203.0.113.2");
+    order(ServerCommand::Drain { deadline_ms: None }, "203.0.113.2");
     stage.await_table(VIP, &[(a, 0), (b, 1)]);
-    order(ServerOrder::Disable, "203.0.113.2");
+    order(ServerCommand::Disable, "203.0.113.2");
     stage.await_table(VIP, &[(b, 1)]);
 }
 

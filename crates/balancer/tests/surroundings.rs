@@ -5,7 +5,7 @@ mod support;
 use std::net::SocketAddr;
 
 use netlink::ipvs::{IpvsKernel as _, Request, Service, SyncRole, Timeouts};
-use status::api::{Reply, Request as Ask, ServerOrder, ServerRequest};
+use status::api::{Reply, Request as Ask, ServerCommand, ServerRequest};
 use status::balancing::Health;
 use support::{Scene, eventually};
 
@@ -293,7 +293,7 @@ fn orders_outlive_a_reload_and_a_conflict_is_told() {
     let text = |weight: u32| web("198.51.100.1", "", &format!("weight {weight}"));
     let stage = Scene::new(&text(3)).start();
     let server = at("203.0.113.2:80");
-    let order = ServerOrder::Weight { weight: Some(7) };
+    let order = ServerCommand::Weight { weight: Some(7) };
     assert!(matches!(stage.server(order, "all", "all"), Reply::Done(_)));
     stage.await_table(VIP, &[(server, 7)]);
     stage.reload(&text(4), 2);
@@ -302,7 +302,7 @@ fn orders_outlive_a_reload_and_a_conflict_is_told() {
         panic!("no records")
     };
     assert!(records.iter().any(|record| record.kind == "override-conflict"), "{records:?}");
-    let order = ServerOrder::Weight { weight: None };
+    let order = ServerCommand::Weight { weight: None };
     assert!(matches!(stage.server(order, "all", "all"), Reply::Done(_)));
     stage.await_table(VIP, &[(server, 4)]);
     assert!(matches!(stage.server(order, "all", "all"), Reply::Done(_)));

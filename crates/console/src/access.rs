@@ -1,4 +1,4 @@
-//! Who may read, and who may change something.
+//! Access control: which clients may read, and which may make changes.
 //!
 //! | client | may |
 //! |---|---|
@@ -6,15 +6,15 @@
 //! | unix socket, others (the file's mode admits only members of `api_group`) | see traffic |
 //! | TCP with a token | what the token allows |
 //! | TCP with a token as the password of a browser | read |
-//! | another node that proves that it has a token | ask what nodes ask each other |
+//! | another node that proves that it has a token | use the node-to-node paths |
 //! | TCP on a loopback address without a token | read |
-//! | TCP without a token | ask whether this node is healthy |
+//! | TCP without a token | check this node's health |
 //!
-//! Who may read sees no clients: their addresses and paths are nothing for a monitoring system, or for every
-//! process of this machine. Free text (script output, configuration values) may contain secrets, so no token opens it.
+//! Read access does not include client addresses and request paths, which monitoring systems and local processes must
+//! not see. Free text (script output, configuration values) may contain secrets, so no token grants access to it.
 //!
-//! A browser may carry requests of foreign pages to a loopback address. Pages that have a name
-//! resolve to it (DNS rebinding) name their own host in `Host`; others are named in `Origin`.
+//! A browser can send requests from other sites to a loopback address. With DNS rebinding, such a request has the
+//! site's name in `Host`; otherwise the site appears in `Origin`.
 
 use std::net::IpAddr;
 

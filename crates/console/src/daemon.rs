@@ -1,7 +1,7 @@
-//! The way to the supervisor and the other roles.
+//! Requests from the console to the supervisor and the other roles.
 //!
-//! The state of all roles is asked for at most every 50 ms, however many clients want it: a role that
-//! writes its state does nothing else meanwhile.
+//! The state of the roles is cached for 50 ms, however many clients request it, because a role does no other work
+//! while it serialises its state.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use link::{Connection, Error};
 use serde::de::DeserializeOwned;
-use status::api::{Ask, Ordered, Reply, Request};
-use status::control::Question;
+use status::api::{ApiRequest, Attributed, Reply, Request};
+use status::control::SupervisorRequest;
 use status::daemon::{Daemon, RoleState, Status};
 use status::journal::PROXY;
 use status::proxy::{ProxyReply, ProxyRequest, ProxyStatus, ServedCertificate};
@@ -18,7 +18,7 @@ use status::snapshot::Snapshot;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-use crate::request::{Answer, JSON, Problem};
+use crate::request::{JSON, Problem, Response};
 
 /// The role of the virtual routers.
 pub(crate) const FAILOVER: &str = "failover";
@@ -28,9 +28,9 @@ pub(crate) const BALANCER: &str = "balancer";
 pub(crate) const ROLES: [&str; 3] = [FAILOVER, BALANCER, PROXY];
 
 /// Time for a role to tell its state. Prometheus waits for 10 s, and must learn which role hangs.
-const ROLE_ANSWER: Duration = Duration::from_secs(8);
+const ROLE_TIMEOUT: Duration = Duration::from_secs(8);
 /// Time for a proxy to tell its state.
-const PROXY_ANSWER: Duration = Duration::from_millis(500);
+const PROXY_TIMEOUT: Duration = Duration::from_millis(500);
 /// During a reload the old process runs beside the new one.
 const MAX_PROXIES: usize = 8;
 /// How long a state is shown again.
@@ -41,7 +41,7 @@ const CERTIFICATES_FRESH: Duration = Duration::from_secs(30);
 /// The supervisor, and what is known of the roles.
 pub(crate) struct Link {
     pub(crate) roles: link::Link,
-    seen: Latest<Seen>,
+    seen: Latest<CachedStatus>,
     routers: Latest<Option<Snapshot>>,
     certificates: Latest<Vec<ServedCertificate>>,
 }
@@ -50,17 +50,17 @@ pub(crate) struct Link {
 type Latest<T> = Mutex<Option<(Instant, Rc<T>)>>;
 
 /// A state, and its JSON.
-pub(crate) struct Seen {
+pub(crate) struct CachedStatus {
     pub(crate) status: Status,
     json: RefCell<Option<Rc<Vec<u8>>>>,
 }
 
-impl Seen {
+impl CachedStatus {
     /// The state as an answer.
-    pub(crate) fn answer(&self) -> Answer {
+    pub(crate) fn answer(&self) -> Response {
         let mut json = self.json.borrow_mut();
-        let body = json.get_or_insert_with(|| Answer::json(200, &self.status).body);
-        Answer::new(200, JSON, Rc::clone(body))
+        let body = json.get_or_insert_with(|| Response::json(200, &self.status).body);
+        Response::new(200, JSON, Rc::clone(body))
     }
 }
 
@@ -77,9 +77,10 @@ impl Link {
     /// Asks the supervisor. The state is asked for again afterwards if this changes it.
     pub(crate) async fn supervisor<T: DeserializeOwned>(
         &self,
-        question: Question,
+        question: SupervisorRequest,
     ) -> Result<T, Problem> {
-        let changes = matches!(question, Question::Reload { .. } | Question::Detail { .. });
+        let changes =
+            matches!(question, SupervisorRequest::Reload { .. } | SupervisorRequest::Detail { .. });
         let answer = self.roles.value(question).await;
         if changes {
             self.forget().await;
@@ -88,7 +89,11 @@ impl Link {
     }
 
     /// Asks a role that has to be there.
-    pub(crate) async fn role(&self, role: &str, request: &impl Ask) -> Result<Reply, Problem> {
+    pub(crate) async fn role(
+        &self,
+        role: &str,
+        request: &impl ApiRequest,
+    ) -> Result<Reply, Problem> {
         match self.roles.role(role, request).await? {
             Some(reply) => Ok(reply),
             None => Err(self.absence(role).await),
@@ -99,10 +104,10 @@ impl Link {
     pub(crate) async fn order(
         &self,
         role: &str,
-        order: &impl Ask,
+        order: &impl ApiRequest,
         by: &str,
     ) -> Result<String, Problem> {
-        let reply = self.role(role, &Ordered { order, by }).await;
+        let reply = self.role(role, &Attributed { order, by }).await;
         self.forget().await;
         match reply? {
             Reply::Done(text) => Ok(text),
@@ -113,7 +118,7 @@ impl Link {
 
     /// Why a role does not run.
     async fn absence(&self, role: &str) -> Problem {
-        let daemon: Result<Daemon, _> = self.roles.value(Question::Daemon).await;
+        let daemon: Result<Daemon, _> = self.roles.value(SupervisorRequest::Daemon).await;
         let is_wanted = daemon.is_ok_and(|daemon| daemon.roles.iter().any(|it| it.name == role));
         let needs = if role == FAILOVER { "vrrp_instance" } else { "virtual_server" };
         if is_wanted {
@@ -133,11 +138,11 @@ impl Link {
     }
 
     /// The state of everything without free text, at most 50 ms old.
-    pub(crate) async fn status(&self) -> Result<Rc<Seen>, Problem> {
+    pub(crate) async fn status(&self) -> Result<Rc<CachedStatus>, Problem> {
         let look = async {
             let mut status = self.private_status().await?;
             status.withhold();
-            Ok(Seen { status, json: RefCell::default() })
+            Ok(CachedStatus { status, json: RefCell::default() })
         };
         fresh(&self.seen, FRESH, look).await
     }
@@ -162,7 +167,7 @@ impl Link {
     /// What a role says of its state, if it runs.
     async fn state(&self, role: &str) -> Option<Result<Reply, Error>> {
         let mut connection = self.roles.connect(role).await.ok()??;
-        let reply = timeout(ROLE_ANSWER, connection.ask(&Request::Status)).await;
+        let reply = timeout(ROLE_TIMEOUT, connection.ask(&Request::Status)).await;
         Some(reply.unwrap_or(Err(Error::Late)))
     }
 
@@ -172,7 +177,7 @@ impl Link {
             self.state(FAILOVER),
             self.state(BALANCER),
             self.proxies(),
-            self.roles.value(Question::Daemon)
+            self.roles.value(SupervisorRequest::Daemon)
         );
         let mut status = Status { daemon: daemon?, proxies, ..Status::default() };
         for (name, reply) in ROLES.into_iter().zip([failover, balancer]) {
@@ -222,13 +227,14 @@ impl Link {
         let mut proxies = Vec::new();
         while proxies.len() < MAX_PROXIES
             && let number = proxies.len()
-            && let Ok(Some(mut proxy)) = self.roles.connect_by(Question::Proxy { number }).await
+            && let Ok(Some(mut proxy)) =
+                self.roles.connect_by(SupervisorRequest::Proxy { number }).await
         {
             let answer = async {
                 proxy.say(request).await?;
                 proxy.reply().await
             };
-            let reply = timeout(PROXY_ANSWER, answer).await.ok().and_then(Result::ok);
+            let reply = timeout(PROXY_TIMEOUT, answer).await.ok().and_then(Result::ok);
             proxies.push((reply, proxy));
         }
         proxies

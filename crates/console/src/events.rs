@@ -1,5 +1,5 @@
-//! Events of all roles as Server-Sent Events. Each has the position after it as its id, from which a
-//! client goes on without a loss, also after a role or this process was started again.
+//! The events of all roles as Server-Sent Events. Each event's id is the position after it, so a client can resume
+//! without loss, even after a role or this process has restarted.
 
 use std::cell::Cell;
 use std::fmt;
@@ -65,13 +65,13 @@ pub(crate) struct Follower {
     position: Position,
     /// Whether it wants the stored events after its position.
     wants_stored: bool,
-    place: Place,
+    place: FollowerSlot,
 }
 
 /// One of [`MAX_FOLLOWERS`], which it counts.
-pub(crate) struct Place(Rc<Cell<usize>>);
+pub(crate) struct FollowerSlot(Rc<Cell<usize>>);
 
-impl Place {
+impl FollowerSlot {
     pub(crate) fn take(console: &Console, client: Client) -> Result<Self, Problem> {
         let [local, remote] = &console.followers;
         // Whoever may only read over TCP must not keep root from it.
@@ -84,7 +84,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for FollowerSlot {
     fn drop(&mut self) {
         self.0.set(self.0.get() - 1);
     }
@@ -105,7 +105,7 @@ impl Follower {
                     .hint("use the id of an event, or 0 for all stored events")
             })?,
         };
-        let place = Place::take(console, client)?;
+        let place = FollowerSlot::take(console, client)?;
         Ok(Self { filter, position, wants_stored: after.is_some(), place })
     }
 }

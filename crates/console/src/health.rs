@@ -1,17 +1,17 @@
-//! Whether this node can do its work, for load balancers and monitoring.
+//! The health of this node, for load balancers and monitoring.
 
 use status::daemon::{Health, RoleState, Status};
 use status::snapshot::{Item, Reach, Snapshot, State};
 
-use crate::request::Answer;
+use crate::request::Response;
 
 /// Status 200 without problems, else 503.
-pub(crate) fn answer(mut problems: Vec<String>, tells: bool) -> Answer {
+pub(crate) fn answer(mut problems: Vec<String>, tells: bool) -> Response {
     let healthy = problems.is_empty();
     if !tells {
         problems.clear();
     }
-    Answer::json(if healthy { 200 } else { 503 }, &Health { healthy, problems })
+    Response::json(if healthy { 200 } else { 503 }, &Health { healthy, problems })
 }
 
 /// Why this node cannot do its work.

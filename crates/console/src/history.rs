@@ -1,7 +1,7 @@
-//! What happened to this node and to the others, from their journals: also before a restart or a crash.
+//! The history of this node and the others, read from their journals, so it covers restarts and crashes.
 //!
-//! The console may read no file. It asks the supervisor for a connection to a process that reads the
-//! journals; other nodes' consoles are asked for what they have.
+//! The console cannot open files. The supervisor connects it to a process that reads the local journals, and other
+//! nodes' journals come from their APIs.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -15,7 +15,7 @@ use status::{Record, Timestamp};
 use tokio::sync::Mutex;
 
 use crate::daemon::{Link, unexpected};
-use crate::neighbours::{Neighbours, Way};
+use crate::neighbours::{Neighbours, QuerySettings};
 use crate::request::{Problem, Request};
 
 /// The page's history is read again after this time. What roles tell meanwhile it has from them.
@@ -79,7 +79,7 @@ pub(crate) fn wanted(request: &Request) -> Result<Wanted, Problem> {
 pub(crate) async fn timeline(
     link: &Link,
     neighbours: &Rc<Neighbours>,
-    way: &Way,
+    way: &QuerySettings,
     request: &Request,
 ) -> Result<Timeline, Problem> {
     let [since, until, name, details] =

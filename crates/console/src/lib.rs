@@ -1,19 +1,19 @@
-//! The console role: the daemon's API. JSON over HTTP/1.1, on a unix socket and, where
-//! `api_listen` says so, on TCP.
+//! The console role: the daemon's API. JSON over HTTP/1.1, on a unix socket and, if
+//! `api_listen` is set, on TCP.
 //!
 //! ```text
 //!  client ─► server ─► access ─► routes ─┬─► daemon ─► supervisor ─► a connection to a role
-//!            limits    who may           ├─► metrics
+//!            limits    rights            ├─► metrics
 //!                                        ├─► events, requests
 //!                                        ├─► history ─► journals, here and on other nodes
 //!                                        └─► overview ─► page
 //! ```
 //!
-//! It has no privileges: it runs as nobody, opens no files, and reaches the other roles only through
-//! connections that the supervisor hands to it. The supervisor holds the listening sockets and starts
-//! this process for the first client; it ends when nobody has asked for a while.
+//! The role is unprivileged: it runs as user nobody, opens no files, and reaches the other roles only through
+//! connections from the supervisor. The supervisor holds the listening sockets and starts this process for the first
+//! client. The process exits after an idle period.
 //!
-//! `docs/openapi.json` describes every path; a test compares it with real answers.
+//! `docs/openapi.json` describes every path; a test compares it with real responses.
 #![forbid(unsafe_code)]
 
 mod access;
@@ -26,7 +26,6 @@ mod neighbours;
 mod nodes;
 mod overview;
 mod page;
-mod places;
 pub mod problems;
 mod request;
 mod requests;
@@ -34,6 +33,7 @@ mod role;
 mod routes;
 mod server;
 mod settings;
+mod slots;
 
 pub use crate::page::html::plain;
 pub use crate::role::run;

@@ -1,4 +1,4 @@
-//! The state as OpenMetrics. `docs/api.md` names every metric; a test holds it complete.
+//! The state in OpenMetrics format. A test checks that the documentation lists every metric.
 
 use std::collections::HashMap;
 use std::fmt::{Display, Write as _};

@@ -1,8 +1,8 @@
-//! The other nodes of the group, whose consoles are asked what they are.
+//! Queries the APIs of the other nodes in the group.
 //!
-//! Their addresses come from `api_node` and from adverts, which anybody on the network can send. So the
-//! token is never sent: a request carries proof that its sender has it, and so does the answer. A proof can be
-//! used again for some minutes, so where `api_node` names the nodes, nobody else is asked.
+//! Their addresses come from `api_node` and from adverts, which any host on the network can forge. The token is
+//! therefore never sent: request and response each carry an HMAC that proves knowledge of it. A proof can be replayed
+//! for a few minutes, so if `api_node` lists the nodes, only those are queried.
 //!
 //! ```text
 //!  GET /v1/node, /v1/journal                  ──►
@@ -36,9 +36,9 @@ const FRESH: Duration = Duration::from_secs(1);
 /// Likewise, if it did not answer.
 const AWAY: Duration = Duration::from_secs(4);
 /// Time for an answer.
-const ANSWER: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a client waits for it. Then it gets what was known before.
-const PATIENCE: Duration = Duration::from_millis(300);
+const CLIENT_WAIT: Duration = Duration::from_millis(300);
 /// Unless that is older than this: the console may live for weeks in which nobody asks for the nodes.
 const OLD: Duration = Duration::from_secs(10);
 /// The longest answer: 500 virtual routers with their past.
@@ -88,7 +88,7 @@ struct Known {
 
 /// How the others are asked.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Way {
+pub(crate) struct QuerySettings {
     /// The port of their consoles; `None`: they are not asked.
     pub(crate) port: Option<u16>,
     /// The token that all nodes have.
@@ -97,7 +97,7 @@ pub(crate) struct Way {
     pub(crate) nodes: Vec<IpAddr>,
 }
 
-impl Way {
+impl QuerySettings {
     /// Whether a node at this address gets a request, and with it a proof.
     fn leads_to(&self, ip: IpAddr) -> bool {
         self.nodes.is_empty() || self.nodes.contains(&ip)
@@ -106,7 +106,7 @@ impl Way {
 
 impl Neighbours {
     /// The other nodes. One that cannot be asked is what its adverts say.
-    pub(crate) async fn nodes(self: &Rc<Self>, status: &Status, way: &Way) -> Vec<Node> {
+    pub(crate) async fn nodes(self: &Rc<Self>, status: &Status, way: &QuerySettings) -> Vec<Node> {
         let heard = heard(status);
         let mut addresses: Vec<_> = heard.keys().copied().collect();
         addresses.extend(way.nodes.iter().map(|ip| SocketAddr::new(*ip, 0)));
@@ -147,7 +147,7 @@ impl Neighbours {
     pub(crate) async fn journals(
         self: &Rc<Self>,
         status: &Status,
-        way: &Way,
+        way: &QuerySettings,
         wanted: &Wanted,
     ) -> Vec<(IpAddr, Excerpt)> {
         let mut target = format!("/v1/journal?most={}", wanted.most.unwrap_or(SHARE));
@@ -165,7 +165,8 @@ impl Neighbours {
         let asking = asked.map(|address| {
             let (target, token) = (target.clone(), way.token.clone());
             tokio::task::spawn_local(async move {
-                let answer = timeout(ANSWER, ask(address, &target, LONGEST_PAST, &token)).await;
+                let answer =
+                    timeout(RESPONSE_TIMEOUT, ask(address, &target, LONGEST_PAST, &token)).await;
                 answer.map(|answer| answer.map(|excerpt: Excerpt| (address.ip(), excerpt)))
             })
         });
@@ -183,15 +184,19 @@ impl Neighbours {
     }
 
     /// Asks those that are due, and waits a moment.
-    async fn ask(self: &Rc<Self>, addresses: impl Iterator<Item = SocketAddr>, way: &Way) {
-        let (mut pending, mut patience) = (Vec::new(), PATIENCE);
+    async fn ask(
+        self: &Rc<Self>,
+        addresses: impl Iterator<Item = SocketAddr>,
+        way: &QuerySettings,
+    ) {
+        let (mut pending, mut patience) = (Vec::new(), CLIENT_WAIT);
         for address in addresses.take(MOST) {
             let mut known = self.0.borrow_mut();
             let known = known.entry(address).or_default();
             let pause = if known.error.is_some() { AWAY } else { FRESH };
             if let Some(answer) = &known.awaited {
                 pending.push(answer.clone());
-                patience = ANSWER + PATIENCE;
+                patience = RESPONSE_TIMEOUT + CLIENT_WAIT;
             }
             if known.is_pending || known.asked.is_some_and(|asked| asked.elapsed() < pause) {
                 continue;
@@ -199,14 +204,15 @@ impl Neighbours {
             let (asking, answer) = watch::channel(());
             if known.error.is_none() && known.asked.is_none_or(|asked| asked.elapsed() > OLD) {
                 known.awaited = Some(answer.clone());
-                patience = ANSWER + PATIENCE;
+                patience = RESPONSE_TIMEOUT + CLIENT_WAIT;
             }
             known.asked = Some(Instant::now());
             known.is_pending = true;
             let (this, token) = (Rc::clone(self), way.token.clone());
             pending.push(answer);
             tokio::task::spawn_local(async move {
-                let answer = timeout(ANSWER, ask(address, "/v1/node", LONGEST, &token)).await;
+                let answer =
+                    timeout(RESPONSE_TIMEOUT, ask(address, "/v1/node", LONGEST, &token)).await;
                 let mut known = this.0.borrow_mut();
                 let known = known.entry(address).or_default();
                 (known.is_pending, known.awaited) = (false, None);
@@ -214,7 +220,8 @@ impl Neighbours {
                     Ok(Ok(node)) => (known.node, known.error) = (Some(node), None),
                     Ok(Err(error)) => known.error = Some(error.to_string()),
                     Err(_) => {
-                        known.error = Some(format!("no response within {} s", ANSWER.as_secs()));
+                        known.error =
+                            Some(format!("no response within {} s", RESPONSE_TIMEOUT.as_secs()));
                     }
                 }
                 drop(asking);
@@ -362,8 +369,10 @@ mod tests {
         let asked = |nodes: Vec<IpAddr>| {
             let runtime =
                 tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-            let (neighbours, way) =
-                (Rc::<Neighbours>::default(), Way { port: Some(1), nodes, ..Way::default() });
+            let (neighbours, way) = (
+                Rc::<Neighbours>::default(),
+                QuerySettings { port: Some(1), nodes, ..QuerySettings::default() },
+            );
             tokio::task::LocalSet::new().block_on(&runtime, neighbours.nodes(&status, &way));
             neighbours.0.take().into_keys().map(|it| it.ip().to_string()).collect::<Vec<_>>()
         };
@@ -390,7 +399,7 @@ mod tests {
             ..Snapshot::default()
         };
         let status = Status { failover: Some(snapshot), ..Status::default() };
-        let way = Way { nodes: vec![address], ..Way::default() };
+        let way = QuerySettings { nodes: vec![address], ..QuerySettings::default() };
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let nodes = runtime.block_on(Rc::<Neighbours>::default().nodes(&status, &way));
         assert_eq!(nodes.iter().map(|it| it.routers.len()).collect::<Vec<_>>(), [1]);
@@ -406,7 +415,11 @@ mod tests {
             ..Known::default()
         };
         let neighbours = Rc::new(Neighbours(RefCell::new([(address, known)].into())));
-        let way = Way { port: Some(address.port()), nodes: vec![address.ip()], ..Way::default() };
+        let way = QuerySettings {
+            port: Some(address.port()),
+            nodes: vec![address.ip()],
+            ..QuerySettings::default()
+        };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let status = Status::default();
         let viewers = async {

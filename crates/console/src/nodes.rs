@@ -1,4 +1,4 @@
-//! This node in short, as other nodes and the page see it, and what only all nodes together show.
+//! The summary of this node for other nodes and the status page, and problems that span several nodes.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Puts together what the page shows: this node, the others, traffic, and the files beside it.
+//! Collects the data for the status page (this node, the other nodes, traffic) and serves its static files.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -10,8 +10,8 @@ use status::overview::{Kind, Node, Nodes};
 
 use crate::neighbours::{Neighbours, is_proven, proof};
 use crate::page::html::put;
-use crate::page::{Asked, Sample, View};
-use crate::request::{Answer, Problem, Request};
+use crate::page::{PageParams, Sample, View};
+use crate::request::{Problem, Request, Response};
 use crate::role::Console;
 use crate::{nodes, problems};
 
@@ -52,9 +52,9 @@ fn now() -> Timestamp {
 }
 
 /// This node for another one.
-pub(crate) async fn node(console: &Console, request: &Request) -> Result<Answer, Problem> {
+pub(crate) async fn node(console: &Console, request: &Request) -> Result<Response, Problem> {
     let seen = console.link.status().await?;
-    Ok(proven(console, request, Answer::json(200, &here(console, &seen.status).await)))
+    Ok(proven(console, request, Response::json(200, &here(console, &seen.status).await)))
 }
 
 /// This node, with the problems that its status does not show.
@@ -81,7 +81,7 @@ async fn here(console: &Console, status: &Status) -> Node {
 }
 
 /// An answer with proof that it comes from a node that has the token, if another node asks for it.
-pub(crate) fn proven(console: &Console, request: &Request, mut answer: Answer) -> Answer {
+pub(crate) fn proven(console: &Console, request: &Request, mut answer: Response) -> Response {
     let given = request.head.get(b"authorization").and_then(|it| std::str::from_utf8(it).ok());
     let given = given.and_then(|given| given.strip_prefix("Standfast ")).unwrap_or_default();
     let tokens = console.tokens.borrow();
@@ -108,7 +108,7 @@ pub(crate) async fn page(
     console: &Console,
     request: &Request,
     may_change: bool,
-) -> Result<Answer, Problem> {
+) -> Result<Response, Problem> {
     let [search, all, span] = request.parameters(["q", "all", "span"])?;
     let seen = console.link.status().await?;
     let nodes = nodes(console, &seen.status).await;
@@ -121,7 +121,7 @@ pub(crate) async fn page(
         nodes: &nodes,
         past: &past,
         samples: samples.make_contiguous(),
-        asked: Asked {
+        asked: PageParams {
             search: search.unwrap_or_default().trim().to_owned(),
             all: all.is_some(),
             span: span.and_then(|span| span.parse().ok()),
@@ -133,8 +133,8 @@ pub(crate) async fn page(
     Ok(html(200, view.document()))
 }
 
-fn html(status: u16, text: String) -> Answer {
-    let mut answer = Answer::new(status, HTML, Rc::new(text.into_bytes()));
+fn html(status: u16, text: String) -> Response {
+    let mut answer = Response::new(status, HTML, Rc::new(text.into_bytes()));
     answer.fields.extend([
         ("content-security-policy", POLICY.to_owned()),
         ("x-content-type-options", "nosniff".to_owned()),
@@ -144,7 +144,7 @@ fn html(status: u16, text: String) -> Answer {
 }
 
 /// Why there is no page. A browser asks for the token then, as a password.
-pub(crate) fn refusal(request: &Request, problem: Problem) -> Answer {
+pub(crate) fn refusal(request: &Request, problem: Problem) -> Response {
     let mut text = String::new();
     put!(
         text,
@@ -170,14 +170,14 @@ pub(crate) fn refusal(request: &Request, problem: Problem) -> Answer {
 }
 
 /// A file of the page.
-pub(crate) fn file(name: &str) -> Result<Answer, Problem> {
+pub(crate) fn file(name: &str) -> Result<Response, Problem> {
     let (kind, text) = match name {
         "page.css" => ("text/css; charset=utf-8", include_str!("../page/page.css")),
         "page.js" => ("text/javascript; charset=utf-8", include_str!("../page/page.js")),
         "icon.svg" => ("image/svg+xml", include_str!("../page/icon.svg")),
         _ => return Err(Problem::new(404, format!("the page has no file {name}"))),
     };
-    let mut answer = Answer::new(200, kind, Rc::new(text.as_bytes().to_vec()));
+    let mut answer = Response::new(200, kind, Rc::new(text.as_bytes().to_vec()));
     answer.fields.push(("x-content-type-options", "nosniff".to_owned()));
     Ok(answer)
 }

@@ -1,6 +1,6 @@
-//! Everything that is wrong on a node, with the reason and what to do, worst first.
+//! All problems of a node, with causes and remedies, worst first.
 
-use status::balancing::{Balancing, Health, Order, RealServer, VirtualServer};
+use status::balancing::{Balancing, Health, Override, RealServer, VirtualServer};
 use status::daemon::{RoleState, Status};
 use status::journal::{self, DIED, Entry, STOPPED, STOPPING};
 use status::overview::{Kind, Problem, Weight};
@@ -295,11 +295,11 @@ fn virtual_server(of: &VirtualServer, found: &mut Vec<Problem>) {
     let ordered = of
         .real_servers
         .iter()
-        .filter(|server| matches!(server.order, Some(Order::Drain { .. } | Order::Disable)));
+        .filter(|server| matches!(server.order, Some(Override::Drain { .. } | Override::Disable)));
     for server in ordered {
         let what = match server.order {
-            Some(Order::Drain { finished: true, .. }) => "is drained",
-            Some(Order::Drain { .. }) => "is draining",
+            Some(Override::Drain { finished: true, .. }) => "is drained",
+            Some(Override::Drain { .. }) => "is draining",
             _ => "is disabled",
         };
         found.push(Problem {
@@ -669,7 +669,7 @@ mod tests {
             order,
             ..RealServer::default()
         };
-        let drained = Some(Order::Drain { deadline_in: None, finished: true });
+        let drained = Some(Override::Drain { deadline_in: None, finished: true });
         let web = VirtualServer {
             name: "web".into(),
             state: Health::Up,

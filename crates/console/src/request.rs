@@ -1,4 +1,4 @@
-//! A request as the routes see it, and what they answer.
+//! The request and response types of the routes.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -102,7 +102,7 @@ fn decoded(text: &[u8], is_query: bool) -> Cow<'_, str> {
 
 /// An answer with its whole body.
 #[derive(Clone, Debug)]
-pub(crate) struct Answer {
+pub(crate) struct Response {
     pub(crate) status: u16,
     /// The media type.
     pub(crate) kind: &'static str,
@@ -112,7 +112,7 @@ pub(crate) struct Answer {
     pub(crate) body: Rc<Vec<u8>>,
 }
 
-impl Answer {
+impl Response {
     pub(crate) fn new(status: u16, kind: &'static str, body: Rc<Vec<u8>>) -> Self {
         Self { status, kind, fields: Vec::new(), body }
     }
@@ -151,7 +151,7 @@ impl Problem {
     }
 }
 
-impl From<Problem> for Answer {
+impl From<Problem> for Response {
     fn from(problem: Problem) -> Self {
         let mut answer = Self::json(problem.status, &problem);
         if problem.status == 401 {

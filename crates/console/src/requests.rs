@@ -1,4 +1,4 @@
-//! Requests of all proxies of this machine as they pass, as Server-Sent Events: what `standfast tail` shows.
+//! Streams the requests of this machine's proxies as Server-Sent Events, for `standfast tail`.
 
 use std::cell::RefCell;
 use std::io;
@@ -13,7 +13,7 @@ use tokio::sync::mpsc::{Sender, channel};
 use tokio::time::sleep;
 
 use crate::access::Client;
-use crate::events::{self, Place};
+use crate::events::{self, FollowerSlot};
 use crate::request::{Problem, Request};
 use crate::role::Console;
 use crate::server::Connection;
@@ -21,9 +21,9 @@ use crate::server::Connection;
 /// Batches between proxies and a client. One that is slower misses requests, which its proxy counts.
 const QUEUE: usize = 4;
 /// How often proxies are looked for that began meanwhile, such as the next one after a restart.
-const LOOK: Duration = Duration::from_secs(1);
+const RESCAN_INTERVAL: Duration = Duration::from_secs(1);
 /// A client that takes nothing may have stopped its terminal to read.
-const PATIENCE: Duration = Duration::from_secs(600);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// What the parameters of a request choose.
 pub(crate) fn choice(request: &Request) -> Result<Choice, Problem> {
@@ -64,12 +64,12 @@ pub(crate) fn choice(request: &Request) -> Result<Choice, Problem> {
 pub(crate) struct Tail {
     choice: Choice,
     /// The proxies that have begun to tell.
-    open: Vec<Telling>,
-    place: Place,
+    open: Vec<RequestStream>,
+    place: FollowerSlot,
 }
 
 /// A proxy that tells requests: its process, and the connection to it.
-type Telling = (u32, ProxyConnection);
+type RequestStream = (u32, ProxyConnection);
 
 impl Tail {
     pub(crate) async fn new(
@@ -77,7 +77,7 @@ impl Tail {
         client: Client,
         choice: Choice,
     ) -> Result<Self, Problem> {
-        let place = Place::take(console, client)?;
+        let place = FollowerSlot::take(console, client)?;
         let open = connect(console, &choice, &[]).await?;
         if open.is_empty() {
             return Err(Problem::new(404, "no proxy managed by Standfast is running here"));
@@ -91,7 +91,7 @@ async fn connect(
     console: &Console,
     choice: &Choice,
     known: &[u32],
-) -> Result<Vec<Telling>, Problem> {
+) -> Result<Vec<RequestStream>, Problem> {
     let (mut found, mut refused) = (Vec::new(), None);
     let request = ProxyRequest::Requests { choice: choice.clone() };
     for (reply, connection) in console.link.ask_proxies(&request).await {
@@ -126,11 +126,16 @@ pub(crate) async fn stream<S: AsyncRead + AsyncWrite + Unpin>(
     events::begin(client).await?;
     let text =
         |batch: Batch| format!("data: {}\n\n", serde_json::to_string(&batch).unwrap_or_default());
-    events::relay(client, batches, PATIENCE, text).await
+    events::relay(client, batches, WRITE_TIMEOUT, text).await
 }
 
 /// Passes on what all proxies tell, also those that begin later, until the client has gone.
-async fn follow(console: Rc<Console>, choice: Choice, mut open: Vec<Telling>, to: Sender<Batch>) {
+async fn follow(
+    console: Rc<Console>,
+    choice: Choice,
+    mut open: Vec<RequestStream>,
+    to: Sender<Batch>,
+) {
     let known = Rc::new(RefCell::new(Vec::new()));
     loop {
         for (pid, connection) in open.drain(..) {
@@ -142,7 +147,7 @@ async fn follow(console: Rc<Console>, choice: Choice, mut open: Vec<Telling>, to
             });
         }
         tokio::select! {
-            () = sleep(LOOK) => {}
+            () = sleep(RESCAN_INTERVAL) => {}
             () = to.closed() => return,
         }
         let told = known.borrow().clone();

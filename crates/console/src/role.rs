@@ -1,4 +1,4 @@
-//! The role: its loop, its sockets, its end.
+//! The role's main loop, listening sockets and shutdown.
 
 use std::cell::{Cell, RefCell};
 use std::fs::File;
@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use role::{Frame, Inherited, Order};
+use role::{Frame, Inherited, RoleCommand};
 use status::control::{Address, FromRole};
 use sys::memfd::Mapped;
 use sys::readiness::Readiness;
@@ -21,9 +21,9 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::daemon::Link;
 use crate::history::Recent;
-use crate::neighbours::Way;
+use crate::neighbours::QuerySettings;
 use crate::overview::Overview;
-use crate::server::{self, Served};
+use crate::server::{self, Connections};
 use crate::settings::{Settings, Token};
 
 /// It ends when nobody has been connected for so long.
@@ -36,7 +36,7 @@ pub(crate) struct Console {
     /// Wakes those who follow something when a reload has brought its tokens.
     pub(crate) new_tokens: Notify,
     /// How other nodes are asked.
-    pub(crate) way: RefCell<Way>,
+    pub(crate) way: RefCell<QuerySettings>,
     /// What the page shows beside the state.
     pub(crate) overview: Overview,
     /// What the journals say.
@@ -44,7 +44,7 @@ pub(crate) struct Console {
     /// The daemon's user, who may change things as root may.
     pub(crate) owner: u32,
     /// Numbers of connections.
-    pub(crate) served: Served,
+    pub(crate) served: Connections,
     /// Numbers of clients that follow events: on the unix socket, and over TCP.
     pub(crate) followers: [Rc<Cell<usize>>; 2],
 }
@@ -72,7 +72,7 @@ pub fn run(inherited: Inherited) -> io::Result<()> {
         overview: Overview::default(),
         recent: Recent::default(),
         owner,
-        served: Served::default(),
+        served: Connections::default(),
         followers: Default::default(),
     });
     let mut builder = tokio::runtime::Builder::new_current_thread();
@@ -103,10 +103,10 @@ async fn serve(mut frame: Frame, console: &Rc<Console>) -> io::Result<()> {
                 idle_at = Instant::now() + IDLE;
             }
         }
-        while let Some(order) = frame.next_order() {
+        while let Some(order) = frame.next_command() {
             match order {
-                Order::Stop | Order::Orphaned => return Ok(()),
-                Order::Reload { generation, configuration } => {
+                RoleCommand::Stop | RoleCommand::Orphaned => return Ok(()),
+                RoleCommand::Reload { generation, configuration } => {
                     let outcome = settings(&configuration).map(|settings| {
                         *console.way.borrow_mut() = settings.way();
                         *console.tokens.borrow_mut() = settings.tokens;
@@ -116,11 +116,11 @@ async fn serve(mut frame: Frame, console: &Rc<Console>) -> io::Result<()> {
                     });
                     frame.reloaded(generation, outcome.map_err(|error| error.to_string()));
                 }
-                Order::ReloadRefused
-                | Order::EndChecks
-                | Order::Replaced
-                | Order::Dump(_)
-                | Order::Session { .. } => {}
+                RoleCommand::ReloadRefused
+                | RoleCommand::EndChecks
+                | RoleCommand::Replaced
+                | RoleCommand::Dump(_)
+                | RoleCommand::Session { .. } => {}
             }
         }
         for (id, with) in frame.answers.drain(..) {

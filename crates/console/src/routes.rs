@@ -1,12 +1,12 @@
-//! Every path of the API, who may use it, and what it does.
+//! The API's paths, with their required access level and handlers.
 
 use std::borrow::Cow;
 use std::rc::Rc;
 
 use serde::{Deserialize, Serialize};
-use status::api::{Reply, Request as Common, RouterRequest, ServerOrder, ServerRequest};
+use status::api::{Reply, Request as Common, RouterRequest, ServerCommand, ServerRequest};
 use status::balancing::ALL;
-use status::control::Question;
+use status::control::SupervisorRequest;
 use status::daemon::{Configuration, Daemon, Done, Event, Found, History, Upgrade, Verdict};
 use status::proxy::{Named, ProxyReply, ProxyRequest};
 use status::snapshot::Instance;
@@ -14,7 +14,7 @@ use status::snapshot::Instance;
 use crate::access::{self, Client, Right};
 use crate::daemon::{BALANCER, FAILOVER, ROLES, unexpected};
 use crate::events::{Filter, Follower};
-use crate::request::{Answer, JSON, Problem, Request};
+use crate::request::{JSON, Problem, Request, Response};
 use crate::requests::Tail;
 use crate::role::Console;
 use crate::{health, history, metrics, overview, requests};
@@ -39,7 +39,7 @@ enum Endpoint {
     Reload,
     Upgrade,
     Servers,
-    ServerOrder(&'static str),
+    ServerCommand(&'static str),
     RetryIpvs,
     Log,
     SetLog,
@@ -72,10 +72,10 @@ const ROUTES: &[Route] = &[
     Route("POST", "/v1/reload", Right::Change, Endpoint::Reload),
     Route("POST", "/v1/upgrade", Right::Change, Endpoint::Upgrade),
     Route("GET", "/v1/servers", Right::Read, Endpoint::Servers),
-    Route("POST", "/v1/servers/drain", Right::Change, Endpoint::ServerOrder("drain")),
-    Route("POST", "/v1/servers/disable", Right::Change, Endpoint::ServerOrder("disable")),
-    Route("POST", "/v1/servers/enable", Right::Change, Endpoint::ServerOrder("enable")),
-    Route("POST", "/v1/servers/weight", Right::Change, Endpoint::ServerOrder("weight")),
+    Route("POST", "/v1/servers/drain", Right::Change, Endpoint::ServerCommand("drain")),
+    Route("POST", "/v1/servers/disable", Right::Change, Endpoint::ServerCommand("disable")),
+    Route("POST", "/v1/servers/enable", Right::Change, Endpoint::ServerCommand("enable")),
+    Route("POST", "/v1/servers/weight", Right::Change, Endpoint::ServerCommand("weight")),
     Route("POST", "/v1/ipvs/retry", Right::Change, Endpoint::RetryIpvs),
     Route("GET", "/v1/log", Right::Read, Endpoint::Log),
     Route("PUT", "/v1/log", Right::Change, Endpoint::SetLog),
@@ -109,7 +109,7 @@ impl Route {
 /// What follows a request.
 pub(crate) enum Reaction {
     /// An answer with its whole body.
-    Answer(Answer),
+    Response(Response),
     /// Events, until the client has enough.
     Follow(Follower),
     /// Requests of proxies, likewise.
@@ -120,7 +120,11 @@ pub(crate) enum Reaction {
 pub(crate) async fn react(console: &Rc<Console>, client: Client, request: &Request) -> Reaction {
     carry_out(console, client, request).await.unwrap_or_else(|problem| {
         let is_page = request.head.path() == b"/";
-        Reaction::Answer(if is_page { overview::refusal(request, problem) } else { problem.into() })
+        Reaction::Response(if is_page {
+            overview::refusal(request, problem)
+        } else {
+            problem.into()
+        })
     })
 }
 
@@ -172,19 +176,19 @@ async fn carry_out(
         }
         Endpoint::PrivateStatus => {
             let [] = request.parameters([])?;
-            Answer::json(200, &link.private_status().await?)
+            Response::json(200, &link.private_status().await?)
         }
         Endpoint::Instances => {
             let [] = request.parameters([])?;
             let seen = link.status().await?;
             let instances = seen.status.failover.as_ref().map_or(&[][..], |all| &all.instances);
-            Answer::json(200, &Instances { instances })
+            Response::json(200, &Instances { instances })
         }
         Endpoint::Instance => {
             let [] = request.parameters([])?;
             let seen = link.status().await?;
             match seen.status.find(name) {
-                Ok(Found::Instance(found)) => Answer::json(200, found),
+                Ok(Found::Instance(found)) => Response::json(200, found),
                 Ok(_) => return Err(Problem::new(404, format!("{name} is not a vrrp_instance"))),
                 Err(reason) => return Err(Problem::new(404, reason)),
             }
@@ -213,16 +217,16 @@ async fn carry_out(
             })?;
             let seen = link.status().await?;
             match seen.status.find(&name) {
-                Ok(found) => Answer::json(200, &found),
+                Ok(found) => Response::json(200, &found),
                 Err(reason) => {
                     let named = Named::among(&seen.status.proxies, &name);
-                    Answer::json(200, &named.ok_or_else(|| Problem::new(404, reason))?)
+                    Response::json(200, &named.ok_or_else(|| Problem::new(404, reason))?)
                 }
             }
         }
         Endpoint::History => {
             let [name] = request.parameters(["name"])?;
-            Answer::json(200, &stored_of(console, name.as_deref()).await?)
+            Response::json(200, &stored_of(console, name.as_deref()).await?)
         }
         Endpoint::Events => {
             let [name, after] = request.parameters(["name", "after"])?;
@@ -244,37 +248,39 @@ async fn carry_out(
         }
         Endpoint::Timeline => {
             let (neighbours, way) = (&console.overview.neighbours, console.way.borrow().clone());
-            Answer::json(200, &history::timeline(link, neighbours, &way, request).await?)
+            Response::json(200, &history::timeline(link, neighbours, &way, request).await?)
         }
         Endpoint::Journal => {
             let excerpt = history::excerpt(link, history::wanted(request)?).await?;
-            overview::proven(console, request, Answer::json(200, &excerpt))
+            overview::proven(console, request, Response::json(200, &excerpt))
         }
         Endpoint::Configuration => {
             let [] = request.parameters([])?;
-            let mut configuration: Configuration = link.supervisor(Question::Configuration).await?;
+            let mut configuration: Configuration =
+                link.supervisor(SupervisorRequest::Configuration).await?;
             let answers = link.ask_proxies(&ProxyRequest::Configuration).await.into_iter();
             configuration.proxies.extend(answers.filter_map(|(reply, _)| match reply {
                 Some(ProxyReply::Configuration(it)) => Some(it),
                 _ => None,
             }));
-            Answer::json(200, &configuration)
+            Response::json(200, &configuration)
         }
         Endpoint::Reload => {
             let [] = request.parameters([])?;
             let Reload { dry_run } = request.json()?;
             let by = request.by.clone();
-            let mut verdict: Verdict = link.supervisor(Question::Reload { dry_run, by }).await?;
+            let mut verdict: Verdict =
+                link.supervisor(SupervisorRequest::Reload { dry_run, by }).await?;
             if access::right(client, &request.head, &console.tokens.borrow())? < Right::Root {
                 verdict.withhold();
             }
-            Answer::json(if verdict.refused.is_some() { 422 } else { 200 }, &verdict)
+            Response::json(if verdict.refused.is_some() { 422 } else { 200 }, &verdict)
         }
         Endpoint::Upgrade => {
             let [] = request.parameters([])?;
             let Empty {} = request.json()?;
-            let upgrade: Upgrade = link.supervisor(Question::Upgrade).await?;
-            Answer::json(if upgrade.refused.is_some() { 422 } else { 200 }, &upgrade)
+            let upgrade: Upgrade = link.supervisor(SupervisorRequest::Upgrade).await?;
+            Response::json(if upgrade.refused.is_some() { 422 } else { 200 }, &upgrade)
         }
         Endpoint::Servers => {
             let [virtual_server] = request.parameters(["virtual_server"])?;
@@ -283,18 +289,18 @@ async fn carry_out(
                 find_servers(console, name, ALL).await?;
             }
             match link.role(BALANCER, &ServerRequest::Servers { virtual_server }).await? {
-                Reply::Balancing(balancing) => Answer::json(200, &balancing),
+                Reply::Balancing(balancing) => Response::json(200, &balancing),
                 other => return Err(unexpected(&other)),
             }
         }
-        Endpoint::ServerOrder(action) => {
+        Endpoint::ServerCommand(action) => {
             let [] = request.parameters([])?;
             let Which { virtual_server, real_server, weight, deadline_ms } = request.json()?;
             let order = match action {
-                "drain" => ServerOrder::Drain { deadline_ms },
-                "disable" => ServerOrder::Disable,
-                "enable" => ServerOrder::Enable,
-                _ => ServerOrder::Weight { weight },
+                "drain" => ServerCommand::Drain { deadline_ms },
+                "disable" => ServerCommand::Disable,
+                "enable" => ServerCommand::Enable,
+                _ => ServerCommand::Weight { weight },
             };
             if weight.is_some() && action != "weight" || deadline_ms.is_some() && action != "drain"
             {
@@ -317,8 +323,8 @@ async fn carry_out(
         }
         Endpoint::Log => {
             let [] = request.parameters([])?;
-            let daemon: Daemon = link.supervisor(Question::Daemon).await?;
-            Answer::json(200, &Log { detail: daemon.log_detail })
+            let daemon: Daemon = link.supervisor(SupervisorRequest::Daemon).await?;
+            Response::json(200, &Log { detail: daemon.log_detail })
         }
         Endpoint::SetLog => {
             let [] = request.parameters([])?;
@@ -326,17 +332,17 @@ async fn carry_out(
             if detail > 2 {
                 return Err(Problem::new(400, "`detail` must be 0, 1 or 2"));
             }
-            let daemon: Daemon = link.supervisor(Question::Detail { detail }).await?;
-            Answer::json(200, &Log { detail: daemon.log_detail })
+            let daemon: Daemon = link.supervisor(SupervisorRequest::Detail { detail }).await?;
+            Response::json(200, &Log { detail: daemon.log_detail })
         }
         Endpoint::Metrics => {
             let [] = request.parameters([])?;
             let text = metrics::text(&link.status().await?.status);
-            Answer::new(200, metrics::KIND, Rc::new(text.into_bytes()))
+            Response::new(200, metrics::KIND, Rc::new(text.into_bytes()))
         }
         Endpoint::Description => {
             let [] = request.parameters([])?;
-            Answer::new(200, JSON, Rc::new(DESCRIPTION.as_bytes().to_vec()))
+            Response::new(200, JSON, Rc::new(DESCRIPTION.as_bytes().to_vec()))
         }
         Endpoint::Node => {
             let [] = request.parameters([])?;
@@ -345,7 +351,7 @@ async fn carry_out(
         Endpoint::Nodes => {
             let [] = request.parameters([])?;
             let seen = link.status().await?;
-            Answer::json(200, &overview::nodes(console, &seen.status).await)
+            Response::json(200, &overview::nodes(console, &seen.status).await)
         }
         Endpoint::Page => {
             let tokens = console.tokens.borrow().clone();
@@ -357,7 +363,7 @@ async fn carry_out(
             overview::file(name)?
         }
     };
-    Ok(Reaction::Answer(answer))
+    Ok(Reaction::Response(answer))
 }
 
 /// No settings.
@@ -395,8 +401,8 @@ struct Which {
     deadline_ms: Option<u64>,
 }
 
-fn done(message: String) -> Answer {
-    Answer::json(200, &Done { message })
+fn done(message: String) -> Response {
+    Response::json(200, &Done { message })
 }
 
 /// Refuses names that mean no server.

@@ -1,5 +1,5 @@
-//! Connections: requests are read and answered within limits of number, size and time, so that a
-//! client that stalls, floods or disconnects occupies nothing but its own place.
+//! The HTTP server. Limits on connections, request size and time ensure that a client that stalls, floods or
+//! disconnects occupies only its own slot.
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::io;
@@ -16,10 +16,10 @@ use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
 use crate::access::{self, Client, Right};
-use crate::places::Places;
-use crate::request::{Answer, Problem, Request};
+use crate::request::{Problem, Request, Response};
 use crate::role::Console;
 use crate::routes::{self, Reaction};
+use crate::slots::Slots;
 use crate::{events, requests};
 
 /// Time for a request to arrive, from its first byte.
@@ -37,28 +37,28 @@ const MAX_BODY: usize = 16 << 10;
 
 /// The present connections.
 #[derive(Debug)]
-pub(crate) struct Served {
-    local: RefCell<Places<AbortHandle>>,
-    remote: RefCell<Places<AbortHandle>>,
+pub(crate) struct Connections {
+    local: RefCell<Slots<AbortHandle>>,
+    remote: RefCell<Slots<AbortHandle>>,
     /// When the last one ended.
     last: Cell<Instant>,
 }
 
-impl Default for Served {
+impl Default for Connections {
     fn default() -> Self {
         let (local, remote) = (RefCell::default(), RefCell::default());
         Self { local, remote, last: Cell::new(Instant::now()) }
     }
 }
 
-impl Served {
+impl Connections {
     /// Whether nobody has been connected for so long.
     pub(crate) fn none_since(&self, time: Duration) -> bool {
         let is_empty = self.local.borrow().is_empty() && self.remote.borrow().is_empty();
         is_empty && self.last.get().elapsed() >= time
     }
 
-    fn of(&self, client: Client) -> RefMut<'_, Places<AbortHandle>> {
+    fn of(&self, client: Client) -> RefMut<'_, Slots<AbortHandle>> {
         match client {
             Client::Local { .. } => self.local.borrow_mut(),
             Client::Remote { .. } => self.remote.borrow_mut(),
@@ -67,13 +67,13 @@ impl Served {
 }
 
 /// A client's place, until this is dropped.
-struct Seat {
+struct SlotGuard {
     console: Rc<Console>,
     client: Client,
     number: u64,
 }
 
-impl Seat {
+impl SlotGuard {
     fn set_asks(&self, asks: bool) {
         self.console.served.of(self.client).set_asks(self.number, asks);
     }
@@ -103,7 +103,7 @@ impl Seat {
     }
 }
 
-impl Drop for Seat {
+impl Drop for SlotGuard {
     fn drop(&mut self) {
         self.console.served.of(self.client).leave(self.number);
         self.console.served.last.set(Instant::now());
@@ -170,7 +170,7 @@ where
     if let Some(other) = gives_way {
         other.abort();
     }
-    let seat = Seat { console: Rc::clone(console), client, number };
+    let seat = SlotGuard { console: Rc::clone(console), client, number };
     let task = tokio::task::spawn_local(async move {
         let _ = connection.serve(&seat).await;
     });
@@ -208,7 +208,7 @@ impl From<Malformed> for Missing {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
-    async fn serve(&mut self, seat: &Seat) -> io::Result<()>
+    async fn serve(&mut self, seat: &SlotGuard) -> io::Result<()>
     where
         S: AsFd,
     {
@@ -244,9 +244,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             let right = seat.right(&request.head);
             let reaction = routes::react(console, seat.client, &request).await;
             // One that takes no answer gives way too. Those who follow something have a limit of their own.
-            seat.set_asks(!matches!(reaction, Reaction::Answer(_)));
+            seat.set_asks(!matches!(reaction, Reaction::Response(_)));
             match reaction {
-                Reaction::Answer(answer) => {
+                Reaction::Response(answer) => {
                     let is_head = request.head.method() == b"HEAD";
                     self.write(&answer, keep_alive, is_head).await?;
                 }
@@ -324,7 +324,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         Ok(())
     }
 
-    async fn write(&mut self, answer: &Answer, keep_alive: bool, is_head: bool) -> io::Result<()> {
+    async fn write(
+        &mut self,
+        answer: &Response,
+        keep_alive: bool,
+        is_head: bool,
+    ) -> io::Result<()> {
         let mut head = Head::response(answer.status, reason(answer.status), Version::Http11);
         head.add(b"content-type", answer.kind.as_bytes());
         head.add(b"content-length", answer.body.len().to_string().as_bytes());

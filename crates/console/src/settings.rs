@@ -1,5 +1,4 @@
-//! What the role needs of the configuration: the tokens for clients that come over TCP, and how other
-//! nodes are asked.
+//! The role's part of the configuration: tokens for TCP clients, and how to query other nodes.
 
 use std::io::{self, Write};
 use std::net::{IpAddr, SocketAddr};
@@ -9,7 +8,7 @@ use keepalived_conf::model::{Model, Outside, Secret};
 use serde::{Deserialize, Serialize};
 
 use crate::access::Right;
-use crate::neighbours::Way;
+use crate::neighbours::QuerySettings;
 
 /// The role's part of the configuration.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -53,10 +52,10 @@ impl Settings {
     }
 
     /// How other nodes are asked: as this one could be, with a token that all have.
-    pub(crate) fn way(&self) -> Way {
+    pub(crate) fn way(&self) -> QuerySettings {
         let port = self.listen.iter().find(|address| !address.ip().is_loopback());
         let token = self.tokens.iter().find_map(|token| token.secret.as_ref());
-        Way {
+        QuerySettings {
             port: port.filter(|_| token.is_some()).map(SocketAddr::port),
             token: token.map(|secret| secret.bytes().to_vec()).unwrap_or_default(),
             nodes: self.nodes.clone(),

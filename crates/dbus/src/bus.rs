@@ -7,8 +7,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use link::Link;
-use status::api::{Ordered, Reply, RouterRequest};
-use status::control::Question;
+use status::api::{Attributed, Reply, RouterRequest};
+use status::control::SupervisorRequest;
 use status::daemon::Verdict;
 use tokio::time::{sleep, timeout};
 use zbus::connection::Builder;
@@ -180,7 +180,7 @@ async fn caller(bus: &Connection, call: &Header<'_>) -> String {
 }
 
 async fn give(link: &Link, order: &RouterRequest, by: &str) -> Result<(), String> {
-    match link.role(FAILOVER, &Ordered { order, by }).await {
+    match link.role(FAILOVER, &Attributed { order, by }).await {
         Ok(Some(Reply::Done(_))) => Ok(()),
         Ok(Some(Reply::Error(reason))) => Err(reason),
         Ok(Some(other)) => Err(format!("unexpected answer: {other:?}")),
@@ -190,7 +190,7 @@ async fn give(link: &Link, order: &RouterRequest, by: &str) -> Result<(), String
 }
 
 async fn reload(link: &Link, by: String) -> Result<(), String> {
-    let verdict = link.value::<Verdict>(Question::Reload { dry_run: false, by }).await;
+    let verdict = link.value::<Verdict>(SupervisorRequest::Reload { dry_run: false, by }).await;
     verdict.map_err(|error| error.to_string())?.refused.map_or(Ok(()), Err)
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use keepalived_conf::model::global::Dbus;
 use link::Link;
-use role::{Frame, Inherited, Order};
+use role::{Frame, Inherited, RoleCommand};
 use status::control::FromRole;
 use sys::memfd::Mapped;
 use sys::readiness::Readiness;
@@ -96,13 +96,13 @@ async fn serve(mut frame: Frame, service: &Rc<Service>) -> io::Result<()> {
             ready = orders.readable() => ready?,
             ready = signals.readable() => ready?,
         }
-        while let Some(order) = frame.next_order() {
+        while let Some(order) = frame.next_command() {
             match order {
-                Order::Stop | Order::Orphaned => {
+                RoleCommand::Stop | RoleCommand::Orphaned => {
                     let _ = timeout(FAREWELL, bus::end(service)).await;
                     return Ok(());
                 }
-                Order::Reload { generation, configuration } => {
+                RoleCommand::Reload { generation, configuration } => {
                     let outcome = configure(service, &frame, &configuration);
                     // The same one comes again when more is known of the machine.
                     if generation != frame.launch.generation {
@@ -112,11 +112,11 @@ async fn serve(mut frame: Frame, service: &Rc<Service>) -> io::Result<()> {
                     frame.runs(generation);
                     frame.reloaded(generation, outcome.map_err(|error| error.to_string()));
                 }
-                Order::ReloadRefused
-                | Order::EndChecks
-                | Order::Replaced
-                | Order::Dump(_)
-                | Order::Session { .. } => {}
+                RoleCommand::ReloadRefused
+                | RoleCommand::EndChecks
+                | RoleCommand::Replaced
+                | RoleCommand::Dump(_)
+                | RoleCommand::Session { .. } => {}
             }
         }
         for (id, with) in frame.answers.drain(..) {

@@ -1,13 +1,13 @@
-//! What the two files of a node need of each other, of the files of other nodes, and of the machine.
-//! Decisions only: files are read and machines are looked at by the program.
+//! Checks a node's two configuration files against each other, against those of other nodes, and against the host.
+//! This crate does no I/O: the caller reads the files and inspects the host.
 //!
 //! ```text
 //!  keepalived.conf (model) ─┐
-//!                           ├─► node ───► findings: an address that nobody serves, a script that watches nobody
+//!                           ├─► node ───► findings: a virtual IP without a listener, an untracked proxy
 //!  haproxy.cfg (model) ─────┤
-//!  those of other nodes ────┴─► nodes ──► findings: what is different and must not be
+//!  files of other nodes ────┴─► nodes ──► findings: differences that break a failover
 //!
-//!  a snapshot of facts ────────► machine ► complaints: what, why it matters, the command that mends it
+//!  host snapshot ─────────────► machine ► complaints: the problem, its effect, the command that fixes it
 //! ```
 #![forbid(unsafe_code)]
 
@@ -18,6 +18,6 @@ mod nodes;
 mod watched;
 
 pub use codes::{Both, Code, Finding, Group, Node as NodeCode};
-pub use node::{Failover, Files, Proxy, Surroundings, Told, check};
+pub use node::{Failover, Files, Proxy, Report, Surroundings, check};
 pub use nodes::compare;
 pub use watched::{Watched, watched};

@@ -1,5 +1,4 @@
-//! The two files of one node: do they speak of the same addresses, and does VRRP notice when the proxy
-//! dies?
+//! Cross-checks the two files of one node: they must use the same addresses, and VRRP must track the proxy.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -60,7 +59,7 @@ pub struct Surroundings<'a> {
 
 /// Findings, and the text of all files that they point into.
 #[derive(Clone, Debug, Default)]
-pub struct Told {
+pub struct Report {
     /// All files.
     pub sources: SourceMap,
     /// What does not fit together.
@@ -69,7 +68,7 @@ pub struct Told {
 
 /// Looks at the files of a node together. What is wrong with each by itself is not repeated.
 #[must_use]
-pub fn check(files: &Files<'_>, around: Surroundings<'_>) -> Told {
+pub fn check(files: &Files<'_>, around: Surroundings<'_>) -> Report {
     let mut sources = SourceMap::new();
     let subject = Subject {
         model: files.failover.model,
@@ -88,7 +87,7 @@ pub fn check(files: &Files<'_>, around: Surroundings<'_>) -> Told {
         subject.tracked_sections(&mut found);
         subject.sticking(&mut found);
     }
-    Told { sources, findings: found }
+    Report { sources, findings: found }
 }
 
 struct Subject<'a> {

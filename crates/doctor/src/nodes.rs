@@ -1,4 +1,4 @@
-//! haproxy.cfg of several nodes that back each other up: after a failover clients must find what they had.
+//! Compares haproxy.cfg across redundant nodes, so that clients get the same service after a failover.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -11,12 +11,12 @@ use haproxy_cfg::model::{Config, Proxy as Section};
 use keepalived_conf::model::Model;
 
 use crate::codes::{Finding, Group};
-use crate::node::{Proxy, Told, endpoints};
+use crate::node::{Proxy, Report, endpoints};
 
 /// Compares each node with the first. `failover` has what is known of their keepalived.conf: an address that
 /// is no virtual IP may well be there on one node only.
 #[must_use]
-pub fn compare(proxies: &[Proxy<'_>], failover: &[&Model]) -> Told {
+pub fn compare(proxies: &[Proxy<'_>], failover: &[&Model]) -> Report {
     let mut sources = SourceMap::new();
     let sides: Vec<Side<'_>> = proxies
         .iter()
@@ -36,7 +36,7 @@ pub fn compare(proxies: &[Proxy<'_>], failover: &[&Model]) -> Told {
             pair.limits(&mut found);
         }
     }
-    Told { sources, findings: found }
+    Report { sources, findings: found }
 }
 
 struct Side<'a> {

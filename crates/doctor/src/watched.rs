@@ -1,4 +1,4 @@
-//! What a health script looks at, as far as its command line tells.
+//! Infers from a health script's command line what it checks.
 
 use std::net::IpAddr;
 

@@ -1,9 +1,9 @@
-//! Two files that are each right, and do not fit together.
+//! Pairs of files that are valid on their own but inconsistent with each other.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use doctor::{Failover, Files, Proxy, Surroundings, Told};
+use doctor::{Failover, Files, Proxy, Report, Surroundings};
 use findings::source::SourceMap;
 use haproxy_cfg::model::Config;
 use keepalived_conf::model::Model;
@@ -56,13 +56,13 @@ fn proxy(text: &str) -> (SourceMap, Config) {
 }
 
 /// Names of the findings, with the characters that each points at.
-fn names(told: &Told) -> Vec<String> {
+fn names(told: &Report) -> Vec<String> {
     let place =
         |it: &doctor::Finding| told.sources.text(it.primary.as_ref().unwrap().span).to_owned();
     told.findings.iter().map(|it| format!("{}: {}", it.code.name(), place(it))).collect()
 }
 
-fn together(vrrp: &str, cfg: &str, around: Surroundings<'_>) -> Told {
+fn together(vrrp: &str, cfg: &str, around: Surroundings<'_>) -> Report {
     let ((a, model), (b, config)) = (failover(vrrp), proxy(cfg));
     let failover = Failover { sources: &a, model: &model };
     let proxy = Proxy { sources: &b, config: &config };

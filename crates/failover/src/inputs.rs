@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use netlink::MonitorEvent;
 use notify::event::{Outcome, ProxyFinding, Report, Run, TrackerDetail, TrackerReport};
-use role::{Asked, Order};
+use role::{ClientRequest, RoleCommand};
 use status::Severity;
 use status::api::{Reply, Request, RouterRequest};
 use status::attention::REMOVED;
@@ -49,26 +49,26 @@ impl Role {
     // ---- orders -----------------------------------------------------------------------------
 
     pub(crate) fn handle_orders(&mut self) {
-        while let Some(order) = self.frame.next_order() {
+        while let Some(order) = self.frame.next_command() {
             match order {
-                Order::Stop => self.stop(),
-                Order::Reload { generation, configuration } => {
+                RoleCommand::Stop => self.stop(),
+                RoleCommand::Reload { generation, configuration } => {
                     let outcome =
                         self.keeping_sessions(|role| role.take_over(generation, &configuration));
                     self.frame.reloaded(generation, outcome);
                 }
-                Order::ReloadRefused => self.keep(),
-                Order::EndChecks => self.frame.interrupt_checks(),
-                Order::Replaced => {
+                RoleCommand::ReloadRefused => self.keep(),
+                RoleCommand::EndChecks => self.frame.interrupt_checks(),
+                RoleCommand::Replaced => {
                     self.frame.interrupt_checks();
                     self.dismiss_watchers();
                     self.keep_sessions_for_successor();
                 }
-                Order::Dump(what) => self.dump(what),
-                Order::Session { name, up } if name == IPVS => self.ipvs_reported(up),
+                RoleCommand::Dump(what) => self.dump(what),
+                RoleCommand::Session { name, up } if name == IPVS => self.ipvs_reported(up),
                 // The supervisor tells other roles what this one has said.
-                Order::Session { .. } => {}
-                Order::Orphaned => {
+                RoleCommand::Session { .. } => {}
+                RoleCommand::Orphaned => {
                     let _ = self.events.deregister(self.frame.channel());
                     if !self.frame.is_stopping() {
                         let text = "the supervisor is gone; giving the addresses up".to_owned();
@@ -380,16 +380,18 @@ impl Role {
 
     pub(crate) fn handle_clients(&mut self) {
         while let Some(call) = self.frame.next_call::<RouterRequest>() {
-            if let Asked::Own(order) = &call.asked {
+            if let ClientRequest::Own(order) = &call.asked {
                 self.frame.tell_order(order.instance(), &order.order(), call.by);
             }
             let reply = match call.asked {
-                Asked::Common(Request::Status) => Reply::Snapshot(Box::new(self.snapshot())),
-                Asked::Common(Request::History { subject: Some(subject) }) => {
+                ClientRequest::Common(Request::Status) => {
+                    Reply::Snapshot(Box::new(self.snapshot()))
+                }
+                ClientRequest::Common(Request::History { subject: Some(subject) }) => {
                     Reply::Records(self.frame.records.of(&subject))
                 }
-                Asked::Common(_) => Reply::Records(self.frame.records.all()),
-                Asked::Own(RouterRequest::Handover { instance }) => {
+                ClientRequest::Common(_) => Reply::Records(self.frame.records.all()),
+                ClientRequest::Own(RouterRequest::Handover { instance }) => {
                     if self.withdraw_announcement(&instance, &call.answer) {
                         continue;
                     }
@@ -405,11 +407,13 @@ impl Role {
                         Err(reason) => Reply::Error(reason),
                     }
                 }
-                Asked::Own(RouterRequest::Reclaim { instance }) => {
+                ClientRequest::Own(RouterRequest::Reclaim { instance }) => {
                     self.announce_again(&instance).unwrap_or_else(|| self.reclaim(&instance))
                 }
-                Asked::Own(RouterRequest::Announce { instance }) => self.announce_once(&instance),
-                Asked::Own(RouterRequest::Dump { what }) => {
+                ClientRequest::Own(RouterRequest::Announce { instance }) => {
+                    self.announce_once(&instance)
+                }
+                ClientRequest::Own(RouterRequest::Dump { what }) => {
                     self.dump(what);
                     Reply::Done("the file is written".to_owned())
                 }

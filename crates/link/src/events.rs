@@ -1,4 +1,4 @@
-//! The events of one role, without a gap when it was started again.
+//! The event stream of one role, resumed without a gap when the role restarts.
 
 use std::time::Duration;
 

@@ -1,13 +1,13 @@
-//! How a role without privileges reaches the supervisor and the other roles: questions, connections,
-//! and events that go on when a role was started again. For roles whose loop is tokio's.
+//! Lets an unprivileged, tokio-based role reach the supervisor and the other roles: requests, connections, and event
+//! streams that survive a role's restart.
 //!
 //! ```text
 //!  Link ── ask ──► supervisor ─┬─► a value (processes, the result of a reload)
 //!                              └─► a Connection to a role ──► Events
 //! ```
 //!
-//! The supervisor's answers come with all other orders: the role's loop passes `Frame::answers` to
-//! [`Link::answered`]. What a role may ask stands in the table of roles.
+//! The supervisor's responses arrive on the same channel as its commands, so the role's loop passes `Frame::answers`
+//! to [`Link::answered`]. The supervisor's table of roles defines which requests each role may send.
 #![forbid(unsafe_code)]
 
 mod events;
@@ -20,8 +20,8 @@ use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
-use status::api::{Ask, Reply};
-use status::control::{FromRole, Question};
+use status::api::{ApiRequest, Reply};
+use status::control::{FromRole, SupervisorRequest};
 use sys::channel::Channel;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
@@ -37,7 +37,7 @@ const RELOAD: Duration = Duration::from_secs(80);
 /// The installed program has half a minute to say whether it could run.
 const UPGRADE: Duration = Duration::from_secs(40);
 /// The largest answer of the supervisor.
-const MAX_ANSWER: u64 = 256 << 20;
+const MAX_RESPONSE: u64 = 256 << 20;
 
 /// Why there is no answer.
 #[derive(Debug, thiserror::Error)]
@@ -80,10 +80,15 @@ impl Link {
         }
     }
 
-    async fn ask(&self, question: Question, limit: Duration) -> Result<Option<OwnedFd>, Error> {
+    async fn ask(
+        &self,
+        question: SupervisorRequest,
+        limit: Duration,
+    ) -> Result<Option<OwnedFd>, Error> {
         let id = self.next.replace(self.next.get() + 1);
         let (sender, answer) = oneshot::channel();
-        let text = serde_json::to_vec(&FromRole::Ask { id, question }).map_err(io::Error::from)?;
+        let text =
+            serde_json::to_vec(&FromRole::ApiRequest { id, question }).map_err(io::Error::from)?;
         self.channel.send(&text, &[])?;
         self.waiting.borrow_mut().insert(id, sender);
         let answered = timeout(limit, answer).await;
@@ -98,14 +103,17 @@ impl Link {
     ///
     /// # Errors
     /// It does not answer.
-    pub async fn value<T: DeserializeOwned>(&self, question: Question) -> Result<T, Error> {
+    pub async fn value<T: DeserializeOwned>(
+        &self,
+        question: SupervisorRequest,
+    ) -> Result<T, Error> {
         let limit = match question {
-            Question::Reload { .. } => RELOAD,
-            Question::Upgrade => UPGRADE,
+            SupervisorRequest::Reload { .. } => RELOAD,
+            SupervisorRequest::Upgrade => UPGRADE,
             _ => SUPERVISOR,
         };
         let file = self.ask(question, limit).await?.ok_or(Error::Nothing)?;
-        let bytes = sys::memfd::read_all(&File::from(file), MAX_ANSWER)?;
+        let bytes = sys::memfd::read_all(&File::from(file), MAX_RESPONSE)?;
         Ok(serde_json::from_slice(&bytes).map_err(io::Error::from)?)
     }
 
@@ -114,14 +122,17 @@ impl Link {
     /// # Errors
     /// The supervisor does not answer.
     pub async fn connect(&self, role: &str) -> Result<Option<Connection>, Error> {
-        self.connect_by(Question::Role { name: role.to_owned() }).await
+        self.connect_by(SupervisorRequest::Role { name: role.to_owned() }).await
     }
 
     /// The connection that the supervisor has for a question, if there is one.
     ///
     /// # Errors
     /// The supervisor does not answer.
-    pub async fn connect_by(&self, question: Question) -> Result<Option<Connection>, Error> {
+    pub async fn connect_by(
+        &self,
+        question: SupervisorRequest,
+    ) -> Result<Option<Connection>, Error> {
         let stream = self.stream(question).await?;
         Ok(stream.map(|stream| Connection(BufReader::new(stream))))
     }
@@ -130,7 +141,7 @@ impl Link {
     ///
     /// # Errors
     /// The supervisor does not answer.
-    pub async fn stream(&self, question: Question) -> Result<Option<UnixStream>, Error> {
+    pub async fn stream(&self, question: SupervisorRequest) -> Result<Option<UnixStream>, Error> {
         let Some(socket) = self.ask(question, SUPERVISOR).await? else { return Ok(None) };
         let stream = std::os::unix::net::UnixStream::from(socket);
         stream.set_nonblocking(true)?;
@@ -141,7 +152,11 @@ impl Link {
     ///
     /// # Errors
     /// The supervisor or the role does not answer.
-    pub async fn role(&self, role: &str, request: &impl Ask) -> Result<Option<Reply>, Error> {
+    pub async fn role(
+        &self,
+        role: &str,
+        request: &impl ApiRequest,
+    ) -> Result<Option<Reply>, Error> {
         match self.connect(role).await? {
             Some(mut connection) => connection.ask(request).await.map(Some),
             None => Ok(None),
@@ -157,7 +172,7 @@ impl Connection {
     ///
     /// # Errors
     /// The role does not answer in time, or has gone.
-    pub async fn ask(&mut self, request: &impl Ask) -> Result<Reply, Error> {
+    pub async fn ask(&mut self, request: &impl ApiRequest) -> Result<Reply, Error> {
         let reply = async {
             self.say(request).await?;
             self.reply().await
@@ -169,7 +184,7 @@ impl Connection {
     ///
     /// # Errors
     /// The role has gone.
-    pub async fn say(&mut self, request: &impl Ask) -> io::Result<()> {
+    pub async fn say(&mut self, request: &impl ApiRequest) -> io::Result<()> {
         let mut line = serde_json::to_vec(request)?;
         line.push(b'\n');
         self.0.write_all(&line).await

@@ -1,5 +1,5 @@
-//! Notification scripts that have not been started yet. They are in the state store, because the next
-//! process goes on without telling any state again: it runs them instead.
+//! Notification scripts that have not started yet. They are kept in the state store so that the next process, which
+//! resumes without repeating notifications, can run them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;

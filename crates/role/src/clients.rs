@@ -1,6 +1,5 @@
-//! The role's clients. The supervisor hands over their connections; threads read the requests and
-//! pass them to the role's thread, which answers them. A slow or silent client only occupies its own
-//! small thread.
+//! The role's clients. The supervisor passes their connections to the role. One thread per client reads requests and
+//! forwards them to the role's thread, so a slow or idle client blocks only its own thread.
 
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::os::fd::AsFd;
@@ -15,7 +14,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use serde::Deserialize as _;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use status::api::{MAX_REQUEST, Ordered, Reply, Request};
+use status::api::{Attributed, MAX_REQUEST, Reply, Request};
 use status::{Record, Records};
 use sys::queue;
 
@@ -29,7 +28,7 @@ const STREAM_QUEUE: usize = 1024;
 /// Timeout for a client to read an answer or to complete a line.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the role to answer. Clients have their own, shorter timeout.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval for checking whether a client of the event stream is still connected.
 const LISTENING: Duration = Duration::from_secs(1);
 /// Client threads only parse and print JSON.
@@ -39,7 +38,7 @@ const STACK: usize = 256 * 1024;
 #[derive(Debug)]
 pub struct Call<Own> {
     /// What is asked.
-    pub asked: Asked<Own>,
+    pub asked: ClientRequest<Own>,
     /// Who asks, if it is an order.
     pub by: Option<String>,
     /// Receives the answer.
@@ -48,7 +47,7 @@ pub struct Call<Own> {
 
 /// A client's request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Asked<Own> {
+pub enum ClientRequest<Own> {
     /// A request that every role answers.
     Common(Request),
     /// A request that only this role answers.
@@ -56,7 +55,7 @@ pub enum Asked<Own> {
 }
 
 /// What a client's thread wants of the role's.
-enum Wish {
+enum ClientMessage {
     /// With the connection, which tells whether the client still waits.
     Call(Call<Value>, Arc<UnixStream>),
     /// All stored records, and for a follower every further one. The client's thread unpacks them: for a few
@@ -75,7 +74,7 @@ struct Follower {
 pub(crate) struct Clients {
     /// To the thread that starts the clients' threads.
     arrivals: Sender<UnixStream>,
-    calls: queue::Receiver<Wish>,
+    calls: queue::Receiver<ClientMessage>,
     streams: Vec<Follower>,
 }
 
@@ -108,12 +107,12 @@ impl Clients {
         loop {
             let Call { asked, by, answer } = match self.calls.try_recv().ok()? {
                 // We stood still, and it has told of a failure: nobody expects the order to be carried out now.
-                Wish::Call(Call { by: Some(by), .. }, client) if has_hung_up(&client) => {
+                ClientMessage::Call(Call { by: Some(by), .. }, client) if has_hung_up(&client) => {
                     log::warn!("command not executed: {by} disconnected while waiting");
                     continue;
                 }
-                Wish::Call(call, _) => call,
-                Wish::Records { answer, follower } => {
+                ClientMessage::Call(call, _) => call,
+                ClientMessage::Records { answer, follower } => {
                     self.streams.retain(|it| it.presence.strong_count() > 0);
                     if answer.try_send(records.clone()).is_ok() {
                         self.streams.extend(follower);
@@ -122,9 +121,9 @@ impl Clients {
                 }
             };
             let asked = match asked {
-                Asked::Common(request) => Asked::Common(request),
-                Asked::Own(value) => match serde_json::from_value(value) {
-                    Ok(own) => Asked::Own(own),
+                ClientRequest::Common(request) => ClientRequest::Common(request),
+                ClientRequest::Own(value) => match serde_json::from_value(value) {
+                    Ok(own) => ClientRequest::Own(own),
                     Err(error) => {
                         let reason = format!("unknown request for this role: {error}");
                         let _ = answer.try_send(Reply::Error(reason));
@@ -143,9 +142,9 @@ impl Clients {
 }
 
 /// One of [`MAX_CLIENTS`], which it counts.
-struct Place(Arc<AtomicUsize>);
+struct ClientSlot(Arc<AtomicUsize>);
 
-impl Place {
+impl ClientSlot {
     /// Takes one, or tells the client that there is none.
     fn take(count: &Arc<AtomicUsize>, client: &mut UnixStream) -> Option<Self> {
         let place = Self(Arc::clone(count));
@@ -157,16 +156,16 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for ClientSlot {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-fn receive(arriving: &Receiver<UnixStream>, to_role: &queue::Sender<Wish>, wake: &Bell) {
+fn receive(arriving: &Receiver<UnixStream>, to_role: &queue::Sender<ClientMessage>, wake: &Bell) {
     let (asking, following) = (Arc::default(), Arc::default());
     for mut stream in arriving {
-        let Some(place) = Place::take(&asking, &mut stream) else { continue };
+        let Some(place) = ClientSlot::take(&asking, &mut stream) else { continue };
         let (to_role, wake, following) = (to_role.clone(), wake.clone(), Arc::clone(&following));
         // Without a thread the client finds its connection closed.
         let _ = thread::Builder::new().name("client".into()).stack_size(STACK).spawn(move || {
@@ -178,9 +177,9 @@ fn receive(arriving: &Receiver<UnixStream>, to_role: &queue::Sender<Wish>, wake:
 
 fn serve(
     mut stream: UnixStream,
-    mut place: Place,
+    mut place: ClientSlot,
     following: &Arc<AtomicUsize>,
-    to_role: &queue::Sender<Wish>,
+    to_role: &queue::Sender<ClientMessage>,
     wake: &Bell,
 ) -> io::Result<()> {
     stream.set_write_timeout(Some(CLIENT_TIMEOUT))?;
@@ -200,10 +199,10 @@ fn serve(
         let mut by = None;
         let asked = match serde_json::from_slice::<Value>(&line) {
             Ok(value) => match Request::deserialize(&value) {
-                Ok(request) => Asked::Common(request),
+                Ok(request) => ClientRequest::Common(request),
                 Err(_) => {
-                    by = value[Ordered::<()>::AUTHOR].as_str().map(str::to_owned);
-                    Asked::Own(value)
+                    by = value[Attributed::<()>::AUTHOR].as_str().map(str::to_owned);
+                    ClientRequest::Own(value)
                 }
             },
             Err(error) => {
@@ -212,21 +211,22 @@ fn serve(
             }
         };
         let stored = |after, follower| {
-            let records = ask(to_role, wake, |answer| Wish::Records { answer, follower })?;
+            let records = ask(to_role, wake, |answer| ClientMessage::Records { answer, follower })?;
             Ok(records.map(|it| Reply::Records(it.after(after))))
         };
         let (reply, events) = match asked {
-            Asked::Common(Request::Events { after }) => {
+            ClientRequest::Common(Request::Events { after }) => {
                 // A follower that has gone is noticed late: it must not keep out who asks for the state.
-                let Some(other) = Place::take(following, &mut stream) else { return Ok(()) };
+                let Some(other) = ClientSlot::take(following, &mut stream) else { return Ok(()) };
                 drop(std::mem::replace(&mut place, other));
                 let (sender, events) = sync_channel(STREAM_QUEUE);
                 let follower = Follower { events: sender, presence: Arc::downgrade(&presence) };
                 (stored(after, Some(follower)), Some(events))
             }
-            Asked::Common(Request::History { subject: None }) => (stored(0, None), None),
+            ClientRequest::Common(Request::History { subject: None }) => (stored(0, None), None),
             asked => {
-                let wish = |answer| Wish::Call(Call { asked, by, answer }, Arc::clone(&client));
+                let wish =
+                    |answer| ClientMessage::Call(Call { asked, by, answer }, Arc::clone(&client));
                 (ask(to_role, wake, wish), None)
             }
         };
@@ -246,14 +246,14 @@ fn serve(
 
 /// What the role's thread answers, if it does. Fails if it takes no requests any more.
 fn ask<T>(
-    to_role: &queue::Sender<Wish>,
+    to_role: &queue::Sender<ClientMessage>,
     wake: &Bell,
-    wish: impl FnOnce(SyncSender<T>) -> Wish,
+    wish: impl FnOnce(SyncSender<T>) -> ClientMessage,
 ) -> io::Result<Option<T>> {
     let (answer, answers) = sync_channel(1);
     to_role.send(wish(answer)).or(Err(io::ErrorKind::BrokenPipe))?;
     wake();
-    Ok(answers.recv_timeout(ANSWER_TIMEOUT).ok())
+    Ok(answers.recv_timeout(RESPONSE_TIMEOUT).ok())
 }
 
 /// Writes events until the client disconnects or the role ends. Events may be days apart, so
@@ -352,7 +352,7 @@ mod tests {
             let mut client = connect(&clients);
             writeln!(client, r#"{{"request":"{request}"}}"#).unwrap();
             let wish = within(CLIENT_TIMEOUT, || clients.calls.try_recv().ok());
-            let Some(Wish::Records { answer, .. }) = wish else { panic!("{request}") };
+            let Some(ClientMessage::Records { answer, .. }) = wish else { panic!("{request}") };
             let mut records = Records::default();
             records.add(record());
             let shared = records.clone();
@@ -373,7 +373,7 @@ mod tests {
         );
         let call = within(CLIENT_TIMEOUT, || clients.next_call::<Value>(&Records::default()));
         let Call { asked, answer, .. } = call.unwrap();
-        let Asked::Own(value) = asked else { panic!("{asked:?}") };
+        let ClientRequest::Own(value) = asked else { panic!("{asked:?}") };
         let handover = RouterRequest::Handover { instance: "A".into() };
         assert_eq!(serde_json::from_value::<RouterRequest>(value).unwrap(), handover);
         answer.send(Reply::Done("handed over".into())).unwrap();

@@ -1,5 +1,4 @@
-//! Writes the journal ([`status::journal`]) on a thread of its own, because nothing in the role's loop may
-//! wait for a disk.
+//! Writes the journal ([`status::journal`]) on a separate thread, because the role's loop must never wait for a disk.
 //!
 //! ```text
 //!  role's thread                       journal thread
@@ -8,11 +7,11 @@
 //!   Journal::input ─┘                                └───► webhooks
 //! ```
 //!
-//! Each role writes its own file, and so does the master of each proxy. So they need no agreement, and events
-//! of thousands of servers do not push out those of the virtual IPs. The supervisor has no threads: what it
-//! knows of the end of a role it tells the next process ([`status::control::Launch::death`]).
+//! Each role and each proxy master writes its own file. They need no coordination, and events of thousands of servers
+//! cannot push out those of the virtual IPs. The supervisor has no threads, so it reports a role's death to the role's
+//! next process ([`status::control::Launch::death`]).
 //!
-//! Only proxies may share a file, as after `-sf`. They take turns, and each goes on with the other's numbers.
+//! Only proxies may share a file, as after `-sf`. They write one at a time, and each continues the other's numbering.
 
 mod file;
 mod limits;
@@ -36,7 +35,7 @@ use status::journal::{DIED, Entry, PROXY, STOPPED, STOPPING, What, check_version
 use status::{Record, Severity, Timestamp};
 use vrrp::{Recorded, Step};
 
-use self::file::{Keeper, Turn};
+use self::file::{FileWriter, Turn};
 use self::limits::{Admission, Limits};
 use self::outages::Outages;
 use crate::{Frame, timestamp};
@@ -330,7 +329,7 @@ pub fn event(time: Timestamp, severity: Severity, kind: &str, message: String) -
 /// The state of the thread.
 struct Writer {
     origin: Origin,
-    keeper: Keeper,
+    keeper: FileWriter,
     /// Held from the numbering of an event until it is written.
     turn: Option<Turn>,
     limits: Limits,
@@ -352,7 +351,7 @@ impl Writer {
     fn new(origin: Origin, lost: Arc<AtomicU64>, is_new_file: Arc<AtomicBool>) -> Self {
         let last = file::last_event(&origin.path);
         let mut writer = Self {
-            keeper: Keeper::new(origin.path.clone()),
+            keeper: FileWriter::new(origin.path.clone()),
             turn: None,
             limits: Limits::default(),
             outages: Outages::default(),

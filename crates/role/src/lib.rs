@@ -1,23 +1,23 @@
-//! The common parts of all roles: the supervisor's orders, signals, records, the journal, clients,
+//! The common parts of all roles: supervisor commands, signals, records, the journal, clients,
 //! scripts and FIFOs, mail, dump files.
 //!
 //! ```text
-//!  supervisor ──channel──┐    ┌───────┐ ──► Order: reload, stop, dump        ┌──────────┐
-//!  signals ──────────────┼──► │ Frame │ ──► Call: what a client asks    ──►  │ the role │
+//!  supervisor ──channel──┐    ┌───────┐ ──► RoleCommand: reload, stop, dump  ┌──────────┐
+//!  signals ──────────────┼──► │ Frame │ ──► Call: a client's request    ──►  │ the role │
 //!  worker, mail, clients ┘    └───────┘ ──► TrackerReport                    └──────────┘
 //! ```
 //!
 //! A [`Frame`] has no event loop. A role polls [`Frame::channel`] and [`Frame::signals`] in its own
-//! way (epoll, tokio) and then calls [`Frame::next_order`]. The frame's threads call the role's
+//! way (epoll, tokio) and then calls [`Frame::next_command`]. The frame's threads call the role's
 //! [`Bell`], after which it calls [`Frame::tracker_reports`] and [`Frame::next_call`].
 #![forbid(unsafe_code)]
 
 mod backlog;
 mod clients;
+mod commands;
 pub mod dump;
 mod inherited;
 pub mod journal;
-mod orders;
 mod process;
 mod reporting;
 pub mod store;
@@ -26,10 +26,10 @@ mod tests;
 mod threads;
 
 pub use backlog::Backlog;
-pub use clients::{Asked, Call, has_hung_up};
+pub use clients::{Call, ClientRequest, has_hung_up};
+pub use commands::RoleCommand;
 pub use inherited::Inherited;
 pub use journal::Routers;
-pub use orders::Order;
 pub use process::{
     StartError, apply_scheduling, become_nobody, drop_capabilities, failed, receive_buffer,
 };

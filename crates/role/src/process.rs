@@ -1,4 +1,4 @@
-//! The start of a role's process: why it can fail, capabilities, scheduling.
+//! Startup of a role's process: errors, capabilities, scheduling.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! The role's output: records, answers to clients, dump files.
+//! The role's output: records, responses to clients, dump files.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A frame between a supervisor and a client of the test's.
+//! Tests of a frame with a mock supervisor and a mock client.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::fd::AsFd as _;
@@ -14,7 +14,7 @@ use sys::channel::Incoming;
 use super::*;
 
 /// A test that takes longer has failed.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 struct Supervisor(Channel);
 
@@ -44,28 +44,30 @@ fn frame(options: Options) -> (Frame, Supervisor, Receiver<()>) {
 #[test]
 fn orders_come_typed_and_in_turn_and_are_answered() {
     let (mut frame, supervisor, _) = frame(Options::default());
-    assert!(frame.next_order().is_none());
+    assert!(frame.next_command().is_none());
     let file = sys::memfd::sealed("test", b"share").unwrap();
     supervisor.orders(&ToRole::Reload { generation: 2 }, &[&file]);
     supervisor.orders(&ToRole::Reload { generation: 3 }, &[]);
     supervisor.orders(&ToRole::ReloadRefused { reason: "a slip".into() }, &[]);
     supervisor.orders(&ToRole::Dump { what: Dump::Json }, &[]);
-    let Some(Order::Reload { generation: 2, configuration }) = frame.next_order() else { panic!() };
+    let Some(RoleCommand::Reload { generation: 2, configuration }) = frame.next_command() else {
+        panic!()
+    };
     assert_eq!(sys::memfd::read_all(&configuration, 100).unwrap(), b"share");
     frame.runs(2);
     frame.reloaded(2, Ok(()));
     assert_eq!(supervisor.hears(), FromRole::Reloaded { generation: 2 });
     // One without a configuration is no order for the role.
-    assert!(matches!(frame.next_order(), Some(Order::ReloadRefused)));
+    assert!(matches!(frame.next_command(), Some(RoleCommand::ReloadRefused)));
     assert!(matches!(supervisor.hears(), FromRole::ReloadFailed { generation: 3, .. }));
     assert_eq!(supervisor.hears(), FromRole::RefusalNoted);
     let node = frame.node(Some("lb1"));
     assert_eq!((node.config_generation, node.reload_refused.as_deref()), (2, Some("a slip")));
-    assert!(matches!(frame.next_order(), Some(Order::Dump(Dump::Json))));
-    assert!(frame.next_order().is_none());
+    assert!(matches!(frame.next_command(), Some(RoleCommand::Dump(Dump::Json))));
+    assert!(frame.next_command().is_none());
     drop(supervisor);
-    assert!(matches!(frame.next_order(), Some(Order::Orphaned)));
-    assert!(frame.next_order().is_none(), "that is said once");
+    assert!(matches!(frame.next_command(), Some(RoleCommand::Orphaned)));
+    assert!(frame.next_command().is_none(), "that is said once");
 }
 
 #[test]
@@ -98,18 +100,18 @@ fn clients_are_answered_and_see_what_goes_wrong_beside_the_role() {
     let client_comes = serde_json::to_vec(&ToRole::Client).unwrap();
     supervisor.0.send(&client_comes, &[theirs.as_fd()]).unwrap();
     drop(theirs);
-    assert!(frame.next_order().is_none());
-    client.set_read_timeout(Some(PATIENCE)).unwrap();
+    assert!(frame.next_command().is_none());
+    client.set_read_timeout(Some(TIMEOUT)).unwrap();
     let mut ask = |frame: &mut Frame, request: &str| {
         writeln!(client, "{request}").unwrap();
-        bell.recv_timeout(PATIENCE).unwrap();
+        bell.recv_timeout(TIMEOUT).unwrap();
         frame.next_call::<Own>()
     };
     let call = ask(&mut frame, r#"{"request":"status"}"#).unwrap();
-    assert_eq!(call.asked, Asked::Common(Request::Status));
+    assert_eq!(call.asked, ClientRequest::Common(Request::Status));
     call.answer.send(Reply::State("fine".into())).unwrap();
     let call = ask(&mut frame, r#"{"request":"paint","color":"red"}"#).unwrap();
-    assert_eq!(call.asked, Asked::Own(Own::Paint { color: "red".into() }));
+    assert_eq!(call.asked, ClientRequest::Own(Own::Paint { color: "red".into() }));
     call.answer.send(Reply::Done("red".into())).unwrap();
     // What nobody knows, and the stream, are the frame's.
     assert!(ask(&mut frame, r#"{"request":"handover","instance":"A"}"#).is_none());

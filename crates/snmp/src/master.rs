@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use keepalived_conf::model::global::Snmp;
 use link::Link;
-use status::control::Question;
+use status::control::SupervisorRequest;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 
@@ -44,7 +44,8 @@ pub fn master_socket(snmp: &Snmp) -> Option<PathBuf> {
 /// Why it is not there, in words.
 pub(crate) async fn connect(link: &Link, snmp: &Snmp) -> Result<Connection, String> {
     if master_socket(snmp).is_some() {
-        let stream = link.stream(Question::SnmpMaster).await.map_err(|error| error.to_string())?;
+        let stream =
+            link.stream(SupervisorRequest::SnmpMaster).await.map_err(|error| error.to_string())?;
         return Ok(Box::new(stream.ok_or("nobody listens there")?));
     }
     let place =

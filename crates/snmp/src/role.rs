@@ -9,7 +9,7 @@ use std::time::Duration;
 use keepalived_conf::model::Model;
 use keepalived_conf::passing::decode;
 use link::{Events, Link};
-use role::{Frame, Inherited, Order};
+use role::{Frame, Inherited, RoleCommand};
 use status::control::FromRole;
 use sys::memfd::Mapped;
 use sys::readiness::Readiness;
@@ -75,25 +75,25 @@ async fn serve(mut frame: Frame, link: Rc<Link>, model: Rc<Model>) -> io::Result
             () = wait_until(ends_at) => return Ok(()),
         }
         // `killall keepalived` reaches all processes. This one has to stay until the others have ended.
-        while let Some(order) = frame.order_of_the_supervisor() {
+        while let Some(order) = frame.next_supervisor_command() {
             match order {
-                Order::Stop => {
+                RoleCommand::Stop => {
                     // What it still has to say, it looks up through this loop.
                     tokio::task::spawn_local(inform(tell.clone(), Told::Stop));
                     ends_at.get_or_insert(Instant::now() + FAREWELL);
                 }
-                Order::Orphaned => return Ok(()),
-                Order::Reload { generation, configuration } => {
+                RoleCommand::Orphaned => return Ok(()),
+                RoleCommand::Reload { generation, configuration } => {
                     let outcome = read(&configuration).map(|model| {
                         tokio::task::spawn_local(inform(tell.clone(), Told::Reload(model)));
                     });
                     frame.reloaded(generation, outcome.map_err(|error| error.to_string()));
                 }
-                Order::ReloadRefused
-                | Order::EndChecks
-                | Order::Replaced
-                | Order::Dump(_)
-                | Order::Session { .. } => {}
+                RoleCommand::ReloadRefused
+                | RoleCommand::EndChecks
+                | RoleCommand::Replaced
+                | RoleCommand::Dump(_)
+                | RoleCommand::Session { .. } => {}
             }
         }
         for (id, with) in frame.answers.drain(..) {

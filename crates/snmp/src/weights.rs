@@ -2,8 +2,8 @@
 //! `standfast server weight` gives it.
 
 use link::Link;
-use status::api::{Ordered, Reply, ServerOrder, ServerRequest};
-use status::balancing::{Order, RealServer, VirtualServer};
+use status::api::{Attributed, Reply, ServerCommand, ServerRequest};
+use status::balancing::{Override, RealServer, VirtualServer};
 
 use crate::role::BALANCER;
 
@@ -21,7 +21,7 @@ pub(crate) struct Weight {
 impl Weight {
     pub(crate) fn new((of, server): (&VirtualServer, &RealServer), weight: u32) -> Self {
         let before = match server.order {
-            Some(Order::Weight { weight }) => Some(weight),
+            Some(Override::Weight { weight }) => Some(weight),
             _ => None,
         };
         // A manager has no other way to end the order, and to let checks and the file count again.
@@ -39,9 +39,9 @@ impl Weight {
         let order = ServerRequest::Server {
             virtual_server: self.virtual_server.clone(),
             real_server: self.real_server.clone(),
-            order: ServerOrder::Weight { weight },
+            order: ServerCommand::Weight { weight },
         };
-        let answer = link.role(BALANCER, &Ordered { order: &order, by: "SNMP" }).await;
+        let answer = link.role(BALANCER, &Attributed { order: &order, by: "SNMP" }).await;
         matches!(answer, Ok(Some(Reply::Done(_))))
     }
 }

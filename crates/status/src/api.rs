@@ -1,6 +1,6 @@
 //! Requests and replies between the console and the other roles: one JSON value per line.
 //!
-//! The console writes a [`Request`] and a newline, the role answers with a [`Reply`] and a newline.
+//! The console writes a [`Request`] and a newline, and the role responds with a [`Reply`] and a newline.
 //! After [`Request::Events`] the role writes the stored records as [`Reply::Records`], and then a
 //! [`Reply::Event`] for each new one until the other end is closed.
 
@@ -17,7 +17,7 @@ use crate::{Record, Snapshot};
 pub const MAX_REQUEST: usize = 4096;
 
 /// A request: a [`Request`], or one that only a certain role answers.
-pub trait Ask: Serialize {
+pub trait ApiRequest: Serialize {
     /// Timeout for the answer.
     fn timeout(&self) -> Duration {
         Duration::from_secs(10)
@@ -45,7 +45,7 @@ pub enum Request {
     },
 }
 
-impl Ask for Request {}
+impl ApiRequest for Request {}
 
 /// Requests that only the failover role answers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,9 +98,9 @@ impl RouterRequest {
 }
 
 /// An order with its author, as the console passes it on. A role finds the author in
-/// [`Ordered::AUTHOR`].
+/// [`Attributed::AUTHOR`].
 #[derive(Clone, Copy, Debug, Serialize)]
-pub struct Ordered<'a, T> {
+pub struct Attributed<'a, T> {
     /// The order.
     #[serde(flatten)]
     pub order: &'a T,
@@ -108,18 +108,18 @@ pub struct Ordered<'a, T> {
     pub by: &'a str,
 }
 
-impl<T> Ordered<'_, T> {
+impl<T> Attributed<'_, T> {
     /// The name of the author's field.
     pub const AUTHOR: &'static str = "by";
 }
 
-impl<T: Ask> Ask for Ordered<'_, T> {
+impl<T: ApiRequest> ApiRequest for Attributed<'_, T> {
     fn timeout(&self) -> Duration {
         self.order.timeout()
     }
 }
 
-impl Ask for RouterRequest {
+impl ApiRequest for RouterRequest {
     /// A handover waits for the successor for up to one interval, which is 40.95 s at most in
     /// VRRPv3.
     fn timeout(&self) -> Duration {
@@ -135,7 +135,7 @@ pub enum JournalRequest {
     Excerpt(Wanted),
 }
 
-impl Ask for JournalRequest {}
+impl ApiRequest for JournalRequest {}
 
 /// Requests that only the balancer answers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -158,7 +158,7 @@ pub enum ServerRequest {
         /// [`answers_to`](crate::balancing::RealServer::answers_to).
         real_server: String,
         /// What to do.
-        order: ServerOrder,
+        order: ServerCommand,
     },
     /// Opens IPVS again, and compares its table now ([`Reply::Done`]).
     Retry,
@@ -176,21 +176,21 @@ impl ServerRequest {
         };
         let of = format!("{real_server} of {virtual_server}");
         Some(match order {
-            ServerOrder::Weight { weight: Some(weight) } => format!("weight {weight} for {of}"),
-            ServerOrder::Weight { weight: None } => format!("the configured weight for {of}"),
-            ServerOrder::Drain { .. } => format!("drain {of}"),
-            ServerOrder::Disable => format!("disable {of}"),
-            ServerOrder::Enable => format!("enable {of}"),
+            ServerCommand::Weight { weight: Some(weight) } => format!("weight {weight} for {of}"),
+            ServerCommand::Weight { weight: None } => format!("the configured weight for {of}"),
+            ServerCommand::Drain { .. } => format!("drain {of}"),
+            ServerCommand::Disable => format!("disable {of}"),
+            ServerCommand::Enable => format!("enable {of}"),
         })
     }
 }
 
-impl Ask for ServerRequest {}
+impl ApiRequest for ServerRequest {}
 
 /// An operator's override for a real server. It survives reloads and restarts of the role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "do")]
-pub enum ServerOrder {
+pub enum ServerCommand {
     /// Replaces the configured weight, 0..=2³¹−1; `None`: restores it.
     Weight {
         /// The weight.

@@ -1,5 +1,5 @@
-//! What is wrong with a virtual router, the cause first: the first lines of `standfast status` and `explain`,
-//! and what the page and `standfast doctor` say of it.
+//! The problems of a virtual router, root cause first. `standfast status`, `explain`, `doctor` and the status page all
+//! show them.
 
 use crate::overview::{Kind, Problem, Weight};
 use crate::snapshot::{Duplicate, Instance, MasterReason, Peer, Snapshot, State, Tracker};

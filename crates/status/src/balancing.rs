@@ -216,7 +216,7 @@ pub struct Connections {
 /// An operator's override for a real server.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "order")]
-pub enum Order {
+pub enum Override {
     /// Replaces the configured weight.
     Weight {
         /// The weight.
@@ -274,7 +274,7 @@ pub struct RealServer {
     pub weight: Weight,
     /// The operator's override.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub order: Option<Order>,
+    pub order: Option<Override>,
     /// When the override was set, or when a drain ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ordered: Option<Timestamp>,

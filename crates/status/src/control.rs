@@ -212,7 +212,7 @@ pub enum ToRole {
         /// Whether it is up.
         up: bool,
     },
-    /// The answer to [`FromRole::Ask`]. The message carries a connection to a role, or
+    /// The answer to [`FromRole::ApiRequest`]. The message carries a connection to a role, or
     /// else a sealed memfd with JSON; nothing if there is none.
     Answer {
         /// The question's number.
@@ -223,7 +223,7 @@ pub enum ToRole {
 /// What a role without rights of its own asks the supervisor, as the console does.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "ask")]
-pub enum Question {
+pub enum SupervisorRequest {
     /// A connection to a role; none if it does not run. `proxy`: to a process that reads the journals, which
     /// is the only one that knows what happened to proxies.
     Role {
@@ -297,11 +297,11 @@ pub enum FromRole {
     /// No check script runs any more, after [`ToRole::EndChecks`].
     ChecksEnded,
     /// A question; the answer is [`ToRole::Answer`].
-    Ask {
+    ApiRequest {
         /// A number for the answer.
         id: u64,
         /// What it wants.
-        question: Question,
+        question: SupervisorRequest,
     },
     /// The role cannot work with this configuration on this machine. A restart may help only if it has worked before.
     Fatal {

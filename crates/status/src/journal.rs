@@ -1,11 +1,10 @@
-//! The journal: what happened to a node, in files that outlive the daemon.
+//! The journal: a node's events, in files that outlive the daemon.
 //!
-//! Each role has its own, so that thousands of servers cannot push the failovers out of it. It is JSON,
-//! one [`Entry`] a line: `jq`, `grep` and people read it without us. When a file is full it becomes
-//! `….journal.1`, and a new one begins.
+//! Each role has its own journal, so events of thousands of servers cannot push out the failovers. The format is JSON
+//! with one [`Entry`] per line, readable with `jq` and `grep`. A full file is rotated to `….journal.1`.
 //!
-//! Lines that are no entries are passed over: the last line of a machine that lost its power. Each line has its
-//! [format version](crate::format), and a later one is an error. This is the reader; the crate `role` writes.
+//! Invalid lines, such as one truncated by a power loss, are skipped. Each line carries its
+//! [format version](crate::format), and a newer version is an error. This module reads; the `role` crate writes.
 
 mod excerpt;
 

@@ -1,5 +1,4 @@
-//! How long answers take: counted in classes, so that little memory tells what half of all clients and the
-//! slowest of them wait.
+//! A compact histogram of response times, from which the median and high percentiles are estimated.
 
 /// Number of classes. The last one has everything from about 115 s on.
 pub const CLASSES: usize = 64;

@@ -6,9 +6,9 @@
 //!   supervisor ◄──► control messages ◄──► role
 //! ```
 //!
-//! No I/O but for reading journals, and no dependence on a role's implementation, so that clients
-//! and roles of different versions understand each other. Fields are added, never renamed or reused;
-//! clients ignore unknown fields.
+//! The crate does no I/O except for reading journals, and does not depend on any role's implementation, so clients
+//! and roles of different versions stay compatible. Fields are added, never renamed or reused; clients ignore
+//! unknown fields.
 #![forbid(unsafe_code)]
 
 pub mod api;

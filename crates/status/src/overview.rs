@@ -1,4 +1,4 @@
-//! A node in short: what the nodes of a group tell each other's consoles, and what the page shows first.
+//! The summary of a node, which nodes exchange through their APIs and the status page shows first.
 
 use std::net::IpAddr;
 

@@ -1,20 +1,20 @@
-//! What a running proxy tells on its own socket, `/run/standfast/proxy-PID.sock`: its state in short,
-//! and to those who depend on it, whether it can serve and when it is about to stop.
+//! The protocol on a proxy's own socket, `/run/standfast/proxy-PID.sock`: a summary of its state and, for trackers,
+//! whether it can serve and when it is about to stop.
 //!
 //! ```text
 //!  status                     ──►  status: frontends, backends, servers
 //!
 //!  watch [haproxy, backend app] ►  serving [haproxy, backend app]         at once
 //!                                  serving [haproxy]                      after each change
-//!                                  serving [haproxy], leaving             it was told to stop, and waits
+//!                                  serving [haproxy], leaving             stop requested; the proxy waits
 //!  release                    ──►  (it stops; then the socket closes)
 //!
 //!  requests {status: 5xx}     ──►  requests []                            at once
-//!                                  requests [GET /a …, GET /b …]          as they end
+//!                                  requests [GET /a …, GET /b …]          as they complete
 //! ```
 //!
-//! One JSON value a line, in both directions. The end of the connection is the end of the process. A
-//! client that watches asks again every second: a process that hangs keeps its connections.
+//! Both directions use one JSON value per line. A closed connection means that the process has exited. A watching
+//! client also polls every second, because a hung process keeps its connections open.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::Ask;
+use crate::api::ApiRequest;
 use crate::balancing::ServerPattern;
 use crate::daemon::ConfigurationFile;
 use crate::overview::Weight;
@@ -127,7 +127,7 @@ pub enum ProxyRequest {
     },
 }
 
-impl Ask for ProxyRequest {}
+impl ApiRequest for ProxyRequest {}
 
 /// An answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

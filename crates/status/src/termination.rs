@@ -1,5 +1,5 @@
-//! Explains how a proxy's session ended, by the letters in its log line: the cause, the phase, and with HTTP the
-//! persistence cookie in request and response.
+//! Explains the termination state in a proxy's log line: the cause, the phase and, for HTTP, the persistence cookie in
+//! request and response.
 
 /// What the letters say.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,8 +2,8 @@
 //!
 //! ```text
 //!   entries of all roles and nodes
-//!     ─► clocks      each node's own jumps, then what its clock differs from the others'
-//!     ─► incidents   what belongs together, the cause first
+//!     ─► clocks      correct each node's clock steps, then its offset from the other nodes
+//!     ─► incidents   group related events, the cause first
 //!     ─► text
 //! ```
 

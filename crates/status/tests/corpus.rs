@@ -1,4 +1,4 @@
-//! What the fuzz target `journal` does, over its seeds.
+//! Runs the fuzz target `journal` over its seeds.
 
 // By the name that the fuzz crate knows it by.
 extern crate standfast_status as status;

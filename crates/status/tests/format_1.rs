@@ -1,4 +1,4 @@
-//! Journals of format version 1 open whole.
+//! Journals of format version 1 are read completely.
 
 use std::fs::read_to_string;
 use std::path::{Path, PathBuf};

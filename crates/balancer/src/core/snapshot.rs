@@ -194,15 +194,15 @@ fn real_server(
     shown
 }
 
-fn shown_order(order: Ordered, now: Now) -> out::Order {
+fn shown_order(order: Ordered, now: Now) -> out::Override {
     match order {
-        Ordered::Weight(weight) => out::Order::Weight { weight },
-        Ordered::Draining { deadline, .. } => out::Order::Drain {
+        Ordered::Weight(weight) => out::Override::Weight { weight },
+        Ordered::Draining { deadline, .. } => out::Override::Drain {
             deadline_in: deadline.map(|at| at.saturating_sub(now.mono).as_secs_f64()),
             finished: false,
         },
-        Ordered::Drained => out::Order::Drain { deadline_in: None, finished: true },
-        Ordered::Disabled => out::Order::Disable,
+        Ordered::Drained => out::Override::Drain { deadline_in: None, finished: true },
+        Ordered::Disabled => out::Override::Disable,
     }
 }
 

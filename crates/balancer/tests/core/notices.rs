@@ -150,7 +150,7 @@ fn the_snapshot_says_what_is_and_why() {
     let all = world.core.snapshot(&mut (), world.now);
     assert_eq!(
         all[0].real_servers[0].order,
-        Some(status::balancing::Order::Drain { deadline_in: Some(20.0), finished: false })
+        Some(status::balancing::Override::Drain { deadline_in: Some(20.0), finished: false })
     );
 }
 

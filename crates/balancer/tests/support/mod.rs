@@ -18,7 +18,7 @@ use netlink::ipvs::{
 use role::Inherited;
 use standfast_balancer::{BoxedIpvs, Opener, Replacements, Source, Unavailable, run_with};
 use status::Balancing;
-use status::api::{Reply, Request as Ask, ServerOrder, ServerRequest};
+use status::api::{Reply, Request as Ask, ServerCommand, ServerRequest};
 use status::control::{FromRole, Launch, Options, ToRole};
 use sys::channel::{Channel, Incoming};
 
@@ -219,7 +219,7 @@ impl Stage {
         self.await_word(&FromRole::Reloaded { generation });
     }
 
-    pub(crate) fn ask(&self, request: &impl status::api::Ask) -> Reply {
+    pub(crate) fn ask(&self, request: &impl status::api::ApiRequest) -> Reply {
         use std::os::fd::AsFd as _;
         let (mut stream, theirs) = UnixStream::pair().unwrap();
         let client = serde_json::to_vec(&ToRole::Client).unwrap();
@@ -251,7 +251,7 @@ impl Stage {
 
     pub(crate) fn server(
         &self,
-        order: ServerOrder,
+        order: ServerCommand,
         virtual_server: &str,
         real_server: &str,
     ) -> Reply {

@@ -1,14 +1,14 @@
-//! What is wrong, worst first, with the reason and what to do.
+//! The list of problems, worst first, with causes and remedies.
 
 use status::overview::Weight;
 
 use super::html::{Id, Span, plain, put};
-use super::{Told, View};
+use super::{NodeProblem, View};
 
 /// Number of problems that are shown without being asked for.
 const SHOWN: usize = 12;
 
-pub(super) fn write(out: &mut String, view: &View<'_>, problems: &[Told<'_>]) {
+pub(super) fn write(out: &mut String, view: &View<'_>, problems: &[NodeProblem<'_>]) {
     if problems.is_empty() {
         return;
     }
@@ -17,7 +17,7 @@ pub(super) fn write(out: &mut String, view: &View<'_>, problems: &[Told<'_>]) {
     problems[..shown].iter().for_each(|told| one(out, view, told));
     out.push_str("</ul>\n");
     if shown < problems.len() {
-        let all = super::Asked { all: true, ..view.asked.clone() };
+        let all = super::PageParams { all: true, ..view.asked.clone() };
         put!(
             out,
             "<p class=\"more\"><a href=\"{}\">Show {} more</a></p>\n",
@@ -28,8 +28,8 @@ pub(super) fn write(out: &mut String, view: &View<'_>, problems: &[Told<'_>]) {
     out.push_str("</section>\n");
 }
 
-fn one(out: &mut String, view: &View<'_>, told: &Told<'_>) {
-    let Told { problem, by } = told;
+fn one(out: &mut String, view: &View<'_>, told: &NodeProblem<'_>) {
+    let NodeProblem { problem, by } = told;
     let (class, mark, word) = match problem.weight {
         Weight::Outage => ("bad", "✕", "Outage"),
         Weight::Degraded => ("warn", "!", "Degraded"),

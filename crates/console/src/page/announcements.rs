@@ -1,4 +1,4 @@
-//! Addresses that all nodes have, and whether the routers send clients to this one.
+//! Anycast addresses, and whether this node announces them.
 
 use status::snapshot::{Announcement, Item, Reach};
 

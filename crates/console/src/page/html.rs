@@ -1,5 +1,5 @@
-//! Writes HTML. What is put into a text is escaped, always: names come from configurations, and causes
-//! from servers and scripts.
+//! HTML output. Every interpolated value is escaped, because names come from configurations, and causes from servers
+//! and scripts.
 
 use std::fmt::{self, Display, Write};
 

@@ -1,13 +1,13 @@
-//! The page: the state of the group for people, as HTML that needs no script. `page/page.js` asks for it
-//! again when something happens, and changes what is different.
+//! The status page: the state of the group as HTML that works without a script. `page/page.js` fetches it again after
+//! each event and patches the differences.
 //!
-//! | part | what |
+//! | module | content |
 //! |---|---|
-//! | `alerts` | what is wrong, with what to do |
+//! | `alerts` | problems and remedies |
 //! | `routers` | virtual routers, the nodes side by side |
-//! | `announcements` | addresses that all nodes have |
+//! | `announcements` | anycast addresses |
 //! | `graphs` | traffic and errors |
-//! | `timeline` | who was MASTER when, and what happened |
+//! | `timeline` | MASTER periods and events |
 //! | `services` | frontends, backends and virtual servers with their servers |
 
 mod alerts;
@@ -40,7 +40,7 @@ pub(crate) struct View<'a> {
     /// Traffic in the last minutes.
     pub(crate) samples: &'a [Sample],
     /// What the reader wants to see.
-    pub(crate) asked: Asked,
+    pub(crate) asked: PageParams,
     /// Whether the reader may change something.
     pub(crate) may_change: bool,
     /// `Sat Nov 21 13:51:36 2026`
@@ -51,7 +51,7 @@ pub(crate) struct View<'a> {
 
 /// What the reader wants to see: the parameters of the page.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Asked {
+pub(crate) struct PageParams {
     /// `q`: only servers and instances with this text.
     pub(crate) search: String,
     /// `all`: also what is folded because it is many, and well.
@@ -60,7 +60,7 @@ pub(crate) struct Asked {
     pub(crate) span: Option<u64>,
 }
 
-impl Asked {
+impl PageParams {
     /// The address of the page with these parameters.
     fn address(&self) -> String {
         let mut query = Vec::new();
@@ -82,7 +82,7 @@ impl Asked {
 }
 
 /// A problem, and the nodes that have it. None: it is one of the group.
-struct Told<'a> {
+struct NodeProblem<'a> {
     problem: &'a Problem,
     by: Vec<&'a str>,
 }
@@ -121,12 +121,14 @@ impl View<'_> {
     }
 
     /// The problems of the group, worst first. What several nodes tell is one problem.
-    fn problems(&self) -> Vec<Told<'_>> {
-        let mut all: Vec<Told<'_>> = Vec::new();
-        all.extend(self.nodes.problems.iter().map(|problem| Told { problem, by: Vec::new() }));
+    fn problems(&self) -> Vec<NodeProblem<'_>> {
+        let mut all: Vec<NodeProblem<'_>> = Vec::new();
+        all.extend(
+            self.nodes.problems.iter().map(|problem| NodeProblem { problem, by: Vec::new() }),
+        );
         for node in &self.nodes.nodes {
             for problem in &node.problems {
-                let same = |it: &&mut Told<'_>| {
+                let same = |it: &&mut NodeProblem<'_>| {
                     (&it.problem.subject, &it.problem.what) == (&problem.subject, &problem.what)
                 };
                 match all.iter_mut().find(same) {
@@ -137,7 +139,7 @@ impl View<'_> {
                         }
                         told.by.push(&node.name);
                     }
-                    None => all.push(Told { problem, by: vec![&node.name] }),
+                    None => all.push(NodeProblem { problem, by: vec![&node.name] }),
                 }
             }
         }

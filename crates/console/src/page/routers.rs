@@ -1,10 +1,10 @@
-//! Virtual routers with the nodes side by side. One that is opened says why it is what it is.
+//! Virtual routers, with the nodes side by side. Expanding one explains its state.
 
 use status::overview::{Node, Router};
 use status::snapshot::{Instance, Item, State, Term};
 
 use super::html::{Encoded, Id, Span, put};
-use super::{Asked, View};
+use super::{PageParams, View};
 use crate::nodes::Row;
 
 /// With more routers than this, those that are well are folded.
@@ -39,7 +39,7 @@ pub(super) fn write(out: &mut String, view: &View<'_>) {
     }
     let folded = rows.len() - shown.len();
     if folded > 0 && view.asked.search.is_empty() {
-        let all = Asked { all: true, ..view.asked.clone() };
+        let all = PageParams { all: true, ..view.asked.clone() };
         let more = if shown.is_empty() { "" } else { "more " };
         put!(
             out,

@@ -1,11 +1,11 @@
-//! Frontends, backends and virtual servers in one form, each with its servers.
+//! Frontends, backends and virtual servers in a common layout, each with its servers.
 
 use status::Timestamp;
-use status::balancing::{Health, Order, RealServer, VirtualServer};
+use status::balancing::{Health, Override, RealServer, VirtualServer};
 use status::proxy::{self, ProxyStatus};
 
 use super::html::{Id, Short, Span, plain, put};
-use super::{Asked, View};
+use super::{PageParams, View};
 
 /// With more services than this, those that are well are folded.
 const FEW: usize = 24;
@@ -83,7 +83,7 @@ impl<'a> Service<'a> {
         self.servers.iter().filter(|server| server.condition == condition).count()
     }
 
-    fn is_found(&self, asked: &Asked) -> bool {
+    fn is_found(&self, asked: &PageParams) -> bool {
         asked.finds([self.name, &plain(self.name)])
     }
 
@@ -95,9 +95,9 @@ impl<'a> Service<'a> {
 impl<'a> Server<'a> {
     fn of_real(server: &'a RealServer) -> Self {
         let (condition, word) = match (server.order, server.state) {
-            (Some(Order::Drain { finished: true, .. }), _) => (Condition::Resting, "DRAINED"),
-            (Some(Order::Drain { .. }), _) => (Condition::Resting, "DRAINING"),
-            (Some(Order::Disable), _) => (Condition::Resting, "DISABLED"),
+            (Some(Override::Drain { finished: true, .. }), _) => (Condition::Resting, "DRAINED"),
+            (Some(Override::Drain { .. }), _) => (Condition::Resting, "DRAINING"),
+            (Some(Override::Disable), _) => (Condition::Resting, "DISABLED"),
             (_, Health::Up) => (Condition::Up, "UP"),
             (_, Health::Unknown) => (Condition::Unknown, "UNKNOWN"),
             (_, Health::Down) => (Condition::Down, "DOWN"),
@@ -134,7 +134,7 @@ impl<'a> Server<'a> {
         }
     }
 
-    fn is_found(&self, asked: &Asked) -> bool {
+    fn is_found(&self, asked: &PageParams) -> bool {
         asked.finds([self.name, &self.address, &plain(self.name)])
     }
 }
@@ -181,7 +181,7 @@ pub(super) fn write(out: &mut String, view: &View<'_>) {
     }
     let folded = services.len() - shown.len();
     if is_searching {
-        let all = Asked { search: String::new(), ..view.asked.clone() };
+        let all = PageParams { search: String::new(), ..view.asked.clone() };
         let what = if shown.is_empty() { "No matches." } else { "" };
         put!(
             out,
@@ -190,7 +190,7 @@ pub(super) fn write(out: &mut String, view: &View<'_>) {
             all.address()
         );
     } else if folded > 0 {
-        let all = Asked { all: true, ..view.asked.clone() };
+        let all = PageParams { all: true, ..view.asked.clone() };
         let more = if shown.is_empty() { "" } else { "more " };
         put!(
             out,
@@ -324,7 +324,7 @@ fn servers(out: &mut String, view: &View<'_>, service: &Service<'_>, left: &mut 
         out.push_str("</tbody></table>\n");
     }
     let folded = service.servers.len() - shown.len();
-    let all = Asked { search: plain(service.name), ..view.asked.clone() };
+    let all = PageParams { search: plain(service.name), ..view.asked.clone() };
     if folded > 0 && all.search == view.asked.search {
         put!(out, "<p class=\"more\">{} more: use the search to find them.</p>\n", folded);
     } else if folded > 0 {

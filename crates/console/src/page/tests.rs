@@ -1,4 +1,4 @@
-//! The page as text: what it says without a script, and how large it is.
+//! Tests of the page's content without a script, and of its size.
 
 use status::balancing::{Balancing, Health, RealServer, VirtualServer};
 use status::journal::What;
@@ -10,11 +10,11 @@ use crate::nodes;
 
 const NOW: Timestamp = Timestamp::from_micros(1_000_000_000_000);
 
-fn page(status: &Status, asked: Asked, may_change: bool) -> String {
+fn page(status: &Status, asked: PageParams, may_change: bool) -> String {
     page_after(status, &[], asked, may_change)
 }
 
-fn page_after(status: &Status, past: &[Entry], asked: Asked, may_change: bool) -> String {
+fn page_after(status: &Status, past: &[Entry], asked: PageParams, may_change: bool) -> String {
     let here = nodes::here(status, past, NOW);
     let nodes = Nodes { nodes: vec![here], problems: Vec::new() };
     page_of(status, &nodes, past, asked, may_change)
@@ -24,7 +24,7 @@ fn page_of(
     status: &Status,
     nodes: &Nodes,
     past: &[Entry],
-    asked: Asked,
+    asked: PageParams,
     may_change: bool,
 ) -> String {
     let local_time = |time: Timestamp| sys::logging::local_time(time.secs());
@@ -67,8 +67,8 @@ fn virtual_servers_of_tcp_and_udp_are_told_apart() {
     let mut status = farm(1);
     let dns = &mut status.balancing.as_mut().unwrap().virtual_servers[0];
     (dns.name, dns.protocol) = ("[10.1.0.0]:udp:53".into(), "udp".into());
-    dns.real_servers[0].order = Some(status::balancing::Order::Disable);
-    let page = page(&status, Asked::default(), true);
+    dns.real_servers[0].order = Some(status::balancing::Override::Disable);
+    let page = page(&status, PageParams::default(), true);
     assert!(page.contains("virtual server, UDP") && page.contains("enable &#39;[10.1.0.0]:udp:53"));
 }
 
@@ -89,7 +89,7 @@ fn the_state_is_text_and_nothing_runs_within_the_page() {
         }],
         ..ProxyStatus::default()
     }];
-    let page = page(&status, Asked::default(), true);
+    let page = page(&status, PageParams::default(), true);
     assert!(page.contains("WEB") && page.contains("MASTER") && page.contains("1 outage"), "{page}");
     assert!(!page.contains("<img") && page.contains("&lt;img"));
     // The policy allows neither.
@@ -102,7 +102,7 @@ fn a_route_that_a_master_lacks_is_a_problem() {
         let mut status = instances(["WEB".to_owned()], state);
         let route = status::snapshot::Item { text: "203.0.113.0/24".into(), ..Default::default() };
         status.failover.as_mut().unwrap().instances[0].routes.push(route);
-        let page = page(&status, Asked::default(), true);
+        let page = page(&status, PageParams::default(), true);
         assert_eq!(page.contains("203.0.113.0/24 could not be set"), state == State::Master);
     }
 }
@@ -115,7 +115,7 @@ fn what_several_nodes_tell_weighs_as_on_the_worst() {
     };
     for weights in [[Weight::Intended, Weight::Outage], [Weight::Outage, Weight::Intended]] {
         let nodes = Nodes { nodes: weights.map(node).into(), problems: Vec::new() };
-        let page = page_of(&Status::default(), &nodes, &[], Asked::default(), false);
+        let page = page_of(&Status::default(), &nodes, &[], PageParams::default(), false);
         assert!(page.contains("1 outage"), "{page}");
     }
 }
@@ -123,17 +123,18 @@ fn what_several_nodes_tell_weighs_as_on_the_worst() {
 #[test]
 fn changes_are_offered_to_those_who_may_make_them() {
     let status = instances(["WEB".to_owned()], State::Master);
-    let offers = |may_change| page(&status, Asked::default(), may_change).contains("/handover");
+    let offers =
+        |may_change| page(&status, PageParams::default(), may_change).contains("/handover");
     assert!(offers(true) && !offers(false));
 }
 
 #[test]
 fn of_thousands_of_servers_those_that_are_down_are_shown() {
     let status = farm(500);
-    let folded = page(&status, Asked::default(), false);
+    let folded = page(&status, PageParams::default(), false);
     assert!(folded.contains("10.1.1.0:80") && !folded.contains("10.1.0.3:80"), "{folded}");
     assert!(folded.contains("499 more are well") && folded.contains("10.0.0.7:80"));
-    let search = Asked { search: "10.1.0.3:80".into(), ..Asked::default() };
+    let search = PageParams { search: "10.1.0.3:80".into(), ..PageParams::default() };
     let found = page(&status, search, false);
     assert!(found.contains("<b>10.1.0.3:80</b>") && !found.contains("10.1.0.4:80"));
     let files = [
@@ -150,10 +151,10 @@ fn of_hundreds_of_instances_those_that_are_well_are_folded() {
     let names = (0..500).map(|number| format!("VI_{number:03}"));
     let mut status = instances(names, State::Master);
     status.failover.as_mut().unwrap().instances[77].state = State::Fault;
-    let folded = page(&status, Asked::default(), false);
+    let folded = page(&status, PageParams::default(), false);
     assert!(folded.contains("VI_077") && !folded.contains("VI_078"));
     assert!(folded.len() < 30_000, "{}", folded.len());
-    let all = page(&status, Asked { all: true, ..Asked::default() }, false);
+    let all = page(&status, PageParams { all: true, ..PageParams::default() }, false);
     assert!(all.contains("VI_078"));
 }
 
@@ -185,7 +186,7 @@ fn the_past_before_a_restart_is_shown() {
     let mut status = instances(["WEB".to_owned()], State::Master);
     status.failover.as_mut().unwrap().instances[0].since = NOW;
     let past = [entry("failover", Some("BACKUP"), "x"), entry("proxy", None, "(WEB) is DOWN")];
-    let page = page_after(&status, &past, Asked::default(), false);
+    let page = page_after(&status, &past, PageParams::default(), false);
     assert!(page.contains("MASTER → <b class=\"state backup\">BACKUP</b>"), "{page}");
     assert!(page.contains("is DOWN") && page.contains("<rect class=\"backup\""), "{page}");
 }

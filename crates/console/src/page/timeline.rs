@@ -1,10 +1,10 @@
-//! Who was MASTER when, drawn; and what happened, in words.
+//! A chart of which node was MASTER when, and the list of events.
 
 use status::snapshot::State;
 use status::{Record, Severity, Timestamp};
 
 use super::html::{Id, Span, plain, put};
-use super::{Asked, View};
+use super::{PageParams, View};
 use crate::nodes::Row;
 
 /// Lengths of the timeline in seconds, and what they are called.
@@ -13,7 +13,7 @@ const SPANS: [(u64, &str); 5] =
 /// Number of routers that are drawn.
 const DRAWN: usize = 8;
 /// Number of events that are told, and with `all`.
-const TOLD: [usize; 2] = [10, 200];
+const MAX_SHOWN: [usize; 2] = [10, 200];
 
 /// The drawn part of time.
 struct Window {
@@ -50,7 +50,7 @@ pub(super) fn write(out: &mut String, view: &View<'_>) {
         "<section id=\"timeline\">\n<header><h2>Timeline</h2><nav aria-label=\"Time range\">",
     );
     for (seconds, name) in SPANS {
-        let asked = Asked { span: Some(seconds), ..view.asked.clone() };
+        let asked = PageParams { span: Some(seconds), ..view.asked.clone() };
         let current = if seconds == span { "true" } else { "false" };
         put!(
             out,
@@ -177,7 +177,7 @@ fn axis(out: &mut String, view: &View<'_>, window: &Window) {
 
 /// The latest events, newest first.
 fn tell(out: &mut String, view: &View<'_>, events: &[(&str, &Record)]) {
-    let shown = TOLD[usize::from(view.asked.all)];
+    let shown = MAX_SHOWN[usize::from(view.asked.all)];
     out.push_str("<ol class=\"events\">\n");
     for (role, record) in events.iter().rev().take(shown) {
         let class = match record.severity {
@@ -219,7 +219,7 @@ fn tell(out: &mut String, view: &View<'_>, events: &[(&str, &Record)]) {
     }
     out.push_str("</ol>\n");
     if events.len() > shown && !view.asked.all {
-        let all = Asked { all: true, ..view.asked.clone() };
+        let all = PageParams { all: true, ..view.asked.clone() };
         put!(
             out,
             "<p class=\"more\"><a href=\"{}\">Show {} more events</a></p>\n",

@@ -28,7 +28,7 @@ pub(super) fn balancing(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                     format!("{} is 0, but real servers use NAT", setting.replace('/', ".")),
                     "Responses from the real servers are not forwarded, so connections time out.",
                 )
-                .mend(format!(
+                .fix(format!(
                     "sysctl -w {}{}=1",
                     keep_routes(subject, family),
                     setting.replace('/', ".")
@@ -59,7 +59,7 @@ fn modules(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                     "IPVS is not loaded, and modules cannot be loaded here",
                     "No virtual_server works.",
                 )
-                .mend("on the container's host: modprobe ip_vs"),
+                .fix("on the container's host: modprobe ip_vs"),
             );
         }
         return;
@@ -71,8 +71,8 @@ fn modules(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 "the kernel has no IPVS",
                 "No virtual_server works. Minimal kernels for virtual machines omit IPVS.",
             )
-            .mend("apt install linux-image-amd64")
-            .mend("apt install linux-modules-extra-$(uname -r)"),
+            .fix("apt install linux-image-amd64")
+            .fix("apt install linux-modules-extra-$(uname -r)"),
         );
         return;
     }
@@ -89,7 +89,7 @@ fn modules(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 format!("the kernel has no scheduler {}", missing.join(", ")),
                 "The kernel rejects the virtual servers that use it.",
             )
-            .mend("lb_algo wlc"),
+            .fix("lb_algo wlc"),
         );
     }
 }

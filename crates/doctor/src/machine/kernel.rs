@@ -1,4 +1,4 @@
-//! The kernel itself, its clock, and what it lets us do.
+//! Kernel version, clock, disks and capabilities.
 
 use keepalived_conf::model::Model;
 use keepalived_conf::model::balancer::Service;
@@ -23,7 +23,7 @@ pub(super) fn kernel(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 format!("Linux {major}.{minor} is too old for `nftables_ipvs`"),
                 "The kernel rejects the rules that mark packets, so virtual server groups get no traffic.",
             )
-            .mend("upgrade to Linux 5.6 or later"),
+            .fix("upgrade to Linux 5.6 or later"),
         );
     } else if (major, minor) < OLDEST {
         found.push(
@@ -32,7 +32,7 @@ pub(super) fn kernel(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 format!("Linux {major}.{minor} is too old"),
                 "Standfast cannot supervise its processes.",
             )
-            .mend("upgrade to Linux 5.3 or later"),
+            .fix("upgrade to Linux 5.3 or later"),
         );
     } else if (major, minor) < MARKS && !subject.model.vrrp.is_empty() {
         found.push(
@@ -42,7 +42,7 @@ pub(super) fn kernel(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 "If the whole daemon is killed, the next one mistakes a leftover virtual IP for a static \
                  address and never removes it.",
             )
-            .mend("upgrade to Linux 5.18 or later"),
+            .fix("upgrade to Linux 5.18 or later"),
         );
     }
 }
@@ -67,7 +67,7 @@ pub(super) fn clock(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         let why = "Logs of different nodes cannot be compared, and certificates are validated against a wrong date.";
         Complaint::warning("clock-not-kept", what, why)
     };
-    found.push(complaint.mend(if subject.facts.lacks_timekeeper {
+    found.push(complaint.fix(if subject.facts.lacks_timekeeper {
         "install chrony or another NTP client"
     } else {
         "timedatectl set-ntp true"
@@ -82,8 +82,8 @@ pub(super) fn disks(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             format!("no space left in {}", subject.facts.full_folders.join(", ")),
             "The disk is full: files saved now end up empty or truncated, and logs are lost.",
         )
-        .mend(format!("df -h {first}"))
-        .mend("journalctl --vacuum-size=100M"),
+        .fix(format!("df -h {first}"))
+        .fix("journalctl --vacuum-size=100M"),
     );
 }
 
@@ -105,6 +105,6 @@ pub(super) fn capabilities(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             "The container or service was started without them, so adding addresses, sending adverts or \
              binding low ports fails.",
         )
-        .mend(format!("docker run {} …", options.join(" "))),
+        .fix(format!("docker run {} …", options.join(" "))),
     );
 }

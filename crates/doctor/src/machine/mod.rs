@@ -1,13 +1,13 @@
-//! Is this machine fit for what its files ask of it? Each area is a file beside this one: a function over
-//! the [`Facts`], without I/O.
+//! Checks whether the host meets the needs of its configuration. Each submodule covers one area, as functions of the
+//! [`HostSnapshot`] without I/O.
 
 mod balancing;
-pub mod facts;
 mod kernel;
 mod network;
 mod programs;
 mod proxy;
 mod routing;
+pub mod snapshot;
 mod subject;
 
 #[cfg(test)]
@@ -18,9 +18,9 @@ use keepalived_conf::checks::commands_of;
 use keepalived_conf::model::Model;
 use serde::Serialize;
 
-pub use facts::Facts;
 pub use kernel::MARKS;
 pub use proxy::unreachable_proxy;
+pub use snapshot::HostSnapshot;
 
 /// How bad it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -66,7 +66,7 @@ impl Complaint {
         Self::new(Severity::Advice, name, what, why)
     }
 
-    fn mend(mut self, command: impl Into<String>) -> Self {
+    fn fix(mut self, command: impl Into<String>) -> Self {
         let command = command.into();
         let settings = command.strip_prefix("sysctl -w ").filter(|it| !it.contains("&&"));
         let lasts = settings.map(|settings| {
@@ -82,7 +82,7 @@ impl Complaint {
 #[derive(Clone, Copy, Debug)]
 pub struct Subject<'a> {
     /// The machine.
-    pub facts: &'a Facts,
+    pub facts: &'a HostSnapshot,
     /// keepalived.conf
     pub model: &'a Model,
     /// haproxy.cfg, if it can be used.

@@ -1,4 +1,4 @@
-//! Interfaces, firewall, ARP: do adverts arrive, and do neighbours find the virtual IPs?
+//! Interfaces, firewall and ARP: whether adverts arrive and neighbours can reach the virtual IPs.
 
 use std::net::IpAddr;
 
@@ -6,7 +6,7 @@ use keepalived_conf::adverts::firewalld;
 use keepalived_conf::model::vrrp::Transport;
 use keepalived_conf::model::{Address, Family, Instance};
 
-use super::facts::Interface;
+use super::snapshot::Interface;
 use super::{Complaint, Subject};
 
 /// Rules that drop adverts, BFD or clients.
@@ -19,7 +19,7 @@ pub(super) fn firewall(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             why += " Such a rule is lost when the firewall is reloaded or the machine reboots: add it to \
                  the firewall's configuration too.";
         }
-        found.push(Complaint::error("firewall-drops-vrrp", barrier.to_string(), &why).mend(remedy));
+        found.push(Complaint::error("firewall-drops-vrrp", barrier.to_string(), &why).fix(remedy));
     }
     for (address, place) in &subject.facts.closed {
         let port = address.port();
@@ -31,8 +31,8 @@ pub(super) fn firewall(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                  trigger a failover. Open the port in the firewall's configuration, or use one of these \
                  commands, which open it for all sources and addresses.",
             )
-            .mend(format!("ufw allow {port}/tcp"))
-            .mend(firewalld(&format!("--add-port={port}/tcp"))),
+            .fix(format!("ufw allow {port}/tcp"))
+            .fix(firewalld(&format!("--add-port={port}/tcp"))),
         );
     }
     closed_to_bfd(subject, found);
@@ -48,15 +48,15 @@ pub(super) fn firewall(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 format!("the conntrack table has {kept} entries, and the limit is {most}"),
                 "Above the limit, the kernel drops new connections to all services.",
             )
-            .mend(format!("sysctl -w net.netfilter.nf_conntrack_max={}", most * 4)),
+            .fix(format!("sysctl -w net.netfilter.nf_conntrack_max={}", most * 4)),
         );
     }
 }
 
 fn closed_to_bfd(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
     let mut tell = |port: u16, complaint: Complaint| {
-        let complaint = complaint.mend(format!("ufw allow {port}/udp"));
-        found.push(complaint.mend(firewalld(&format!("--add-port={port}/udp"))));
+        let complaint = complaint.fix(format!("ufw allow {port}/udp"));
+        found.push(complaint.fix(firewalld(&format!("--add-port={port}/udp"))));
     };
     for (port, place) in &subject.facts.closed_bfd {
         let what = format!("the firewall drops BFD on UDP port {port}: {place}");
@@ -92,7 +92,7 @@ pub(super) fn interfaces(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                     format!("there is no interface {name}"),
                     "The virtual router stays in FAULT until it appears.",
                 )
-                .mend("ip -brief link"),
+                .fix("ip -brief link"),
             );
             continue;
         };
@@ -107,7 +107,7 @@ pub(super) fn interfaces(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                         format!("{name} has no IPv4 address of its own"),
                         "Adverts need a source address, so the virtual router stays in FAULT.",
                     )
-                    .mend(format!("ip address add ADDRESS/PREFIX dev {name}")),
+                    .fix(format!("ip address add ADDRESS/PREFIX dev {name}")),
                 );
             }
         }
@@ -128,7 +128,7 @@ pub(super) fn interfaces(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                     format!("IPv6 is disabled on {name}"),
                     "The kernel refuses the virtual IPv6 addresses.",
                 )
-                .mend(format!("sysctl -w net/ipv6/conf/{name}/disable_ipv6=0")),
+                .fix(format!("sysctl -w net/ipv6/conf/{name}/disable_ipv6=0")),
             );
             break;
         }
@@ -152,7 +152,7 @@ fn state(interface: &Interface, found: &mut Vec<Complaint>) {
                 format!("{name} is administratively down"),
                 "The virtual router stays in FAULT.",
             )
-            .mend(format!("ip link set {name} up")),
+            .fix(format!("ip link set {name} up")),
         );
     } else if !interface.is_running {
         found.push(
@@ -162,7 +162,7 @@ fn state(interface: &Interface, found: &mut Vec<Complaint>) {
                 "The virtual router stays in FAULT. Check the cable, the switch port and the device at the \
                  other end.",
             )
-            .mend(format!("ethtool {name}")),
+            .fix(format!("ethtool {name}")),
         );
     }
 }
@@ -177,7 +177,7 @@ fn bond(interface: &Interface, found: &mut Vec<Complaint>) {
                 format!("the bond {name} has no link monitoring"),
                 "A dead link stays in use and loses its share of the packets, including adverts.",
             )
-            .mend(format!("echo 100 > /sys/class/net/{name}/bonding/miimon")),
+            .fix(format!("echo 100 > /sys/class/net/{name}/bonding/miimon")),
         );
     }
     let dead: Vec<&str> =
@@ -189,7 +189,7 @@ fn bond(interface: &Interface, found: &mut Vec<Complaint>) {
                 format!("the bond {name} has lost {}", dead.join(", ")),
                 "One more link failure may disconnect the machine.",
             )
-            .mend(format!("cat /proc/net/bonding/{name}")),
+            .fix(format!("cat /proc/net/bonding/{name}")),
         );
     }
 }
@@ -208,7 +208,7 @@ fn multicast(subject: &Subject<'_>, instance: &Instance, name: &str, found: &mut
                     "The nodes receive no adverts from each other, and both become MASTER. ARP cannot move \
                      an address there either: a notify script must call the provider's API.",
                 )
-                .mend(unicast),
+                .fix(unicast),
             );
         }
     } else if subject.facts.interface(name).is_some_and(|it| !it.has_multicast) {
@@ -218,8 +218,8 @@ fn multicast(subject: &Subject<'_>, instance: &Instance, name: &str, found: &mut
                 format!("{name} cannot send to multicast groups"),
                 "The nodes receive no adverts from each other, and both become MASTER.",
             )
-            .mend(format!("ip link set {name} multicast on"))
-            .mend(unicast),
+            .fix(format!("ip link set {name} multicast on"))
+            .fix(unicast),
         );
     }
 }
@@ -253,7 +253,7 @@ pub(super) fn duplicates(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                     "Clients reach either machine. If the address is also in the interface's static \
                      configuration, remove it there, or it will come back.",
                 )
-                .mend(remedy),
+                .fix(remedy),
             );
             continue;
         }
@@ -265,11 +265,11 @@ pub(super) fn duplicates(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         );
         found.push(if subject.is_virtual(address.into()) {
             complaint
-                .mend("standfast status; standfast doctor     # on the other machine too")
-                .mend("standfast check --pair FILE1 FILE2")
-                .mend("ip -brief link     # on each node; an unknown MAC belongs to another host")
+                .fix("standfast status; standfast doctor     # on the other machine too")
+                .fix("standfast check --pair FILE1 FILE2")
+                .fix("ip -brief link     # on each node; an unknown MAC belongs to another host")
         } else {
-            complaint.mend(format!("ip neighbour show {address}"))
+            complaint.fix(format!("ip neighbour show {address}"))
         });
     }
 }
@@ -294,7 +294,7 @@ fn gateways(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 "Clients in other networks get no response from this node, and this does not trigger a \
                  failover. The kernel removes the route when the interface goes down or loses its address.",
             )
-            .mend(format!("ip route add default via {gateway} dev {name}")),
+            .fix(format!("ip route add default via {gateway} dev {name}")),
         );
     }
 }
@@ -318,7 +318,7 @@ pub(super) fn arp(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 "With direct routing, only the load balancer may reply. Otherwise clients bypass it and \
                  connect to this real server.",
             )
-            .mend("sysctl -w net.ipv4.conf.all.arp_ignore=1 net.ipv4.conf.all.arp_announce=2"),
+            .fix("sysctl -w net.ipv4.conf.all.arp_ignore=1 net.ipv4.conf.all.arp_announce=2"),
         );
     }
     // The route to the clients leads through the parent, if that is in their subnet.
@@ -338,7 +338,7 @@ pub(super) fn arp(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                  clients lose the virtual IP shortly after each takeover. Set arp_filter on individual \
                  interfaces instead.",
             )
-            .mend("sysctl -w net.ipv4.conf.all.arp_filter=0"),
+            .fix("sysctl -w net.ipv4.conf.all.arp_filter=0"),
         );
     }
     for (instance, name) in subject.routers().filter(|(it, _)| it.family == Family::V4) {
@@ -357,7 +357,7 @@ pub(super) fn arp(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                     "On such an interface, loose mode acts like strict mode. Unless the route to the other \
                      node uses this interface, a BACKUP receives no adverts and repeatedly becomes MASTER.",
                 )
-                .mend(format!(
+                .fix(format!(
                     "sysctl -w net/ipv4/conf/all/rp_filter=0 net/ipv4/conf/{name}/rp_filter=0"
                 )),
             );
@@ -382,7 +382,7 @@ pub(super) fn arp(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 "The kernel drops adverts that arrive on a different interface than the route back to \
                  their sender.",
             )
-            .mend(format!("sysctl -w net/ipv4/conf/{name}/rp_filter=2")),
+            .fix(format!("sysctl -w net/ipv4/conf/{name}/rp_filter=2")),
         );
         break;
     }

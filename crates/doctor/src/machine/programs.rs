@@ -1,17 +1,17 @@
-//! Daemons that get in each other's way, and scripts.
+//! Conflicting daemons, service units and scripts.
 
 use std::net::SocketAddr;
 
 use keepalived_conf::model::Tracks;
 
-use super::facts::Program;
-use super::{Complaint, Facts, Subject};
+use super::snapshot::Program;
+use super::{Complaint, HostSnapshot, Subject};
 
 /// The service of the original program, and ours.
 const SERVICES: [(&str, &str); 2] = [("keepalived", "standfast"), ("haproxy", "standfast-proxy")];
 
 /// The service of the proxy that serves here.
-pub(super) fn proxy_service(facts: &Facts) -> &'static str {
+pub(super) fn proxy_service(facts: &HostSnapshot) -> &'static str {
     // Only the original has an init script, and it starts either program.
     if facts.lacks_systemd {
         return "haproxy";
@@ -32,7 +32,7 @@ pub(super) fn proxy_service(facts: &Facts) -> &'static str {
 }
 
 /// The command that gives a service an order such as `reload`.
-pub(super) fn order(facts: &Facts, verb: &str, service: &str) -> String {
+pub(super) fn order(facts: &HostSnapshot, verb: &str, service: &str) -> String {
     match facts.lacks_systemd {
         true => format!("service {service} {verb}"),
         false => format!("systemctl {verb} {service}"),
@@ -40,7 +40,7 @@ pub(super) fn order(facts: &Facts, verb: &str, service: &str) -> String {
 }
 
 /// The daemon for virtual IPs has ended, or was never started.
-fn absent(facts: &Facts, found: &mut Vec<Complaint>) {
+fn absent(facts: &HostSnapshot, found: &mut Vec<Complaint>) {
     let is_hidden = facts.unseen.iter().any(|(area, _)| *area == "programs");
     let service = ["standfast", "keepalived"].into_iter().find(|it| facts.enabled.contains(*it));
     let Some(service) = service.filter(|_| !is_hidden && !facts.daemon_answers) else { return };
@@ -55,7 +55,7 @@ fn absent(facts: &Facts, found: &mut Vec<Complaint>) {
                 format!("keepalived.service is enabled, but {} is missing or empty", file.display()),
                 "This node cannot take over a virtual IP. If you use only the proxy, ignore this.",
             )
-            .mend("for a virtual IP: write or restore keepalived.conf, then `systemctl start keepalived`"),
+            .fix("for a virtual IP: write or restore keepalived.conf, then `systemctl start keepalived`"),
         );
     } else {
         found.push(
@@ -65,14 +65,14 @@ fn absent(facts: &Facts, found: &mut Vec<Complaint>) {
                 "This node cannot take over a virtual IP. After a configuration error, the service is not \
                  restarted automatically.",
             )
-            .mend(format!("journalctl -u {service} -n 50"))
-            .mend(format!("standfast check && systemctl start {service}")),
+            .fix(format!("journalctl -u {service} -n 50"))
+            .fix(format!("standfast check && systemctl start {service}")),
         );
     }
 }
 
 /// A service lives on what it has read once.
-fn without_file(facts: &Facts, service: &str, found: &mut Vec<Complaint>) {
+fn without_file(facts: &HostSnapshot, service: &str, found: &mut Vec<Complaint>) {
     let mut its_own = facts.programs.iter().filter(|it| it.service.as_deref() == Some(service));
     let Some(file) = its_own.find_map(|it| it.lost_file.as_ref()) else { return };
     found.push(
@@ -82,8 +82,8 @@ fn without_file(facts: &Facts, service: &str, found: &mut Vec<Complaint>) {
             "The service will fail at its next start. Purging the Keepalived or HAProxy package deletes \
              this file; `dnf remove` renames it to .rpmsave.",
         )
-        .mend("restore the file from the other node or a backup")
-        .mend("standfast check"),
+        .fix("restore the file from the other node or a backup")
+        .fix("standfast check"),
     );
 }
 
@@ -106,13 +106,13 @@ fn idle(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 format!("the daemon is running, but {} is empty", file.display()),
                 "Once the daemon starts with this file, the node cannot take over a virtual IP.",
             )
-            .mend("restore the file from the other node or a backup, then reload"),
+            .fix("restore the file from the other node or a backup, then reload"),
         );
     }
 }
 
 /// A version was installed, and the daemon has not gone over to it.
-fn outdated(facts: &Facts, role: &str, found: &mut Vec<Complaint>) {
+fn outdated(facts: &HostSnapshot, role: &str, found: &mut Vec<Complaint>) {
     let mut ours = facts.programs.iter().filter(|it| it.role == role && it.is_ours).peekable();
     // After an upgrade the old worker may still end its last requests.
     if ours.peek().is_none() || !ours.all(|it| it.is_replaced) {
@@ -128,7 +128,7 @@ fn outdated(facts: &Facts, role: &str, found: &mut Vec<Complaint>) {
             format!("{daemon} is running a different version than the installed one"),
             "The installed update is not running yet. You can switch to it without downtime.",
         )
-        .mend(command),
+        .fix(command),
     );
 }
 
@@ -169,13 +169,13 @@ fn untracked(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 "Keepalived is running here and ignores `track_proxy`",
                 "When the proxy dies, this node keeps the virtual IP, and clients are refused.",
             )
-            .mend("while you run Keepalived, use a vrrp_script with `pidof haproxy`"),
+            .fix("while you run Keepalived, use a vrrp_script with `pidof haproxy`"),
         );
     }
 }
 
 /// Whether a daemon runs as this service.
-fn serves(facts: &Facts, service: &str) -> bool {
+fn serves(facts: &HostSnapshot, service: &str) -> bool {
     facts.programs.iter().any(|it| it.service.as_deref() == Some(service))
 }
 
@@ -199,7 +199,7 @@ fn misdirected(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                     "The check fails although the proxy works. If this happens on all nodes, the virtual \
                      IP may be lost.",
                 )
-                .mend("in keepalived.conf: `systemctl is-active haproxy standfast-proxy`, which accepts \
+                .fix("in keepalived.conf: `systemctl is-active haproxy standfast-proxy`, which accepts \
                      either; then reload"),
             );
             return;
@@ -240,7 +240,7 @@ pub(super) fn rivals(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 true => format!("systemctl disable --now {original}"),
                 false => format!("kill {}", theirs.pid),
             };
-            found.push(Complaint::error("both-run", what, why).mend(end));
+            found.push(Complaint::error("both-run", what, why).fix(end));
         } else if facts.enabled.contains(original) && facts.enabled.contains(own) {
             found.push(
                 Complaint::warning(
@@ -248,7 +248,7 @@ pub(super) fn rivals(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                     format!("{original}.service and {own}.service are both enabled"),
                     "Only one of them can run, and after a reboot it may be the wrong one.",
                 )
-                .mend(format!("systemctl disable {original}")),
+                .fix(format!("systemctl disable {original}")),
             );
         } else if facts.enabled.contains(own)
             && running(false).is_some_and(|it| it.service.as_deref() == Some(original))
@@ -260,8 +260,8 @@ pub(super) fn rivals(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                     "A hook, playbook or unit that starts the old service stops Standfast's service. After \
                      a reboot, Standfast's service runs again.",
                 )
-                .mend(format!("journalctl -u {original} -n 50     # shows when it started; see migrate.md"))
-                .mend(format!("systemctl start {own}")),
+                .fix(format!("journalctl -u {original} -n 50     # shows when it started; see migrate.md"))
+                .fix(format!("systemctl start {own}")),
             );
         } else if let Some(service) = running(true).and_then(|it| it.service.as_deref())
             && [original, own].contains(&service)
@@ -273,7 +273,7 @@ pub(super) fn rivals(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                     format!("{service}.service is running, but not enabled"),
                     "It will not start after a reboot.",
                 )
-                .mend(format!("systemctl enable {service}")),
+                .fix(format!("systemctl enable {service}")),
             );
         }
         let serving = running(true).and_then(|it| it.service.as_deref());
@@ -290,7 +290,7 @@ pub(super) fn rivals(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
 }
 
 /// What `systemctl edit` has done for the `former` service, in whose place another one is `used`.
-fn left_behind(facts: &Facts, used: &str, former: &str, found: &mut Vec<Complaint>) {
+fn left_behind(facts: &HostSnapshot, used: &str, former: &str, found: &mut Vec<Complaint>) {
     if facts.edited.contains(&former) {
         found.push(
             Complaint::warning(
@@ -299,15 +299,15 @@ fn left_behind(facts: &Facts, used: &str, former: &str, found: &mut Vec<Complain
                 "Variables from `Environment=`, such as passwords, are empty, limits differ, and \
                  additional `-f` files are not read.",
             )
-            .mend(format!("systemctl cat {former}"))
-            .mend(format!("systemctl edit {used}     # see migrate.md")),
+            .fix(format!("systemctl cat {former}"))
+            .fix(format!("systemctl edit {used}     # see migrate.md")),
         );
     }
     still_needed(facts, used, former, found);
 }
 
 /// Units that depend on the `former` service.
-fn still_needed(facts: &Facts, used: &str, former: &str, found: &mut Vec<Complaint>) {
+fn still_needed(facts: &HostSnapshot, used: &str, former: &str, found: &mut Vec<Complaint>) {
     let mut tied = facts.tied.iter().filter(|(service, _)| service != former);
     if let Some((service, _)) = tied.find(|(_, needed)| *needed == former) {
         found.push(
@@ -317,7 +317,7 @@ fn still_needed(facts: &Facts, used: &str, former: &str, found: &mut Vec<Complai
                 "It stops with the old service, or starts the old service and thereby stops the new one. \
                  It also fails to start if it runs a program that was removed.",
             )
-            .mend(format!("systemctl edit {service}     # see migrate.md")),
+            .fix(format!("systemctl edit {service}     # see migrate.md")),
         );
     }
 }
@@ -336,6 +336,6 @@ pub(super) fn scripts(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         } else {
             script.remedy.clone()
         };
-        found.push(complaint.mend(remedy));
+        found.push(complaint.fix(remedy));
     }
 }

@@ -1,8 +1,8 @@
-//! The proxy: descriptors, certificates, folders, and listening on an address that is elsewhere.
+//! The proxy: file descriptors, certificates, directories and non-local binds.
 
 use haproxy_cfg::outages;
 
-use super::{Complaint, Facts, Subject, programs};
+use super::{Complaint, HostSnapshot, Subject, programs};
 use crate::node::endpoints;
 
 const DAY: i64 = 24 * 60 * 60;
@@ -21,9 +21,9 @@ pub(super) fn proxy(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 "Clients are refused, and with `track_proxy` another node must hold the virtual IP. Once \
                  systemd reaches its restart limit, the proxy stays down.",
             )
-            .mend(format!("journalctl -u {service} -n 50"))
-            .mend("standfast check")
-            .mend(format!("systemctl reset-failed {service}; systemctl start {service}")),
+            .fix(format!("journalctl -u {service} -n 50"))
+            .fix("standfast check")
+            .fix(format!("systemctl reset-failed {service}; systemctl start {service}")),
         );
     }
     let mut proxies = subject.facts.programs.iter().filter(|it| it.role == "haproxy").peekable();
@@ -35,7 +35,7 @@ pub(super) fn proxy(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 "`track_proxy` cannot see the HAProxy running here",
                 "It tracks only Standfast's proxy, so it fails and causes FAULT or a lower priority.",
             )
-            .mend("instead of `track_proxy`, use a vrrp_script with `pidof haproxy`"),
+            .fix("instead of `track_proxy`, use a vrrp_script with `pidof haproxy`"),
         );
     }
     for program in &subject.facts.programs {
@@ -50,8 +50,8 @@ pub(super) fn proxy(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                     ),
                     "Above the limit new connections wait or are refused, and checks fail.",
                 )
-                .mend(format!("prlimit --pid {} --nofile={}", program.pid, most * 4))
-                .mend("in the unit: LimitNOFILE=1048576"),
+                .fix(format!("prlimit --pid {} --nofile={}", program.pid, most * 4))
+                .fix("in the unit: LimitNOFILE=1048576"),
             );
         }
     }
@@ -64,7 +64,7 @@ pub(super) fn proxy(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 "A reload keeps the environment from startup, so a new variable is empty, even a password. \
                  A restart closes all connections.",
             )
-            .mend(format!("systemctl daemon-reload; systemctl restart {service}")),
+            .fix(format!("systemctl daemon-reload; systemctl restart {service}")),
         );
     }
     for folder in &subject.facts.missing_folders {
@@ -74,8 +74,8 @@ pub(super) fn proxy(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 format!("{} of `{}` does not exist", folder.path.display(), folder.keyword),
                 folder.without,
             )
-            .mend(format!("install -d {}", folder.path.display()))
-            .mend("in the unit: RuntimeDirectory=NAME, for a directory in /run"),
+            .fix(format!("install -d {}", folder.path.display()))
+            .fix("in the unit: RuntimeDirectory=NAME, for a directory in /run"),
         );
     }
     let Some(config) = subject.proxy else { return };
@@ -91,7 +91,7 @@ pub(super) fn proxy(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                     ),
                     "The proxy starts with a lower connection limit, or fails to start.",
                 )
-                .mend(format!("sysctl -w fs.nr_open={}", needs.next_power_of_two())),
+                .fix(format!("sysctl -w fs.nr_open={}", needs.next_power_of_two())),
             );
         }
     }
@@ -112,13 +112,13 @@ pub(super) fn proxy(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 "HAProxy fails to start, so clients are refused after a failover. Standfast's proxy is not \
                  affected.",
             )
-            .mend(format!("sysctl -w net.{family}.ip_nonlocal_bind=1")),
+            .fix(format!("sysctl -w net.{family}.ip_nonlocal_bind=1")),
         );
     }
 }
 
 /// What is wrong if the daemon misses the proxy; `None`: none of ours runs indeed.
-pub fn unreachable_proxy(facts: &Facts) -> Option<Complaint> {
+pub fn unreachable_proxy(facts: &HostSnapshot) -> Option<Complaint> {
     let proxy = facts.programs.iter().find(|it| it.role == "haproxy" && it.is_ours)?;
     let complaint = Complaint::error(
         "proxy-socket-gone",
@@ -130,11 +130,11 @@ pub fn unreachable_proxy(facts: &Facts) -> Option<Complaint> {
          latest after an upgrade or restart of the daemon. Restarting the proxy recreates the socket and \
          closes its connections.",
     );
-    Some(complaint.mend(programs::order(facts, "restart", programs::proxy_service(facts))))
+    Some(complaint.fix(programs::order(facts, "restart", programs::proxy_service(facts))))
 }
 
 /// Authorities, and what they have signed besides the certificates: these have an end too.
-fn of_authorities(facts: &Facts, reload: &str, found: &mut Vec<Complaint>) {
+fn of_authorities(facts: &HostSnapshot, reload: &str, found: &mut Vec<Complaint>) {
     for (path, until) in &facts.ending_authorities {
         let (path, why) = (
             path.display(),
@@ -153,7 +153,7 @@ fn of_authorities(facts: &Facts, reload: &str, found: &mut Vec<Complaint>) {
             );
             Complaint::warning("authority-expires", what, why)
         };
-        found.push(complaint.mend("add the CA's new certificate to the file").mend(reload));
+        found.push(complaint.fix("add the CA's new certificate to the file").fix(reload));
     }
     for path in &facts.expired_lists {
         found.push(
@@ -162,8 +162,8 @@ fn of_authorities(facts: &Facts, reload: &str, found: &mut Vec<Complaint>) {
                 format!("a revocation list in {} has expired", path.display()),
                 "Every client or server with a certificate from that CA is rejected, whether revoked or not.",
             )
-            .mend("install the CA's current CRL, and remove CRLs for keys that the CA no longer uses")
-            .mend(reload),
+            .fix("install the CA's current CRL, and remove CRLs for keys that the CA no longer uses")
+            .fix(reload),
         );
     }
     for (path, authorities) in &facts.missing_lists {
@@ -179,8 +179,8 @@ fn of_authorities(facts: &Facts, reload: &str, found: &mut Vec<Complaint>) {
                 "With `crl-file`, every CA in a chain needs a CRL, including the root. Clients and servers \
                  whose chain has a CA without one are rejected.",
             )
-            .mend("add a CRL signed with the CA's current key, or remove the CA from `ca-file`")
-            .mend(reload),
+            .fix("add a CRL signed with the CA's current key, or remove the CA from `ca-file`")
+            .fix(reload),
         );
     }
     for path in &facts.unloaded_lists {
@@ -194,7 +194,7 @@ fn of_authorities(facts: &Facts, reload: &str, found: &mut Vec<Complaint>) {
                 "Newly revoked certificates are still accepted. Once the old list expires, all \
                  certificates from that CA are rejected.",
             )
-            .mend(reload),
+            .fix(reload),
         );
     }
     for path in &facts.expired_chains {
@@ -204,8 +204,8 @@ fn of_authorities(facts: &Facts, reload: &str, found: &mut Vec<Complaint>) {
                 format!("the intermediate certificate in {} has expired", path.display()),
                 "Clients that do not have a newer one refuse to connect.",
             )
-            .mend("install the CA's current chain in the file")
-            .mend(reload),
+            .fix("install the CA's current chain in the file")
+            .fix(reload),
         );
     }
 }
@@ -227,7 +227,7 @@ pub(super) fn certificates(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                     ),
                     "The proxy reads the file on reload, so the renewal hook should reload it.",
                 )
-                .mend(&reload),
+                .fix(&reload),
             );
             continue;
         }
@@ -240,7 +240,7 @@ pub(super) fn certificates(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                     format!("{path} {end}, but the proxy serves a newer certificate from memory"),
                     "A reload or restart reverts to the certificate in the file.",
                 )
-                .mend("write the new certificate into that file before the next reload"),
+                .fix("write the new certificate into that file before the next reload"),
             );
             continue;
         }
@@ -270,11 +270,11 @@ pub(super) fn certificates(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             continue;
         };
         found.push(if certificate.is_managed {
-            complaint.mend("echo 'acme status' | socat - UNIX:/run/haproxy/admin.sock")
+            complaint.fix("echo 'acme status' | socat - UNIX:/run/haproxy/admin.sock")
         } else if certificate.is_of_frontend {
-            complaint.mend("certbot renew").mend(&reload)
+            complaint.fix("certbot renew").fix(&reload)
         } else {
-            complaint.mend("install a new certificate in the file").mend(&reload)
+            complaint.fix("install a new certificate in the file").fix(&reload)
         });
     }
 }

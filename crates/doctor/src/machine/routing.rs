@@ -1,4 +1,4 @@
-//! Do the routers hear what `announce_instance` announces?
+//! Whether the routers receive the announcements of `announce_instance`.
 
 use std::net::IpAddr;
 
@@ -32,8 +32,8 @@ pub(super) fn routing(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 "No router receives the announcements, so no clients reach this node. Restarting FRR \
                  interrupts its other protocols, such as OSPF.",
             )
-            .mend("apt install frr")
-            .mend(format!("sed -i 's/^bgpd=no/bgpd=yes/' /etc/frr/daemons && {restart}")),
+            .fix("apt install frr")
+            .fix(format!("sed -i 's/^bgpd=no/bgpd=yes/' /etc/frr/daemons && {restart}")),
         );
         return;
     };
@@ -45,7 +45,7 @@ pub(super) fn routing(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 "All nodes then have the same router ID, and BGP sessions reset whenever the address is \
                  announced or withdrawn.",
             )
-            .mend("in `router bgp`: bgp router-id OWN-ADDRESS"),
+            .fix("in `router bgp`: bgp router-id OWN-ADDRESS"),
         );
     }
     for neighbour in &routing.without_bfd {
@@ -57,7 +57,7 @@ pub(super) fn routing(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                  often three minutes. BFD needs UDP port 3784 open in the firewall (4784 for multihop), \
                  `bfdd=yes` in /etc/frr/daemons, and BFD configured on the router.",
             )
-            .mend("vtysh -c 'show bfd peers'"),
+            .fix("vtysh -c 'show bfd peers'"),
         );
     }
     let unheard = routing.told.iter().filter(|(_, neighbours)| *neighbours == 0);
@@ -68,8 +68,8 @@ pub(super) fn routing(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 format!("{address} is on {ANNOUNCED}, but FRR advertises it to no neighbour"),
                 "No router sends clients to this node.",
             )
-            .mend("vtysh -c 'show bgp summary'")
-            .mend("in `router bgp`: redistribute connected route-map standfast (see docs/many-nodes.md)"),
+            .fix("vtysh -c 'show bgp summary'")
+            .fix("in `router bgp`: redistribute connected route-map standfast (see docs/many-nodes.md)"),
         );
     }
 }
@@ -86,7 +86,7 @@ fn loopback(subject: &Subject<'_>, announced: &[IpAddr], found: &mut Vec<Complai
                 format!("{} is on {name} too", address.address),
                 "FRR prefers the address on that interface and does not announce Standfast's.",
             )
-            .mend(format!("ip address del {address} dev {name}")),
+            .fix(format!("ip address del {address} dev {name}")),
         );
     }
 }

@@ -1,4 +1,4 @@
-//! What the files ask of the machine, in the form in which several areas need it.
+//! Views of the configuration that several areas share.
 
 use std::net::IpAddr;
 

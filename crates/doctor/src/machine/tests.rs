@@ -1,4 +1,4 @@
-//! Machines with one thing wrong each: it is named first, with a command.
+//! Hosts with one fault each. The fault must be reported first, with a command that fixes it.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,9 @@ use keepalived_conf::adverts::Barrier;
 use keepalived_conf::model::{Model, Network};
 use netlink::nftables::Place;
 
-use super::facts::{Answer, Bond, Certificate, Facts, Interface, Modules, Program, Routing};
+use super::snapshot::{
+    AddressProbe, Bond, Certificate, HostSnapshot, Interface, Modules, Program, Routing,
+};
 use super::{Severity, Subject, examine};
 
 const VRRP: &str = "
@@ -33,9 +35,9 @@ fn config(text: &str) -> Config {
     loaded.config.unwrap_or_else(|| panic!("{:?}", loaded.findings))
 }
 
-fn healthy() -> Facts {
+fn healthy() -> HostSnapshot {
     let network = |text: &str, prefix| Network::new(text.parse().unwrap(), prefix);
-    Facts {
+    HostSnapshot {
         kernel: Some((6, 1)),
         clock_is_kept: Some(true),
         interfaces: vec![Interface {
@@ -46,12 +48,12 @@ fn healthy() -> Facts {
             addresses: vec![network("192.0.2.1", 24)],
             ..Interface::default()
         }],
-        ..Facts::default()
+        ..HostSnapshot::default()
     }
 }
 
 /// What is said of a machine, the worst first.
-fn names(facts: &Facts, text: &str, proxy: Option<&Config>) -> Vec<&'static str> {
+fn names(facts: &HostSnapshot, text: &str, proxy: Option<&Config>) -> Vec<&'static str> {
     let model = model(text);
     let examination = examine(&Subject { facts, model: &model, proxy });
     for complaint in &examination.complaints {
@@ -60,7 +62,7 @@ fn names(facts: &Facts, text: &str, proxy: Option<&Config>) -> Vec<&'static str>
     examination.complaints.iter().map(|it| it.name).collect()
 }
 
-fn said(change: impl FnOnce(&mut Facts)) -> Vec<&'static str> {
+fn said(change: impl FnOnce(&mut HostSnapshot)) -> Vec<&'static str> {
     let mut facts = healthy();
     change(&mut facts);
     names(&facts, VRRP, None)
@@ -88,7 +90,7 @@ fn a_firewall_that_drops_adverts_comes_first() {
         protocol: 112,
         place,
     };
-    let facts = Facts { barriers: vec![barrier], clock_is_kept: Some(false), ..healthy() };
+    let facts = HostSnapshot { barriers: vec![barrier], clock_is_kept: Some(false), ..healthy() };
     assert_eq!(names(&facts, VRRP, None), ["firewall-drops-vrrp", "clock-not-kept"]);
     let model = model(VRRP);
     let complaints = examine(&Subject { facts: &facts, model: &model, proxy: None }).complaints;
@@ -110,7 +112,7 @@ fn interfaces_must_be_able_to_carry_a_virtual_router() {
 
 #[test]
 fn an_address_of_two_machines_is_an_error_and_a_master_elsewhere_is_none() {
-    let answer = |is_ours, others: &[&str]| Answer {
+    let answer = |is_ours, others: &[&str]| AddressProbe {
         address: [192, 0, 2, 100].into(),
         interface: "eth0".into(),
         is_ours,
@@ -123,8 +125,10 @@ fn an_address_of_two_machines_is_an_error_and_a_master_elsewhere_is_none() {
     assert!(with(answer(false, &["02::2"])).is_empty());
 
     let by_hand = Some(Network::new([192, 0, 2, 100].into(), 24));
-    let facts =
-        Facts { answers: vec![Answer { by_hand, ..answer(true, &["02::2"]) }], ..healthy() };
+    let facts = HostSnapshot {
+        answers: vec![AddressProbe { by_hand, ..answer(true, &["02::2"]) }],
+        ..healthy()
+    };
     let model = model(VRRP);
     let complaints = examine(&Subject { facts: &facts, model: &model, proxy: None }).complaints;
     assert!(complaints[0].remedy[0].ends_with("&& ip address del 192.0.2.100/24 dev eth0"));
@@ -133,7 +137,7 @@ fn an_address_of_two_machines_is_an_error_and_a_master_elsewhere_is_none() {
 #[test]
 fn the_required_kernel_version_depends_on_the_configuration() {
     let remedies = |kernel, text: &str| -> Vec<String> {
-        let (facts, model) = (Facts { kernel: Some(kernel), ..healthy() }, model(text));
+        let (facts, model) = (HostSnapshot { kernel: Some(kernel), ..healthy() }, model(text));
         let complaints = examine(&Subject { facts: &facts, model: &model, proxy: None }).complaints;
         complaints
             .into_iter()
@@ -162,7 +166,7 @@ fn a_full_disk_is_told_before_files_are_saved() {
 
 #[test]
 fn settings_of_the_kernel_are_judged_by_what_they_break() {
-    let set = |facts: &mut Facts, pairs: &[(&str, &str)]| {
+    let set = |facts: &mut HostSnapshot, pairs: &[(&str, &str)]| {
         facts.settings.extend(pairs.iter().map(|(a, b)| ((*a).to_owned(), (*b).to_owned())));
     };
     let strict = [("net/ipv4/conf/eth0/rp_filter", "1")];
@@ -190,7 +194,7 @@ fn settings_of_the_kernel_are_judged_by_what_they_break() {
     assert!(names(&filtering, VRRP, None).is_empty());
     let with_vmac = VRRP.replace("priority", "use_vmac\n priority");
     assert_eq!(names(&filtering, &with_vmac, None), ["vmac-answers-no-arp"]);
-    let lo = |it: &mut Facts, value| {
+    let lo = |it: &mut HostSnapshot, value| {
         set(it, &[("net/ipv4/conf/eth0/arp_ignore", value)]);
         it.interfaces.push(Interface {
             name: "lo".into(),
@@ -219,7 +223,7 @@ fn load_balancing_needs_modules_and_forwarding() {
         let available = names.iter().map(|it| (*it).to_owned()).collect();
         Some(Modules { is_loaded: false, available: Some(available) })
     };
-    let mut facts = Facts { balancing: modules(&[]), ..healthy() };
+    let mut facts = HostSnapshot { balancing: modules(&[]), ..healthy() };
     assert_eq!(names(&facts, NAT, None), ["no-ipvs"]);
     assert!(names(&facts, VRRP, None).is_empty());
     facts.balancing = modules(&["ip_vs", "ip_vs_wlc"]);
@@ -234,7 +238,7 @@ fn the_proxy_needs_descriptors_certificates_and_the_address() {
     let listens = config(
         "global\n maxconn 2000\nfrontend f\n mode tcp\n timeout client 1s\n bind 192.0.2.100:80\n",
     );
-    let mut facts = Facts { has_haproxy: true, ..healthy() };
+    let mut facts = HostSnapshot { has_haproxy: true, ..healthy() };
     facts.settings.insert("net/ipv4/ip_nonlocal_bind".into(), "0".into());
     assert_eq!(names(&facts, VRRP, Some(&listens)), ["proxy-fails-on-backup"]);
     let model = model(VRRP);
@@ -294,7 +298,7 @@ fn track_proxy_needs_our_proxy() {
     let text = VRRP.replace("priority 150", "track_proxy");
     for is_ours in [false, true] {
         let programs = vec![Program { role: "haproxy", is_ours, ..Program::default() }];
-        let said = names(&Facts { programs, ..healthy() }, &text, None);
+        let said = names(&HostSnapshot { programs, ..healthy() }, &text, None);
         assert_eq!(said.contains(&"tracks-original"), !is_ours);
     }
 }
@@ -308,14 +312,14 @@ fn track_proxy_needs_our_daemon() {
         [(&alone, false, true), (&alone, true, false), (&both, false, false)]
     {
         let programs = vec![Program { role: "keepalived", is_ours, ..Program::default() }];
-        let said = names(&Facts { programs, ..healthy() }, text, None);
+        let said = names(&HostSnapshot { programs, ..healthy() }, text, None);
         assert_eq!(said.contains(&"track-proxy-ignored"), is_told);
     }
 }
 
 #[test]
 fn our_names_of_services_are_found_on_the_way_back() {
-    let machine = |service: &str| Facts {
+    let machine = |service: &str| HostSnapshot {
         programs: vec![Program {
             role: "haproxy",
             service: Some(service.to_owned()),
@@ -341,7 +345,8 @@ fn our_names_of_services_are_found_on_the_way_back() {
     }
     let tied = vec![("exporter".to_owned(), "standfast-proxy")];
     assert!(
-        names(&Facts { tied, ..machine("haproxy") }, VRRP, None).contains(&"needs-another-service")
+        names(&HostSnapshot { tied, ..machine("haproxy") }, VRRP, None)
+            .contains(&"needs-another-service")
     );
 }
 
@@ -350,12 +355,12 @@ fn a_daemon_with_an_empty_file_is_not_fine() {
     let service = Some("standfast".to_owned());
     let programs =
         vec![Program { role: "keepalived", is_ours: true, service, ..Program::default() }];
-    let facts = Facts { programs, unwritten_file: Some("/k.conf".into()), ..healthy() };
+    let facts = HostSnapshot { programs, unwritten_file: Some("/k.conf".into()), ..healthy() };
     assert!(names(&facts, "", None).contains(&"configuration-empty"));
     assert!(!names(&facts, VRRP, None).contains(&"configuration-empty"));
     let service = Some("keepalived".to_owned());
     let programs = vec![Program { role: "keepalived", service, ..Program::default() }];
-    assert!(!names(&Facts { programs, ..facts }, "", None).contains(&"configuration-empty"));
+    assert!(!names(&HostSnapshot { programs, ..facts }, "", None).contains(&"configuration-empty"));
 }
 
 #[test]
@@ -374,7 +379,7 @@ fn two_daemons_for_one_task_are_an_error() {
             ..program(is_ours)
         };
         let programs = vec![of(false, theirs), of(true, Some(ours))];
-        let (facts, model) = (Facts { programs, ..healthy() }, model(VRRP));
+        let (facts, model) = (HostSnapshot { programs, ..healthy() }, model(VRRP));
         let subject = Subject { facts: &facts, model: &model, proxy: None };
         examine(&subject).complaints[0].remedy[0].clone()
     };
@@ -432,7 +437,7 @@ fn a_service_that_changed_over_must_be_complete() {
 
 #[test]
 fn the_worst_comes_first() {
-    let mut facts = Facts { clock_is_kept: Some(false), kernel: Some((5, 10)), ..healthy() };
+    let mut facts = HostSnapshot { clock_is_kept: Some(false), kernel: Some((5, 10)), ..healthy() };
     facts.interfaces[0].is_up = false;
     let model = model(VRRP);
     let complaints = examine(&Subject { facts: &facts, model: &model, proxy: None }).complaints;
@@ -444,10 +449,10 @@ fn the_worst_comes_first() {
 fn what_no_router_hears_is_told() {
     let text = "announce_instance web {\n virtual_ipaddress {\n 203.0.113.80\n }\n}\n";
     let vip = "203.0.113.80".parse().unwrap();
-    let said = |routing| names(&Facts { routing, ..healthy() }, text, None);
+    let said = |routing| names(&HostSnapshot { routing, ..healthy() }, text, None);
     assert_eq!(said(None), ["no-routing-daemon"]);
     let unseen = vec![("announcements", "needs root".to_owned())];
-    assert!(names(&Facts { unseen, ..healthy() }, text, None).is_empty());
+    assert!(names(&HostSnapshot { unseen, ..healthy() }, text, None).is_empty());
     let own = "192.0.2.1".parse().ok();
     let heard = Routing { router_id: own, told: vec![(vip, 1)], without_bfd: Vec::new() };
     assert!(said(Some(heard.clone())).is_empty());
@@ -456,7 +461,7 @@ fn what_no_router_hears_is_told() {
     let shared = Routing { router_id: Some(vip), told: vec![(vip, 0)], without_bfd: Vec::new() };
     assert_eq!(said(Some(shared)), ["shared-router-id", "not-announced"]);
 
-    let mut facts = Facts { routing: Some(Routing::default()), ..healthy() };
+    let mut facts = HostSnapshot { routing: Some(Routing::default()), ..healthy() };
     facts.interfaces.push(Interface {
         name: "lo".into(),
         is_loopback: true,
@@ -473,7 +478,7 @@ fn remedies_fit_the_manager_of_services() {
     {
         let proxy =
             Program { role: "haproxy", is_ours: true, is_replaced: true, ..Program::default() };
-        let facts = Facts { lacks_systemd, programs: vec![proxy], ..healthy() };
+        let facts = HostSnapshot { lacks_systemd, programs: vec![proxy], ..healthy() };
         let examination = examine(&Subject { facts: &facts, model: &model(VRRP), proxy: None });
         assert_eq!(examination.complaints[0].remedy, [command]);
     }

@@ -1,4 +1,4 @@
-//! The journal's file: its size, its older part, and a disk that is full, read-only or missing.
+//! The journal file: size limit, rotation, and a disk that is full, read-only or missing.
 
 use std::fs::{File, Metadata};
 use std::io::{self, Read as _, Write as _};
@@ -33,7 +33,7 @@ impl Drop for Turn {
 }
 
 /// Writes the file.
-pub(super) struct Keeper {
+pub(super) struct FileWriter {
     path: PathBuf,
     file: Option<File>,
     size: u64,
@@ -44,7 +44,7 @@ pub(super) struct Keeper {
     retry_at: Option<Instant>,
 }
 
-impl Keeper {
+impl FileWriter {
     pub(super) fn new(path: PathBuf) -> Self {
         Self { path, file: None, size: 0, was_open: false, failed: false, retry_at: None }
     }

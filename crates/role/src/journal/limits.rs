@@ -1,4 +1,4 @@
-//! Keeps floods out of the journal: it is bounded, and what mattered must still be in it tomorrow.
+//! Rate limits for the journal. Its size is bounded, so a flood of events must not push out the important ones.
 
 use std::collections::HashMap;
 
@@ -13,7 +13,7 @@ const PERIOD: u64 = 60_000_000;
 const SERVERS: u64 = 800;
 /// Each of them takes a place of [`SERVERS`], which is free again after this time (microseconds): a day with
 /// ten thousand servers that flap takes half of a file, and what was before stays.
-const PLACE: u64 = 20_000_000;
+const SLOT_LIFETIME: u64 = 20_000_000;
 /// How the kinds of such events begin.
 const OF_SERVERS: [&str; 6] = ["server-", "check-", "backend-", "quorum-", "sorry-", "weight-"];
 /// Maximum number of remembered events.
@@ -85,8 +85,8 @@ impl Limits {
     fn has_place(&mut self, up: Timestamp) -> bool {
         let (last, taken) = self.servers;
         let taken = taken.saturating_sub(up.micros.saturating_sub(last.micros));
-        let has_place = taken + PLACE <= SERVERS * PLACE;
-        self.servers = (up, if has_place { taken + PLACE } else { taken });
+        let has_place = taken + SLOT_LIFETIME <= SERVERS * SLOT_LIFETIME;
+        self.servers = (up, if has_place { taken + SLOT_LIFETIME } else { taken });
         has_place
     }
 }

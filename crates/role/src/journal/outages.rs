@@ -1,5 +1,5 @@
-//! Which backends are down, as far as the readers of a journal know. A new worker does not know what those before it have
-//! told: it reports each backend that it finds well, and only the ends of outages are written.
+//! Tracks which backends the journal shows as down. A new worker reports every healthy backend, because it does not know
+//! what its predecessors reported; only reports that end an outage are written.
 
 use std::collections::HashSet;
 use std::fs::File;

@@ -1,4 +1,4 @@
-//! Journals over restarts, with disks and clocks as they are.
+//! Tests of journals across restarts, with real disks and clocks.
 
 use std::fs;
 use std::path::Path;
@@ -80,7 +80,7 @@ fn what_a_killed_process_did_not_write_is_written_by_the_next_one() {
 fn a_full_file_becomes_the_older_one() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("failover.journal");
-    let mut keeper = Keeper::new(path.clone());
+    let mut keeper = FileWriter::new(path.clone());
     let line = vec![b'x'; 1 << 20].into_iter().chain([b'\n']).collect::<Vec<u8>>();
     let news: Vec<bool> =
         (0..12).map(|_| keeper.write(&mut line.clone(), Instant::now())).collect();
@@ -99,7 +99,7 @@ fn what_cannot_be_written_waits_for_the_disk() {
     let path = place.join("failover.journal");
     // A file is where the directory should be.
     fs::write(&place, "").unwrap();
-    let (mut keeper, now) = (Keeper::new(path.clone()), Instant::now());
+    let (mut keeper, now) = (FileWriter::new(path.clone()), Instant::now());
     let mut text = b"first\n".to_vec();
     assert!(!keeper.write(&mut text, now));
     let pause = keeper.retry_in(now).unwrap();
@@ -118,7 +118,7 @@ fn what_cannot_be_written_waits_for_the_disk() {
 
 #[test]
 fn a_disk_that_stays_full_costs_old_lines_only() {
-    let (mut keeper, now) = (Keeper::new("/proc/nowhere/x.journal".into()), Instant::now());
+    let (mut keeper, now) = (FileWriter::new("/proc/nowhere/x.journal".into()), Instant::now());
     let mut text = Vec::new();
     for n in 0..200_000 {
         text.extend(format!("line {n}\n").bytes());

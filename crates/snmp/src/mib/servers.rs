@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use agentx::Oid;
 use keepalived_conf::model::balancer::{Host, RealServer, SorryServer};
 use keepalived_conf::model::checker::Timing;
-use status::balancing::{self, Connections, Counters, Health, Order};
+use status::balancing::{self, Connections, Counters, Health, Override};
 
 use super::checkers::Virtual;
 use super::show::{
@@ -93,7 +93,7 @@ impl Table for Servers {
         column(STATUS, |it| truth(it.real()?.is_up())),
         // realServerWeight
         column(WEIGHT, |it| match it.real()?.order {
-            Some(Order::Weight { weight }) => int(weight),
+            Some(Override::Weight { weight }) => int(weight),
             _ => int(it.real()?.own_weight()),
         }),
         // realServerUpperConnectionLimit

@@ -1,5 +1,5 @@
-//! The latest events of a machine, from the journals of all its roles and proxies. Each role has its own
-//! share, as it has its own file: ten thousand servers that flap push no failover out of an answer.
+//! The latest events of a machine, from the journals of all its roles and proxies. The limit applies per role, so ten
+//! thousand flapping servers cannot push a failover out of a response.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs::File;

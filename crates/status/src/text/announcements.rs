@@ -1,4 +1,4 @@
-//! The text of `standfast status` and `standfast explain` for addresses that all nodes have.
+//! The text of `standfast status` and `standfast explain` for anycast addresses.
 
 use std::fmt::Write as _;
 

@@ -4,7 +4,9 @@
 use std::fmt::Write as _;
 
 use super::{history, long_duration, rows, short_duration, times, wrap};
-use crate::balancing::{Balancing, Check, Connections, Health, Order, RealServer, VirtualServer};
+use crate::balancing::{
+    Balancing, Check, Connections, Health, Override, RealServer, VirtualServer,
+};
 use crate::{Record, Timestamp};
 
 /// Number of failed servers that the overview names per virtual server.
@@ -350,18 +352,18 @@ fn check_text(check: &Check, now: Timestamp) -> String {
 /// The state that lists show: an override takes precedence over the health.
 fn state_word(r: &RealServer) -> &'static str {
     match r.order {
-        Some(Order::Drain { finished: true, .. }) => "DRAINED",
-        Some(Order::Drain { .. }) => "DRAINING",
-        Some(Order::Disable) => "DISABLED",
-        Some(Order::Weight { .. }) | None => r.state.word(),
+        Some(Override::Drain { finished: true, .. }) => "DRAINED",
+        Some(Override::Drain { .. }) => "DRAINING",
+        Some(Override::Disable) => "DISABLED",
+        Some(Override::Weight { .. }) | None => r.state.word(),
     }
 }
 
 /// Since when [`state_word`] applies.
 fn state_since(r: &RealServer) -> Timestamp {
     match r.order {
-        Some(Order::Drain { .. } | Order::Disable) => r.ordered.unwrap_or(r.since),
-        Some(Order::Weight { .. }) | None => r.since,
+        Some(Override::Drain { .. } | Override::Disable) => r.ordered.unwrap_or(r.since),
+        Some(Override::Weight { .. }) | None => r.since,
     }
 }
 
@@ -372,11 +374,11 @@ fn order_text(r: &RealServer) -> String {
         None => String::new(),
     };
     let order = match r.order {
-        Some(Order::Weight { weight }) => {
+        Some(Override::Weight { weight }) => {
             format!("has weight {weight}, set by an operator; {} configured", r.weight.configured)
         }
-        Some(Order::Drain { finished: true, .. }) => "was drained by an operator".to_owned(),
-        Some(Order::Drain { deadline_in, .. }) => {
+        Some(Override::Drain { finished: true, .. }) => "was drained by an operator".to_owned(),
+        Some(Override::Drain { deadline_in, .. }) => {
             let Connections { active, inactive, .. } = r.connections;
             let until = deadline_in
                 .map_or(String::new(), |left| format!(", at most {} more", long_duration(left)));
@@ -384,7 +386,7 @@ fn order_text(r: &RealServer) -> String {
                 "is being drained by an operator: {active} active and {inactive} inactive connections{until}"
             )
         }
-        Some(Order::Disable) => "was disabled by an operator".to_owned(),
+        Some(Override::Disable) => "was disabled by an operator".to_owned(),
         None => String::new(),
     };
     order + &reach
@@ -434,7 +436,7 @@ mod tests {
         }];
         let mut leaving = real(4, Health::Up);
         leaving.ordered = Some(at(155));
-        leaving.order = Some(Order::Drain { deadline_in: Some(20.0), finished: false });
+        leaving.order = Some(Override::Drain { deadline_in: Some(20.0), finished: false });
         leaving.weight.effective = 0;
         leaving.connections = Connections { active: 2, inactive: 1, persistent: 0 };
         let web = VirtualServer {

@@ -1,8 +1,8 @@
-//! One time for all events, although clocks are set and differ.
+//! Puts all events on one time axis, despite clock steps and offsets between nodes.
 //!
-//! Within a boot the monotonic clock gives the order, and what the wall clock differs from it shows where
-//! somebody set it: earlier times are moved by that step. Between nodes adverts tell: a router that becomes
-//! MASTER, or resigns, is heard by the others within a millisecond.
+//! Within a boot, the monotonic clock gives the order. A change in its difference from the wall clock reveals a clock
+//! step, and earlier times are shifted by that step. Offsets between nodes are measured from adverts: when a router
+//! becomes MASTER or resigns, the others receive its advert within a millisecond.
 
 use std::collections::BTreeMap;
 

@@ -15,7 +15,7 @@ const LONGEST: u64 = 60_000_000;
 const SETTLED: u64 = 1_500_000;
 
 /// Of events of one kind that come from one role, so many are in an incident.
-const TOLD: usize = 8;
+const MAX_SHOWN: usize = 8;
 
 /// How likely an event is to have caused others.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -135,7 +135,7 @@ impl Incident {
         self.events.retain(|Moment { node, role, event, .. }| {
             let count = told.entry((node.clone(), role.clone(), event.kind.clone())).or_default();
             *count += 1;
-            *count <= TOLD
+            *count <= MAX_SHOWN
                 || event.kind == "transition"
                 || name.is_some_and(|name| event.is_about(name))
         });

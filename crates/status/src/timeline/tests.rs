@@ -1,4 +1,4 @@
-//! Journals of one and two nodes, with clocks that are right, set and wrong.
+//! Journals of one and two nodes, with correct, stepped and offset clocks.
 
 use std::net::IpAddr;
 

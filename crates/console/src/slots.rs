@@ -1,4 +1,4 @@
-//! The places of the connected clients: who has the most, and who asks for nothing, gives way to whoever comes.
+//! Connection slots. When all are taken, a new client evicts an idle connection or one from the busiest address.
 
 use std::cmp::Reverse;
 use std::net::IpAddr;
@@ -10,13 +10,13 @@ const MOST_OF_ONE: usize = 32;
 
 /// The places, of those who have waited longest first. `T` ends the connection.
 #[derive(Debug)]
-pub(crate) struct Places<T> {
-    taken: Vec<Place<T>>,
+pub(crate) struct Slots<T> {
+    taken: Vec<Slot<T>>,
     last: u64,
 }
 
 #[derive(Debug)]
-struct Place<T> {
+struct Slot<T> {
     number: u64,
     from: Option<IpAddr>,
     /// Its request has come, and is being answered.
@@ -24,13 +24,13 @@ struct Place<T> {
     end: Option<T>,
 }
 
-impl<T> Default for Places<T> {
+impl<T> Default for Slots<T> {
     fn default() -> Self {
         Self { taken: Vec::new(), last: 0 }
     }
 }
 
-impl<T> Places<T> {
+impl<T> Slots<T> {
     /// Takes a place for a new client. Returns its number, and whose connection has to be ended for that;
     /// `None`: nobody has to give way to it.
     pub(crate) fn take(&mut self, from: Option<IpAddr>) -> Option<(u64, Option<T>)> {
@@ -40,7 +40,7 @@ impl<T> Places<T> {
             gives_way = self.taken.remove(at).end;
         }
         self.last += 1;
-        self.taken.push(Place { number: self.last, from, asks: false, end: None });
+        self.taken.push(Slot { number: self.last, from, asks: false, end: None });
         Some((self.last, gives_way))
     }
 
@@ -58,7 +58,7 @@ impl<T> Places<T> {
             *share > own + 1 || is_equal && !place.asks
         });
         // Of those who ask the latest: the first one fetches the state for all.
-        let rank = |place: &Place<T>, at: usize| if place.asks { 2 * MOST - at } else { at };
+        let rank = |place: &Slot<T>, at: usize| if place.asks { 2 * MOST - at } else { at };
         let weakest = may_go.min_by_key(|(at, (place, share))| (Reverse(*share), rank(place, *at)));
         weakest.map(|(at, _)| at)
     }
@@ -74,7 +74,7 @@ impl<T> Places<T> {
     pub(crate) fn set_asks(&mut self, number: u64, asks: bool) {
         if let Some(at) = self.taken.iter().position(|place| place.number == number) {
             let place = self.taken.remove(at);
-            self.taken.push(Place { asks, ..place });
+            self.taken.push(Slot { asks, ..place });
         }
     }
 
@@ -93,59 +93,59 @@ mod tests {
     use super::*;
 
     /// Places with clients that say nothing, numbered from 1, each from an address of its own.
-    fn stalled(count: u8) -> Places<u64> {
-        let mut places = Places::default();
+    fn stalled(count: u8) -> Slots<u64> {
+        let mut slots = Slots::default();
         for last in 0..count {
-            let (number, gives_way) = places.take(Some([198, 51, 100, last].into())).unwrap();
+            let (number, gives_way) = slots.take(Some([198, 51, 100, last].into())).unwrap();
             assert_eq!(gives_way, None);
-            places.set_end(number, number);
+            slots.set_end(number, number);
         }
-        places
+        slots
     }
 
     #[test]
     fn the_one_that_has_waited_longest_gives_way() {
-        let mut places = stalled(64);
-        places.set_asks(1, true);
-        places.set_asks(2, true);
-        places.set_asks(2, false);
-        let next = |places: &mut Places<u64>| places.take(None).map(|(_, gives_way)| gives_way);
-        assert_eq!(next(&mut places), Some(Some(3)));
-        places.leave(4);
-        assert_eq!(next(&mut places), Some(None));
+        let mut slots = stalled(64);
+        slots.set_asks(1, true);
+        slots.set_asks(2, true);
+        slots.set_asks(2, false);
+        let next = |slots: &mut Slots<u64>| slots.take(None).map(|(_, gives_way)| gives_way);
+        assert_eq!(next(&mut slots), Some(Some(3)));
+        slots.leave(4);
+        assert_eq!(next(&mut slots), Some(None));
         for number in 0..=66 {
-            places.set_asks(number, true);
+            slots.set_asks(number, true);
         }
-        assert_eq!(next(&mut places), None);
+        assert_eq!(next(&mut slots), None);
     }
 
     #[test]
     fn several_addresses_do_not_keep_another_one_out() {
         let from = |last: u8| Some([203, 0, 113, last].into());
-        let mut places = Places::default();
+        let mut slots = Slots::default();
         for number in 1..=64 {
-            places.take(from(number % 2)).unwrap();
-            places.set_end(number.into(), number);
-            places.set_asks(number.into(), true);
+            slots.take(from(number % 2)).unwrap();
+            slots.set_end(number.into(), number);
+            slots.set_asks(number.into(), true);
         }
-        assert_eq!(places.take(from(9)), Some((65, Some(64))));
+        assert_eq!(slots.take(from(9)), Some((65, Some(64))));
         // Its request is still on the way.
-        assert_eq!([0, 1].map(|last| places.take(from(last))), [None, None]);
-        assert_eq!(places.take(from(2)), Some((66, Some(63))));
+        assert_eq!([0, 1].map(|last| slots.take(from(last))), [None, None]);
+        assert_eq!(slots.take(from(2)), Some((66, Some(63))));
     }
 
     #[test]
     fn one_address_does_not_take_all_places() {
-        let mut places = stalled(1);
+        let mut slots = stalled(1);
         let greedy = Some([203, 0, 113, 1].into());
         for _ in 0..32 {
-            let (number, _) = places.take(greedy).unwrap();
-            places.set_end(number, number);
-            places.set_asks(number, true);
+            let (number, _) = slots.take(greedy).unwrap();
+            slots.set_end(number, number);
+            slots.set_asks(number, true);
         }
-        assert_eq!(places.take(greedy), None);
-        places.set_asks(9, false);
-        assert_eq!(places.take(greedy), Some((34, Some(9))));
-        assert_eq!(places.take(None), Some((35, None)));
+        assert_eq!(slots.take(greedy), None);
+        slots.set_asks(9, false);
+        assert_eq!(slots.take(greedy), Some((34, Some(9))));
+        assert_eq!(slots.take(None), Some((35, None)));
     }
 }

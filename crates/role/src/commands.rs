@@ -1,4 +1,4 @@
-//! The supervisor's orders, orders by signal, and the answers.
+//! Commands from the supervisor and from signals, and the replies to them.
 
 use std::fs::File;
 use std::io;
@@ -14,13 +14,13 @@ use sys::signals::{Signal, Signals};
 use crate::{Frame, timestamp};
 
 /// Minimum time for the last scripts, FIFO lines and mails.
-const LAST_WORDS_LEAST: Duration = Duration::from_millis(200);
+const MIN_FLUSH_TIME: Duration = Duration::from_millis(200);
 /// Part of the supervisor's timeout that is reserved for the exit of the process.
 const MARGIN: Duration = Duration::from_millis(300);
 
 /// An order to the role.
 #[derive(Debug)]
-pub enum Order {
+pub enum RoleCommand {
     /// Apply this configuration, with its [sockets](Frame::sockets); answer with
     /// [`Frame::reloaded`].
     Reload {
@@ -63,19 +63,19 @@ impl Frame {
     }
 
     /// The next order, if there is one.
-    pub fn next_order(&mut self) -> Option<Order> {
-        self.order_of_the_supervisor().or_else(|| self.order_by_signal())
+    pub fn next_command(&mut self) -> Option<RoleCommand> {
+        self.next_supervisor_command().or_else(|| self.order_by_signal())
     }
 
     /// The same for a role that heeds no signals.
-    pub fn order_of_the_supervisor(&mut self) -> Option<Order> {
+    pub fn next_supervisor_command(&mut self) -> Option<RoleCommand> {
         while !self.orphaned {
             let (bytes, descriptors) = match self.channel.receive() {
                 Ok(Incoming::Message { bytes, descriptors }) => (bytes, descriptors),
                 Ok(Incoming::Empty) => return None,
                 Ok(Incoming::Closed) => {
                     self.orphaned = true;
-                    return Some(Order::Orphaned);
+                    return Some(RoleCommand::Orphaned);
                 }
                 Err(error) => {
                     log::warn!("channel to the supervisor: {error}");
@@ -84,12 +84,12 @@ impl Frame {
             };
             match serde_json::from_slice(&bytes) {
                 Ok(ToRole::Because(reason)) => self.reason = reason,
-                Ok(ToRole::Stop) => return Some(Order::Stop),
+                Ok(ToRole::Stop) => return Some(RoleCommand::Stop),
                 Ok(ToRole::EndChecks) => {
                     self.prepare_for_upgrade();
-                    return Some(Order::EndChecks);
+                    return Some(RoleCommand::EndChecks);
                 }
-                Ok(ToRole::Replaced) => return Some(Order::Replaced),
+                Ok(ToRole::Replaced) => return Some(RoleCommand::Replaced),
                 Ok(ToRole::Reload { generation }) => {
                     log::info!("Reloading");
                     let sockets = std::mem::take(&mut self.next_sockets);
@@ -99,7 +99,10 @@ impl Frame {
                         continue;
                     };
                     self.sockets = sockets;
-                    return Some(Order::Reload { generation, configuration: File::from(file) });
+                    return Some(RoleCommand::Reload {
+                        generation,
+                        configuration: File::from(file),
+                    });
                 }
                 Ok(ToRole::Listen { addresses }) => self.add_sockets(addresses, descriptors),
                 Ok(ToRole::ReloadRefused { reason }) => {
@@ -112,10 +115,10 @@ impl Frame {
                     );
                     self.reload_refused = Some(reason);
                     self.send(&FromRole::RefusalNoted);
-                    return Some(Order::ReloadRefused);
+                    return Some(RoleCommand::ReloadRefused);
                 }
-                Ok(ToRole::Dump { what }) => return Some(Order::Dump(what)),
-                Ok(ToRole::Session { name, up }) => return Some(Order::Session { name, up }),
+                Ok(ToRole::Dump { what }) => return Some(RoleCommand::Dump(what)),
+                Ok(ToRole::Session { name, up }) => return Some(RoleCommand::Session { name, up }),
                 Ok(ToRole::Client) => {
                     if self.lacks_clients {
                         self.listen();
@@ -158,14 +161,14 @@ impl Frame {
     }
 
     /// Signals are meant for the supervisor; this handles those that a role can act on.
-    fn order_by_signal(&mut self) -> Option<Order> {
+    fn order_by_signal(&mut self) -> Option<RoleCommand> {
         while let Ok(Some(received)) = self.signals.read() {
             return Some(match received.signal {
-                Signal::Terminate | Signal::Interrupt => Order::Stop,
-                Signal::DumpData => Order::Dump(Dump::Data),
-                Signal::DumpStats => Order::Dump(Dump::Stats),
-                Signal::ClearStats => Order::Dump(Dump::StatsAndClear),
-                Signal::DumpJson => Order::Dump(Dump::Json),
+                Signal::Terminate | Signal::Interrupt => RoleCommand::Stop,
+                Signal::DumpData => RoleCommand::Dump(Dump::Data),
+                Signal::DumpStats => RoleCommand::Dump(Dump::Stats),
+                Signal::ClearStats => RoleCommand::Dump(Dump::StatsAndClear),
+                Signal::DumpJson => RoleCommand::Dump(Dump::Json),
                 Signal::CpuLimit => {
                     log::warn!("a real-time limit was reached (SIGXCPU)");
                     continue;
@@ -258,6 +261,6 @@ impl Frame {
     /// Timeout for the last scripts, FIFO lines and mails.
     pub fn time_for_last_words(&self) -> Duration {
         let left = self.killed_at.unwrap_or_default().saturating_sub(sys::clock::since_boot());
-        left.saturating_sub(MARGIN).max(LAST_WORDS_LEAST)
+        left.saturating_sub(MARGIN).max(MIN_FLUSH_TIME)
     }
 }

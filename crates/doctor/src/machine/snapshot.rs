@@ -1,5 +1,5 @@
-//! What is known of a machine at one moment. Nothing here looks by itself; what nobody could find out is
-//! `None` or missing, and what needs it is not judged.
+//! A snapshot of the host, filled in by the caller. Values that could not be determined are `None` or absent, and the
+//! checks that need them are skipped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -9,7 +9,7 @@ use keepalived_conf::adverts::Barrier;
 use keepalived_conf::model::Network;
 use netlink::nftables::Place;
 
-/// Kernel settings that [`Facts::settings`] should have, as paths below `/proc/sys`.
+/// Kernel settings that [`HostSnapshot::settings`] should have, as paths below `/proc/sys`.
 pub const SETTINGS: [&str; 9] = [
     "fs/nr_open",
     "net/ipv4/conf/all/arp_filter",
@@ -32,7 +32,7 @@ pub const OF_INTERFACES: [&str; 4] = [
 
 /// A snapshot of a machine.
 #[derive(Clone, Debug, Default)]
-pub struct Facts {
+pub struct HostSnapshot {
     /// Major and minor version of Linux.
     pub kernel: Option<(u32, u32)>,
     /// A cloud whose network carries neither multicast nor ARP announcements.
@@ -56,7 +56,7 @@ pub struct Facts {
     /// Gateways that `/etc/network/interfaces` names, where no table has a default route of their family.
     pub lost_gateways: Vec<IpAddr>,
     /// Machines other than this one that answer for addresses of this one, or for virtual IPs.
-    pub answers: Vec<Answer>,
+    pub answers: Vec<AddressProbe>,
     /// Firewall rules that drop adverts.
     pub barriers: Vec<Barrier>,
     /// Ports of the proxy at virtual IPs that the firewall closes to everybody.
@@ -107,7 +107,7 @@ pub struct Facts {
     pub unseen: Vec<(&'static str, String)>,
 }
 
-impl Facts {
+impl HostSnapshot {
     /// A kernel setting that is a number.
     pub(crate) fn number(&self, setting: &str) -> Option<u64> {
         self.settings.get(setting)?.parse().ok()
@@ -166,7 +166,7 @@ pub struct Bond {
 
 /// Who else has an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct AddressProbe {
     /// The address.
     pub address: Ipv4Addr,
     /// Where it was asked.
