@@ -1,4 +1,4 @@
-//! What a side says of a table before it sends entries: its name, its keys, and what it stores.
+//! The table definition that precedes a table's entries: its name, key type and stored data types.
 
 use std::time::Duration;
 
@@ -71,7 +71,7 @@ impl Definition {
     pub(crate) fn read(body: &[u8]) -> Result<Self, Fault> {
         let mut reader = Reader(body);
         let number = u32::try_from(reader.number()?);
-        let number = number.map_err(|_| Fault::Protocol("a table with an impossible number"))?;
+        let number = number.map_err(|_| Fault::Protocol("a table ID that is out of range"))?;
         let name = String::from_utf8_lossy(reader.bytes()?).into_owned();
         let key = (reader.number()?, reader.number()?);
         let bits = reader.number()?;
@@ -83,12 +83,13 @@ impl Definition {
             if data.is_array() || data.is_rate() {
                 let said = reader.try_number();
                 if said.is_some_and(|said| said != data as u64) {
-                    return Err(Fault::Protocol("a table whose data is in disorder"));
+                    return Err(Fault::Protocol("a table definition with data types out of order"));
                 }
             }
             if data.is_array() {
                 let number = reader.number()?;
-                let most = Fault::Protocol("a table with an impossible array");
+                let most =
+                    Fault::Protocol("a table definition with an array of more than 100 elements");
                 count = u32::try_from(number).ok().filter(|it| *it <= 100).ok_or(most)?;
             }
             if data.is_rate() {

@@ -1,4 +1,4 @@
-//! Numbers and texts on the wire. Small numbers take one byte, larger ones as many as they need.
+//! The wire encoding of variable-length integers and byte strings. Integers below 240 take one byte.
 
 use crate::Fault;
 
@@ -76,7 +76,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-const SHORT: Fault = Fault::Protocol("a message that ends too early");
+const SHORT: Fault = Fault::Protocol("a truncated message");
 
 #[cfg(test)]
 mod tests {

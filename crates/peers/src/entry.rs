@@ -1,4 +1,4 @@
-//! Entries: a key, and the values that the definition of the table announced.
+//! The encoding of an entry: its key, then the values that the table's definition lists.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::Duration;
@@ -7,10 +7,10 @@ use balance::stick::{Changed, Data, Datum, Key, KeyType, Settings, Store, Table}
 
 use crate::Fault;
 use crate::encoding::{Reader, put, put_bytes};
-use crate::names::{Heard, Told};
+use crate::names::{ReceivedNames, SentNames};
 
 /// Writes key and values.
-pub(crate) fn put_entry(out: &mut Vec<u8>, changed: &Changed, names: &mut Told) {
+pub(crate) fn put_entry(out: &mut Vec<u8>, changed: &Changed, names: &mut SentNames) {
     match &changed.key {
         Key::Ip(ip) => out.extend(ip.octets()),
         Key::Ipv6(ip) => out.extend(ip.octets()),
@@ -51,7 +51,7 @@ pub(crate) fn skip_key((kind, length): (u64, u64), reader: &mut Reader<'_>) -> R
 /// Reads values; those that a table of ours has in the same way are `wanted`.
 pub(crate) fn values(
     fields: &[Field],
-    names: &mut Heard,
+    names: &mut ReceivedNames,
     reader: &mut Reader<'_>,
 ) -> Result<Vec<(Data, u32, Datum)>, Fault> {
     let mut values = Vec::new();

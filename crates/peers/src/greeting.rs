@@ -1,4 +1,4 @@
-//! What both sides say first: who calls whom, and whether that is welcome.
+//! The handshake: the connecting peer sends a hello of three lines, and the other responds with a status code.
 
 use std::fmt;
 
@@ -57,11 +57,11 @@ impl Status {
     pub fn read(input: &[u8]) -> Result<Option<(Self, usize)>, crate::Fault> {
         let Some(end) = input.iter().position(|&byte| byte == b'\n') else {
             let whole = input.len() < 16;
-            return whole.then_some(None).ok_or(crate::Fault::Protocol("no status"));
+            return whole.then_some(None).ok_or(crate::Fault::Protocol("no status code"));
         };
         let text = std::str::from_utf8(&input[..end]).unwrap_or_default().trim_end();
         let found = Self::ALL.iter().find(|(_, code)| code.to_string() == text);
-        let found = found.ok_or(crate::Fault::Protocol("an unknown status"))?;
+        let found = found.ok_or(crate::Fault::Protocol("an unknown status code"))?;
         Ok(Some((found.0, end + 1)))
     }
 }
@@ -70,12 +70,14 @@ impl fmt::Display for Status {
     /// Why a session does not begin.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Welcome => "welcome",
+            Self::Welcome => "accepted",
             Self::Later => "try again later",
             Self::Protocol => "protocol error",
             Self::Version => "bad version",
-            Self::NotMe => "the peer has another name than the one it was called by",
-            Self::Unknown => "the peer does not know our name",
+            Self::NotMe => "peer name mismatch: the receiving node has a different local peer name",
+            Self::Unknown => {
+                "unknown peer: the connecting node is not in the receiving node's peers section"
+            }
         })
     }
 }

@@ -1,12 +1,12 @@
-//! From whom a new process gets what the others know: first from the process whose place it takes, then
-//! from one of the other peers.
+//! Chooses the source of the full resync for a new process: first the local process that it replaces, then one
+//! remote peer after another.
 
 use std::time::Duration;
 
 use balance::Time;
 
 /// How long it waits for the process before it, and then for a peer that knows all.
-const PATIENCE: Duration = Duration::from_secs(5);
+const RESYNC_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The state of a section.
 #[derive(Clone, Debug)]
@@ -39,7 +39,7 @@ enum State {
 impl Learning {
     /// A new process among so many peers. `succeeds`: it takes the place of another one on this machine.
     pub fn new(peers: usize, succeeds: bool, now: Time) -> Self {
-        let until = now + PATIENCE;
+        let until = now + RESYNC_TIMEOUT;
         let state = match succeeds {
             true => State::Predecessor { until },
             false => State::Peer { asked: None, until },
@@ -124,7 +124,7 @@ impl Learning {
     pub fn lost(&mut self, peer: usize, now: Time) {
         match &mut self.state {
             State::Peer { asked, until } if *asked == Some(peer) => {
-                (*asked, *until) = (None, now + PATIENCE);
+                (*asked, *until) = (None, now + RESYNC_TIMEOUT);
             }
             State::Alone { asked } if *asked == Some(peer) => *asked = None,
             _ => {}
@@ -154,7 +154,7 @@ impl Learning {
     }
 
     fn ask_peers(&mut self, now: Time) {
-        self.state = State::Peer { asked: None, until: now + PATIENCE };
+        self.state = State::Peer { asked: None, until: now + RESYNC_TIMEOUT };
     }
 }
 

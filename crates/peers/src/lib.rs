@@ -1,24 +1,25 @@
-//! Stick tables that several proxies share, by HAProxy's peers protocol 2.1.
+//! Stick table synchronization between proxies, with HAProxy's peers protocol 2.1.
 //!
 //! ```text
 //!             bytes of a connection          ┌──────────┐   entries    ┌────────────────┐
 //!   ───────► Session::handle ───────────────►│ Session  │◄────────────►│ balance::Table │
 //!   ◄─────── Session::poll_output ◄──────────│          │   changes    └────────────────┘
 //!             deadlines: poll_timeout        └────┬─────┘
-//!                                                 │ events: who asked, who taught
+//!                                                 │ events: resync requested, resync finished
 //!                                            ┌────▼─────┐
-//!                                            │ Learning │ from whom a new process gets everything
+//!                                            │ Learning │ chooses the source of a full resync
 //!                                            └──────────┘
 //! ```
 //!
-//! | part | file |
+//! | part | module |
 //! |---|---|
-//! | who speaks with whom | `greeting` |
-//! | a connection after that | `session`, `message` |
-//! | how tables and entries are written | `definition`, `entry`, `names`, `encoding` |
-//! | a new process | `learning` |
+//! | the handshake | `greeting` |
+//! | an established connection | `session`, `message` |
+//! | the encoding of tables and entries | `definition`, `entry`, `names`, `encoding` |
+//! | the initial resync of a new process | `learning` |
 //!
-//! There is no clock and no socket in here.
+//! As in HAProxy, to *teach* is to send a full resync, and to *learn* is to receive one. This crate has no I/O and
+//! does not read the clock.
 #![forbid(unsafe_code)]
 
 mod definition;
@@ -34,19 +35,19 @@ pub use greeting::{Greeting, Status};
 pub use learning::Learning;
 pub use session::{Event, Position, Session, Shared};
 
-/// The other side broke the protocol, or says nothing any more.
+/// Why a session with a peer has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
-    /// A message makes no sense.
+    /// A message is invalid.
     #[error("the peer sent {0}")]
     Protocol(&'static str),
     /// A message is longer than any entry can be.
     #[error("the peer sent a message that is too long")]
     TooLong,
-    /// It found a fault in what we sent.
-    #[error("the peer refuses what it was sent")]
+    /// The peer sent an error message.
+    #[error("the peer reported a protocol error")]
     Refused,
-    /// Not even a heartbeat came.
-    #[error("the peer has been silent for too long")]
+    /// The peer neither sent anything nor read from a full resync in time.
+    #[error("the peer timed out")]
     Silent,
 }

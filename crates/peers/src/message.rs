@@ -1,4 +1,4 @@
-//! Messages: two bytes say which; those of tables have a length and a body.
+//! Message framing: a class byte and a type byte. Stick table messages also have a length and a body.
 
 use crate::Fault;
 use crate::encoding::{Reader, put};

@@ -1,4 +1,4 @@
-//! Names of servers, which are sent once and by a number from then on.
+//! The dictionary of server names. A name is sent in full once, and by its ID afterwards.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,14 +11,14 @@ const MOST: usize = 128;
 
 /// Names that were sent.
 #[derive(Debug, Default)]
-pub(crate) struct Told {
+pub(crate) struct SentNames {
     places: HashMap<Arc<str>, usize>,
     names: Vec<Arc<str>>,
     /// The next one to be forgotten.
     oldest: usize,
 }
 
-impl Told {
+impl SentNames {
     pub(crate) fn put(&mut self, name: Option<&Arc<str>>, out: &mut Vec<u8>) {
         let Some(name) = name else { return out.push(0) };
         let mut text = Vec::new();
@@ -48,11 +48,11 @@ impl Told {
     }
 }
 
-/// Names that came.
+/// Names that were received.
 #[derive(Debug, Default)]
-pub(crate) struct Heard(Vec<Option<Arc<str>>>);
+pub(crate) struct ReceivedNames(Vec<Option<Arc<str>>>);
 
-impl Heard {
+impl ReceivedNames {
     pub(crate) fn read(&mut self, reader: &mut Reader<'_>) -> Result<Option<Arc<str>>, Fault> {
         let mut text = Reader(reader.bytes()?);
         if text.0.is_empty() {
@@ -60,7 +60,7 @@ impl Heard {
         }
         let place = text.number()?.wrapping_sub(1);
         let place = usize::try_from(place).ok().filter(|&place| place < MOST);
-        let place = place.ok_or(Fault::Protocol("a name with an impossible number"))?;
+        let place = place.ok_or(Fault::Protocol("a server name ID that is out of range"))?;
         self.0.resize(self.0.len().max(place + 1), None);
         if !text.0.is_empty() {
             self.0[place] = Some(String::from_utf8_lossy(text.bytes()?).into());
@@ -75,7 +75,7 @@ mod tests {
 
     #[test]
     fn names_are_sent_once() {
-        let (mut told, mut heard) = (Told::default(), Heard::default());
+        let (mut told, mut heard) = (SentNames::default(), ReceivedNames::default());
         for round in 0..3 {
             for number in (0..300).chain([299, 298, 299]) {
                 let name: Arc<str> = format!("s{number}").into();
@@ -92,7 +92,7 @@ mod tests {
         assert_eq!(bytes[2..], [0]);
         assert_eq!(heard.read(&mut Reader(&[0])), Ok(None));
         // As HAProxy writes them.
-        let mut heard = Heard::default();
+        let mut heard = ReceivedNames::default();
         assert_eq!(heard.read(&mut Reader(&[4, 1, 2, b's', b'1'])), Ok(Some("s1".into())));
         assert_eq!(heard.read(&mut Reader(&[1, 1])), Ok(Some("s1".into())));
         assert!(heard.read(&mut Reader(&[1, 0])).is_err());

@@ -1,5 +1,5 @@
-//! A connection between two peers after the greeting. Each tells the other what changed in its tables,
-//! acknowledges what it took in, and teaches everything when it is asked.
+//! A connection between two peers after the handshake. Each side sends the changes to its tables, acknowledges the
+//! updates that it receives, and sends a full resync on request.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -14,11 +14,11 @@ use crate::definition::{Definition, put_definition};
 use crate::encoding::{Reader, put};
 use crate::entry::{self, Field};
 use crate::message::Message;
-use crate::names::{Heard, Told};
+use crate::names::{ReceivedNames, SentNames};
 
-/// Who says nothing for so long is gone.
-const PATIENCE: Duration = Duration::from_secs(5);
-/// Who has nothing to say shows that it is there.
+/// A peer without a sign of life for this long is considered dead.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// A heartbeat is sent after this long without other output.
 const HEARTBEAT: Duration = Duration::from_secs(3);
 /// A change that is told within this time is told as happening now.
 const PROMPT: Duration = Duration::from_secs(1);
@@ -53,8 +53,8 @@ pub struct Position {
 }
 
 impl Position {
-    /// For a session that takes the place of one with the same process, as when both call at once. What the other
-    /// side has not heard to be confirmed it says again, and we may have counted on since.
+    /// For a session that replaces one with the same process, as when both sides connect at once. The peer resends
+    /// its unacknowledged updates, and our counters may have advanced since.
     #[must_use]
     pub fn renewed(self) -> Self {
         let last = (self.theirs.1 > 0).then_some(self.theirs.1);
@@ -83,10 +83,10 @@ pub struct Session {
     /// It understands how long entries stay.
     timed: bool,
     input: Vec<u8>,
-    theirs: BTreeMap<u32, Theirs>,
+    theirs: BTreeMap<u32, RemoteTable>,
     current: Option<u32>,
-    heard_names: Heard,
-    told_names: Told,
+    received_names: ReceivedNames,
+    sent_names: SentNames,
     /// Tables that were defined, and the one that is meant now.
     defined: Vec<bool>,
     meant: Option<usize>,
@@ -105,14 +105,15 @@ pub struct Session {
     confirms: u32,
     events: VecDeque<Event>,
     began: Time,
-    heard: Time,
-    said: Time,
+    /// When the peer last sent something, or made room for more of a full resync.
+    last_alive: Time,
+    last_sent: Time,
     heartbeats: (u32, u32),
 }
 
 /// A table of the other side.
 #[derive(Debug)]
-struct Theirs {
+struct RemoteTable {
     /// Ours of the same name, if it has the same keys.
     table: Option<usize>,
     /// The type of its keys, and their length.
@@ -128,7 +129,7 @@ enum Teaching {
     No,
     /// The table and the place in it; what is left of the numbers for the entries of each table.
     Copying(usize, Place, Vec<Range<u64>>),
-    /// It has not said yet that it has everything, up to this number of each table.
+    /// The peer has not confirmed the resync yet, which covers each table up to this update number.
     Waiting(Vec<u64>),
 }
 
@@ -151,8 +152,8 @@ impl Session {
             input: Vec::new(),
             theirs: BTreeMap::new(),
             current: None,
-            heard_names: Heard::default(),
-            told_names: Told::default(),
+            received_names: ReceivedNames::default(),
+            sent_names: SentNames::default(),
             meant: None,
             teaching: Teaching::No,
             asks: false,
@@ -163,8 +164,8 @@ impl Session {
             confirms: 0,
             events: VecDeque::new(),
             began: now,
-            heard: now,
-            said: now,
+            last_alive: now,
+            last_sent: now,
             heartbeats: (0, 0),
         }
     }
@@ -193,7 +194,7 @@ impl Session {
         &self.positions
     }
 
-    /// What the first updates of the other side said.
+    /// Digests of the peer's first updates.
     pub fn digests(&self) -> &[u64] {
         &self.digests
     }
@@ -218,7 +219,7 @@ impl Session {
     /// # Errors
     /// The other side broke the protocol, and the connection is of no use any more.
     pub fn handle(&mut self, bytes: &[u8], now: Time) -> Result<(), Fault> {
-        self.heard = now;
+        self.last_alive = now;
         let mut input = std::mem::take(&mut self.input);
         input.extend_from_slice(bytes);
         let mut rest = &input[..];
@@ -230,7 +231,7 @@ impl Session {
         input.drain(..read);
         self.input = input;
         // A program that only listens to tables may never answer, and nobody hears our changes while we wait.
-        if self.learns && !self.asks && now >= self.progress + PATIENCE {
+        if self.learns && !self.asks && now >= self.progress + TIMEOUT {
             self.learns = false;
             self.events.push_back(Event::Taught(false));
         }
@@ -269,7 +270,8 @@ impl Session {
             Message::Switch(body) => {
                 let number = Reader(body).number()? as u32;
                 let known = self.theirs.contains_key(&number).then_some(number);
-                self.current = Some(known.ok_or(Fault::Protocol("an undefined table"))?);
+                self.current =
+                    Some(known.ok_or(Fault::Protocol("a switch to an undefined table"))?);
             }
             Message::Acknowledge(body) => {
                 let mut reader = Reader(body);
@@ -285,7 +287,7 @@ impl Session {
     fn define(&mut self, body: &[u8]) -> Result<(), Fault> {
         let Definition { number, name, key, store, bits } = Definition::read(body)?;
         if self.theirs.len() >= TABLES && !self.theirs.contains_key(&number) {
-            return Err(Fault::Protocol("too many tables"));
+            return Err(Fault::Protocol("too many table definitions"));
         }
         let named = self.tables.iter().position(|shared| *shared.name == *name);
         let table = named.filter(|&at| entry::fits(key, self.tables[at].table.settings()));
@@ -297,7 +299,7 @@ impl Session {
         if let Some(at) = table {
             self.positions[at].theirs = (number, last, bits);
         }
-        self.theirs.insert(number, Theirs { table, key, fields, last, acknowledged });
+        self.theirs.insert(number, RemoteTable { table, key, fields, last, acknowledged });
         self.current = Some(number);
         Ok(())
     }
@@ -305,7 +307,7 @@ impl Session {
     fn learn(&mut self, counted: bool, timed: bool, body: &[u8], now: Time) -> Result<(), Fault> {
         self.progress = now;
         let theirs = self.current.and_then(|number| self.theirs.get_mut(&number));
-        let theirs = theirs.ok_or(Fault::Protocol("an entry of no table"))?;
+        let theirs = theirs.ok_or(Fault::Protocol("an entry before any table definition"))?;
         let mut reader = Reader(body);
         // Who shares another table under this name is left alone with it.
         let Some(at) = theirs.table else {
@@ -313,21 +315,23 @@ impl Session {
             let _ = reader
                 .take(4 * (usize::from(!counted) + usize::from(timed)))
                 .and_then(|_| entry::skip_key(theirs.key, &mut reader))
-                .and_then(|()| entry::values(&theirs.fields, &mut self.heard_names, &mut reader));
+                .and_then(|()| {
+                    entry::values(&theirs.fields, &mut self.received_names, &mut reader)
+                });
             return Ok(());
         };
         theirs.last = if counted { theirs.last.wrapping_add(1) } else { reader.word()? };
         let expires = if timed { Some(Duration::from_millis(reader.word()?.into())) } else { None };
         let table = &self.tables[at].table;
         let key = entry::key(table.settings().kind, &mut reader)?;
-        let values = entry::values(&theirs.fields, &mut self.heard_names, &mut reader)?;
+        let values = entry::values(&theirs.fields, &mut self.received_names, &mut reader)?;
         let position = &mut self.positions[at];
         position.theirs.1 = theirs.last;
         let digest = || entry::digest(at, &key, &values);
-        // Whom we have called has not said which process it is. News under an old number show that this is another one.
+        // A peer that we connected to sends no process ID. New data under an old number shows that it is a new process.
         position.known = position.known.filter(|known| {
             theirs.last <= *known
-                && now < self.began + PATIENCE
+                && now < self.began + TIMEOUT
                 && table.contains(&key, now)
                 && self.digests.contains(&digest())
         });
@@ -361,8 +365,10 @@ impl Session {
         self.events.pop_front()
     }
 
-    /// Writes what there is to say, or a part of it: there may be more when this has been sent.
-    /// `complete`: we know all.
+    /// Writes the next batch of output. `complete`: our tables are fully synchronized.
+    ///
+    /// Call it only when the connection has accepted all earlier output: during a full resync each call counts as a
+    /// sign of life from the peer.
     pub fn poll_output(&mut self, complete: bool, now: Time, out: &mut Vec<u8>) {
         let before = out.len();
         if std::mem::take(&mut self.asks) {
@@ -390,12 +396,15 @@ impl Session {
             Teaching::No if self.learns || self.holds_back => {}
             Teaching::No => self.tell_changes(now, out),
             Teaching::Copying(table, place, numbers) => {
+                // From 3.3 on, HAProxy sends nothing while it receives a full resync. Other output proves nothing:
+                // occasional changes and heartbeats fit into the socket's buffer even if the peer is dead.
+                self.last_alive = now;
                 self.teaching = self.tell_all(table, place, numbers, complete, now, out);
             }
             waiting @ Teaching::Waiting(_) => self.teaching = waiting,
         }
         if out.len() > before {
-            self.said = now;
+            self.last_sent = now;
         }
         // During a long lesson there is always input, and no timer runs out.
         self.beat(now, out);
@@ -415,8 +424,8 @@ impl Session {
             let entries = self.tables[table].table.copies(&mut place, BATCH, now);
             if !entries.is_empty() {
                 self.mean(table, out);
-                // Each has a new number: a busy HAProxy says nothing but acknowledgements meanwhile, and without them
-                // either side takes the connection for dead.
+                // Each entry gets a new number. Up to 3.2, a busy HAProxy sends only acknowledgements meanwhile, and
+                // considers the connection dead without them.
                 for entry in &entries {
                     let number = numbers[table].next().unwrap_or(numbers[table].end);
                     self.put(entry, Some(number), out);
@@ -481,22 +490,22 @@ impl Session {
         if let Some(expires) = expires {
             body.extend(u32::try_from(expires.as_millis()).unwrap_or(u32::MAX).to_be_bytes());
         }
-        entry::put_entry(&mut body, entry, &mut self.told_names);
+        entry::put_entry(&mut body, entry, &mut self.sent_names);
         Message::Update { counted: number.is_none(), timed: expires.is_some(), body: &body }
             .put(out);
     }
 
     /// When [`Self::handle_timeout`] is to be called, if nothing comes before.
     pub fn poll_timeout(&self) -> Time {
-        (self.said + HEARTBEAT).min(self.heard + PATIENCE)
+        (self.last_sent + HEARTBEAT).min(self.last_alive + TIMEOUT)
     }
 
-    /// Shows that we are there, and looks whether the other side is.
+    /// Sends a heartbeat if one is due.
     ///
     /// # Errors
-    /// It has been silent for too long.
+    /// The peer has timed out.
     pub fn handle_timeout(&mut self, now: Time, out: &mut Vec<u8>) -> Result<(), Fault> {
-        if now >= self.heard + PATIENCE {
+        if now >= self.last_alive + TIMEOUT {
             return Err(Fault::Silent);
         }
         self.beat(now, out);
@@ -504,10 +513,10 @@ impl Session {
     }
 
     fn beat(&mut self, now: Time, out: &mut Vec<u8>) {
-        if now >= self.said + HEARTBEAT {
+        if now >= self.last_sent + HEARTBEAT {
             Message::Heartbeat.put(out);
             self.heartbeats.0 += 1;
-            self.said = now;
+            self.last_sent = now;
         }
     }
 }

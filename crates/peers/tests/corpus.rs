@@ -1,4 +1,4 @@
-//! What the fuzz target `peers` does, over its seeds.
+//! Runs the `peers` fuzz target over its seeds.
 
 // By the name that the fuzz crate knows it by.
 extern crate standfast_peers as peers;

@@ -1,10 +1,10 @@
-//! How long a session waits for the other side to tell everything.
+//! Timeouts during a full resync.
 
 use std::sync::Arc;
 
 use balance::Time;
 use balance::stick::{Key, KeyType, Settings, Table};
-use standfast_peers::{Event, Session, Shared};
+use standfast_peers::{Event, Fault, Session, Shared};
 
 const HEARTBEAT: &[u8] = &[0, 4];
 
@@ -52,4 +52,40 @@ fn a_slow_lesson_has_all_the_time_that_it_needs() {
         ours.poll_event()
     });
     assert_eq!((end, learned.len(at(400))), (Some(Event::Taught(true)), 2000));
+}
+
+#[test]
+fn a_silent_peer_that_keeps_reading_gets_the_whole_resync() {
+    let ((mut teacher, _), (mut learner, learned)) = (session(2000), session(0));
+    teacher.teach();
+    let end = (0..100).map(|step| at(4 * step)).find_map(|now| {
+        assert_eq!(teacher.handle_timeout(now, &mut Vec::new()), Ok(()));
+        learner.handle(&output(&mut teacher, now), now).unwrap();
+        learner.poll_event()
+    });
+    assert_eq!((end, learned.len(at(400))), (Some(Event::Taught(true)), 2000));
+}
+
+#[test]
+fn a_peer_that_stops_reading_a_resync_times_out() {
+    let (mut teacher, _) = session(2000);
+    teacher.teach();
+    output(&mut teacher, at(4));
+    assert_eq!(teacher.handle_timeout(at(8), &mut Vec::new()), Ok(()));
+    assert_eq!(teacher.handle_timeout(at(9), &mut Vec::new()), Err(Fault::Silent));
+}
+
+#[test]
+fn sending_changes_and_heartbeats_is_no_sign_of_life() {
+    let (mut ours, table) = session(0);
+    table.touch(&Key::Integer(1), at(4));
+    assert!(!output(&mut ours, at(4)).is_empty());
+    assert_eq!(ours.handle_timeout(at(5), &mut Vec::new()), Err(Fault::Silent));
+
+    // The same holds while it waits for the confirmation of a finished resync.
+    let (mut teacher, _) = session(0);
+    teacher.teach();
+    output(&mut teacher, at(0));
+    assert_eq!(output(&mut teacher, at(4)), HEARTBEAT);
+    assert_eq!(teacher.handle_timeout(at(5), &mut Vec::new()), Err(Fault::Silent));
 }

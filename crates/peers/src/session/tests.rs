@@ -1,4 +1,4 @@
-//! Two sessions that talk with each other, and what HAProxy says.
+//! Pairs of sessions in virtual time, and messages recorded from HAProxy.
 
 use balance::stick::{Data, Datum, Key, KeyType, Settings, Store};
 

@@ -1,5 +1,5 @@
-//! Two or three nodes with very few keys, so that no later change repairs what was lost. Changes have no
-//! time stamps: the last one wins only if no other node has an older one of that key on its way.
+//! Random runs of two or three nodes with very few keys, so that no later change hides a lost one. Changes have no
+//! timestamps: the last one wins only if no other node has an older change of that key in flight.
 
 use super::*;
 use crate::Learning;
