@@ -87,8 +87,7 @@ impl Link {
     ) -> Result<Option<OwnedFd>, Error> {
         let id = self.next.replace(self.next.get() + 1);
         let (sender, answer) = oneshot::channel();
-        let text =
-            serde_json::to_vec(&FromRole::ApiRequest { id, question }).map_err(io::Error::from)?;
+        let text = serde_json::to_vec(&FromRole::Ask { id, question }).map_err(io::Error::from)?;
         self.channel.send(&text, &[])?;
         self.waiting.borrow_mut().insert(id, sender);
         let answered = timeout(limit, answer).await;

@@ -212,7 +212,7 @@ pub enum ToRole {
         /// Whether it is up.
         up: bool,
     },
-    /// The answer to [`FromRole::ApiRequest`]. The message carries a connection to a role, or
+    /// The answer to [`FromRole::Ask`]. The message carries a connection to a role, or
     /// else a sealed memfd with JSON; nothing if there is none.
     Answer {
         /// The question's number.
@@ -297,7 +297,7 @@ pub enum FromRole {
     /// No check script runs any more, after [`ToRole::EndChecks`].
     ChecksEnded,
     /// A question; the answer is [`ToRole::Answer`].
-    ApiRequest {
+    Ask {
         /// A number for the answer.
         id: u64,
         /// What it wants.
