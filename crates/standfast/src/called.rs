@@ -1,5 +1,5 @@
-//! The name by which the program was called. Who runs several daemons often gives each a link of its own, such as
-//! `haproxy-internal`, so that `pidof` and `killall` tell them apart.
+//! The name under which the program was invoked. Operators who run several daemons often give each its own symlink,
+//! such as `haproxy-internal`, so that `pidof` and `killall` can distinguish them.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt as _;

@@ -1,11 +1,11 @@
-//! `standfast check`: the files of one node or of several, each by itself and all together.
+//! `standfast check`: checks the files of one or more nodes, individually and together.
 //!
-//! | part | module |
+//! | task | module |
 //! |---|---|
-//! | which file belongs to which node | `nodes` |
-//! | pipes, standard input, changes that are not written yet | `texts` |
-//! | keepalived.conf and haproxy.cfg, read and judged | `files` |
-//! | what findings propose, written | `fix` |
+//! | assigning files to nodes | `nodes` |
+//! | reading from files, pipes and standard input; pending fixes | `texts` |
+//! | loading and checking keepalived.conf and haproxy.cfg | `files` |
+//! | `--fix` | `fix` |
 //! | `--explain` | `codes` |
 //! | Keepalived's `-t` | `config_test` |
 
@@ -28,7 +28,7 @@ pub(crate) use codes::explained;
 pub(crate) use config_test::config_test;
 pub(crate) use files::{Checked, Scope, judge};
 pub(crate) use nodes::Found;
-pub(crate) use texts::{Texts, World};
+pub(crate) use texts::{CheckEnvironment, Texts};
 
 use crate::cli::offline::CheckOptions;
 use crate::cli::standfast::Format;
@@ -52,7 +52,7 @@ pub(crate) fn run(options: &CheckOptions) -> u8 {
         eprintln!("{}: {error}", path.display());
     }
     if options.pair && unreadable.is_empty() && nodes.len() < 2 {
-        eprintln!("--pair compares the files of two nodes or more");
+        eprintln!("--pair needs the files of at least two nodes");
         return FOUND;
     }
     let ids = &options.config_id;
@@ -60,7 +60,7 @@ pub(crate) fn run(options: &CheckOptions) -> u8 {
         if !unreadable.is_empty() {
             return UNREADABLE;
         }
-        eprintln!("give -i once, or once for each node");
+        eprintln!("give -i once, or once per node");
         return FOUND;
     }
     let scope = |node: usize| Scope {
@@ -84,12 +84,16 @@ pub(crate) fn run(options: &CheckOptions) -> u8 {
     }
     let form = Form { json, style: Style { colour, width: terminal::WIDTH } };
     let checked = look();
-    let mut told: Vec<Told> = checked.iter().flat_map(|it| tell(it, form)).collect();
+    let mut told: Vec<RenderedFindings> = checked.iter().flat_map(|it| tell(it, form)).collect();
     if options.pair && unreadable.is_empty() {
         told.extend(compare(&checked, form));
         if ids.len() < 2 && checked.iter().any(has_id_lines) {
-            let summary = "lines with @ID were read with one id for all nodes: give -i for each\n";
-            told.push(Told { summary: summary.to_owned(), ..Told::default() });
+            let summary =
+                "@ID lines were read with the same ID for all nodes: give -i once per node\n";
+            told.push(RenderedFindings {
+                summary: summary.to_owned(),
+                ..RenderedFindings::default()
+            });
         }
     }
     crate::print(&if json {
@@ -120,27 +124,32 @@ fn has_id_lines(node: &Checked) -> bool {
 }
 
 /// What there is to say about the files of a node.
-fn tell(node: &Checked, form: Form) -> Vec<Told> {
+fn tell(node: &Checked, form: Form) -> Vec<RenderedFindings> {
     let mut told = Vec::new();
     let mut names: Vec<String> = Vec::new();
     if let Some(file) = &node.failover {
         names.push(file.path.display().to_string());
-        told.push(Told::new(&names[0], &file.findings, &file.loaded.sources, form));
+        told.push(RenderedFindings::new(&names[0], &file.findings, &file.loaded.sources, form));
     }
     if let Some(file) = &node.proxy {
         let all = std::iter::once(&file.path).chain(&file.more);
         let name = all.map(|it| it.display().to_string()).collect::<Vec<_>>().join(" and ");
-        told.push(Told::new(&name, &file.findings, &file.sources, form));
+        told.push(RenderedFindings::new(&name, &file.findings, &file.sources, form));
         names.push(name);
     }
     if let Some(both) = node.together.as_ref().filter(|it| !it.findings.is_empty()) {
-        told.push(Told::new(&names.join(" with "), &both.findings, &both.sources, form));
+        told.push(RenderedFindings::new(
+            &names.join(" with "),
+            &both.findings,
+            &both.sources,
+            form,
+        ));
     }
     told
 }
 
 /// What does not fit together between the nodes.
-fn compare(nodes: &[Checked], form: Form) -> Vec<Told> {
+fn compare(nodes: &[Checked], form: Form) -> Vec<RenderedFindings> {
     const NAME: &str = "together";
     let failover: Vec<_> = nodes.iter().filter_map(|it| it.failover.as_ref()).collect();
     let sides: Vec<pair::Node<'_>> = failover
@@ -161,18 +170,26 @@ fn compare(nodes: &[Checked], form: Form) -> Vec<Told> {
     let proxies = doctor::compare(&proxies, &models);
     let mut told = Vec::new();
     if !virtual_routers.diagnostics.is_empty() {
-        told.push(Told::new(NAME, &virtual_routers.diagnostics, &virtual_routers.sources, form));
+        told.push(RenderedFindings::new(
+            NAME,
+            &virtual_routers.diagnostics,
+            &virtual_routers.sources,
+            form,
+        ));
     }
     if !proxies.findings.is_empty() {
-        told.push(Told::new(NAME, &proxies.findings, &proxies.sources, form));
+        told.push(RenderedFindings::new(NAME, &proxies.findings, &proxies.sources, form));
     }
     if told.is_empty() {
         let is_unread = |it: &Checked| it.proxy.as_ref().is_some_and(|it| it.config.is_none());
         let verdict = match nodes.iter().any(is_unread) {
-            true => "a haproxy.cfg with errors is not compared",
-            false => "they agree",
+            true => "not compared, because a haproxy.cfg has errors",
+            false => "no conflicts",
         };
-        told.push(Told { summary: format!("{NAME}: {verdict}\n"), ..Told::default() });
+        told.push(RenderedFindings {
+            summary: format!("{NAME}: {verdict}\n"),
+            ..RenderedFindings::default()
+        });
     }
     told
 }
@@ -186,14 +203,14 @@ struct Form {
 
 /// Findings about one file of any language, or about several together.
 #[derive(Default)]
-struct Told {
+struct RenderedFindings {
     text: String,
     summary: String,
     records: Vec<render::Record>,
     worst: Option<Severity>,
 }
 
-impl Told {
+impl RenderedFindings {
     fn new<L: Language>(
         name: &str,
         findings: &[Finding<L>],

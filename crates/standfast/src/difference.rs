@@ -1,4 +1,4 @@
-//! What differs between two configurations: the lines for root, and their places for everybody else.
+//! Diffs two configurations. Root sees the changed lines; other users see only their locations.
 
 use std::path::Path;
 use std::time::Duration;

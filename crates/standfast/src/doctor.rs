@@ -1,5 +1,5 @@
-//! `standfast doctor`: is this machine fit for what its files ask of it? The crate `doctor` decides; here
-//! the machine is looked at (`facts`), and the answer is printed.
+//! `standfast doctor`: checks whether this machine can run its configuration. This module collects the host's state
+//! and prints the result; the `doctor` crate makes the decisions.
 
 mod expired;
 mod facts;
@@ -56,7 +56,7 @@ pub(crate) fn run(options: &DoctorOptions) -> u8 {
     }
     facts.daemon_answers = client::answers(&options.daemon.api());
     if facts.original_daemon().is_some() {
-        let why = "Keepalived itself runs: journalctl -u keepalived";
+        let why = "the original Keepalived is running: see journalctl -u keepalived";
         facts.unseen.push(("state of virtual IPs", why.to_owned()));
     }
     let problems = client::problems(&options.daemon.api()).unwrap_or_else(|error| {
@@ -120,12 +120,12 @@ fn area(problem: &Problem, proxy: Option<&Config>) -> Option<&'static str> {
 /// A daemon that takes the connection and does not answer.
 fn of_silence(error: &client::Error) -> Option<Problem> {
     let command = match error {
-        client::Error::Held(pid) => format!("kill -CONT {pid}"),
+        client::Error::Suspended(pid) => format!("kill -CONT {pid}"),
         client::Error::Io(_) => "journalctl -u standfast -u keepalived -n 50".to_owned(),
         _ => return None,
     };
-    let what = "the daemon does not answer".to_owned();
-    let why = "it takes no orders, and nobody knows whether it does its work".to_owned();
+    let what = "the daemon does not respond".to_owned();
+    let why = "it accepts no commands, and its health is unknown".to_owned();
     Some(Problem { weight: Weight::Outage, what, why, command, ..Problem::default() })
 }
 
@@ -183,7 +183,7 @@ fn errors(node: &Checked) -> Vec<Complaint> {
             name: "configuration-errors",
             severity: Severity::Error,
             what: format!("{path} has errors ({count})"),
-            why: "What is wrong in it is left out, or it is refused as a whole.".to_owned(),
+            why: "The invalid parts are ignored, or the whole file is refused.".to_owned(),
             remedy: vec![command],
         }
     };
@@ -244,11 +244,11 @@ fn text(examination: &Examination, unseen: &[(&'static str, String)], colour: bo
         text.push('\n');
     }
     if examination.complaints.is_empty() {
-        text += "nothing to complain about\n";
+        text += "no problems found\n";
     }
-    text += &indented(&format!("fine: {}", examination.fine.join(", ")), 0);
+    text += &indented(&format!("passed: {}", examination.fine.join(", ")), 0);
     for (area, why) in unseen {
-        text += &indented(&format!("not examined: {area} ({why})"), 0);
+        text += &indented(&format!("not checked: {area} ({why})"), 0);
     }
     text
 }
@@ -276,8 +276,8 @@ warning[clock-not-kept]: nothing keeps the clock right
     Certificates are judged by a wrong date.
     > timedatectl set-ntp true
 
-fine: kernel
-not examined: firewall (needs root)
+passed: kernel
+not checked: firewall (needs root)
 ";
         assert_eq!(text(&examination(), &unseen, false), expected);
         assert!(text(&examination(), &[], true).starts_with("\x1b[1;33mwarning\x1b[0m[clock"));

@@ -1,5 +1,6 @@
-//! `standfast keywords`: what a block holds and how each of its lines is written, as `kubectl explain` does
-//! it for another world.
+//! `standfast keywords`: describes the blocks and keywords of the configuration, like `kubectl explain`.
+
+mod haproxy;
 
 use findings::meant::closest;
 use keepalived_conf::keywords::{Block, BlockId, Content, Keyword, Standing, Value, block, blocks};
@@ -20,14 +21,11 @@ const LIKELY: [BlockId; 7] = [
 const MOST: usize = 25;
 
 /// A keyword in its block.
-type Place = (&'static Block, &'static Keyword);
+type KeywordInBlock = (&'static Block, &'static Keyword);
 
-/// `standfast keywords [WORD…]`
-pub(crate) fn run(words: &[String]) -> u8 {
-    if words.is_empty() {
-        return crate::print(&overview());
-    }
-    match answer(words) {
+/// `standfast keywords [--haproxy] [WORD…]`
+pub(crate) fn run(words: &[String], of_haproxy: bool) -> u8 {
+    match if of_haproxy { haproxy::describe(&words.join(" ")) } else { answer(words) } {
         Ok(text) => crate::print(&text),
         Err(text) => {
             eprint!("{text}");
@@ -48,9 +46,9 @@ fn answer(words: &[String]) -> Result<String, String> {
             within.iter().all(|part| block.title.split(' ').any(|word| word == *part))
         })
     };
-    let mut exact: Vec<Place> = all().filter(|(_, it)| it.name == *name).collect();
+    let mut exact: Vec<KeywordInBlock> = all().filter(|(_, it)| it.name == *name).collect();
     exact.sort_by_key(|(block, _)| rank(block));
-    let similar: Vec<Place> =
+    let similar: Vec<KeywordInBlock> =
         all().filter(|(_, it)| it.name != *name && it.name.contains(name)).collect();
     if let Some(((home, keyword), others)) = exact.split_first() {
         let mut text = full(home, keyword);
@@ -71,7 +69,7 @@ fn answer(words: &[String]) -> Result<String, String> {
         return Ok(text);
     }
     if !similar.is_empty() {
-        let mut text = format!("No keyword is called {name}. These contain it:\n\n");
+        let mut text = format!("No keyword is named {name}. Keywords that contain it:\n\n");
         let more = similar.len().saturating_sub(MOST);
         for (home, keyword) in similar.into_iter().take(MOST) {
             text += &short(home, keyword);
@@ -81,15 +79,14 @@ fn answer(words: &[String]) -> Result<String, String> {
         }
         return Ok(text);
     }
-    let mut text = format!("no keyword of keepalived.conf is called {name}\n");
+    let mut text = format!("keepalived.conf has no keyword {name}\n");
     if let Some(close) = closest(name, all().map(|(_, it)| it.name)) {
         text += &format!("did you mean {close}? standfast keywords {close}\n");
     }
-    let of_proxy = haproxy_cfg::keywords();
-    if let Some((place, _)) = of_proxy.iter().find(|(_, all)| all.iter().any(|(it, _)| it == name))
-    {
+    let query = words.join(" ");
+    if haproxy::exists(&query) {
         text += &indented(
-            &format!("haproxy.cfg has it ({place}): HAProxy's configuration manual describes it"),
+            &format!("It is a haproxy.cfg keyword: standfast keywords --haproxy {query}"),
             0,
         );
     }
@@ -174,9 +171,9 @@ fn details(keyword: &Keyword, indent: usize) -> String {
         facts.push(format!("since Keepalived {}", keyword.since));
     }
     match keyword.standing {
-        Standing::Deprecated(instead) => facts.push(format!("deprecated: write {instead}")),
-        Standing::Alias(of) => facts.push(format!("the same as {of}")),
-        Standing::Ignored(why) => facts.push(format!("without effect: {why}")),
+        Standing::Deprecated(instead) => facts.push(format!("deprecated: use {instead}")),
+        Standing::Alias(of) => facts.push(format!("alias of {of}")),
+        Standing::Ignored(why) => facts.push(format!("no effect: {why}")),
         Standing::Obsolete(advice) => facts.push(format!("obsolete: {advice}")),
         Standing::Current => {}
     }
@@ -231,7 +228,7 @@ mod tests {
     fn a_word_that_is_none_leads_to_one() {
         assert!(told("garp_m").unwrap().contains("garp_master_delay"));
         assert!(told("prioritty").unwrap_err().contains("did you mean priority?"));
-        assert!(told("default_backend").unwrap_err().contains("haproxy.cfg has it"));
+        assert!(told("default_backend").unwrap_err().contains("It is a haproxy.cfg keyword"));
     }
 
     #[test]

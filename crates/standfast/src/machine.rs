@@ -53,10 +53,8 @@ impl Environment for ThisMachine {
         probe::regex::objection(regex)
     }
 
-    fn client_certificate(&self, tls: &tls::Settings) -> Option<String> {
-        // Whom it trusts is another matter.
-        let shown = tls::Settings { verify: false, ca: None, ..tls.clone() };
-        shown.objection().map(|failure| failure.to_string())
+    fn tls_files(&self, tls: &tls::Settings) -> Option<tls::TlsFailure> {
+        tls.objection()
     }
 
     fn token(&self, path: &Path) -> Option<String> {
@@ -92,9 +90,8 @@ fn missing_interpreter(script: &Path) -> Option<ScriptFinding> {
     let Some(head) = head.strip_prefix(b"#!").map(String::from_utf8_lossy) else {
         return security::is_bare_text(&head).then(|| ScriptFinding {
             problem: ScriptProblem::NoFirstLine,
-            message: format!("{} does not begin with `#!`", script.display()),
-            remedy: "it may never have run: try it, and make `#!/bin/bash` or the like its very \
-                     first line"
+            message: format!("{} does not start with `#!`", script.display()),
+            remedy: "it may never have run: test it, and add a first line such as `#!/bin/bash`"
                 .to_owned(),
         });
     };
@@ -104,8 +101,8 @@ fn missing_interpreter(script: &Path) -> Option<ScriptFinding> {
     }
     let script = script.display();
     let remedy = match interpreter.ends_with('\r') {
-        true => format!("its lines end as on Windows: sed -i 's/\\r$//' {script}"),
-        false => "install that, or correct the first line".to_owned(),
+        true => format!("it has Windows line endings: sed -i 's/\\r$//' {script}"),
+        false => "install the interpreter, or correct the first line".to_owned(),
     };
     let message = format!("{script} needs {}, which does not exist", interpreter.escape_debug());
     Some(ScriptFinding { problem: ScriptProblem::NoInterpreter, message, remedy })

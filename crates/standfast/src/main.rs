@@ -17,9 +17,9 @@ mod client;
 mod difference;
 mod doctor;
 mod haproxy;
-mod historian;
+mod journal_reader;
 mod keywords;
-mod laboratory;
+mod lab_commands;
 mod logged;
 mod logs;
 mod machine;
@@ -45,14 +45,18 @@ use std::time::Duration;
 use clap::Parser as _;
 use cli::keepalived::Action;
 use cli::standfast::{Cli, Command, Daemon, ServerAction, Which};
-use status::api::ServerOrder;
+use status::api::ServerCommand;
 use status::timeline::Choice;
 use supervisor::kind::Kind;
 
 /// Exit status of `standfast status` when two nodes are MASTER, or reject each other's adverts.
 const SPLIT: u8 = 3;
 
+#[global_allocator]
+static ALLOCATOR: sys::heap::Counting = sys::heap::Counting;
+
 fn main() -> ExitCode {
+    sys::memory::fit_address_space();
     sys::process::remember_program();
     let args: Vec<String> =
         std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
@@ -65,14 +69,16 @@ fn main() -> ExitCode {
     if name == "haproxy" && words.ends_with(&[supervisor::ROLE_WORD, haproxy::WORKER_WORD]) {
         return ExitCode::from(haproxy::worker());
     }
-    if words == [supervisor::ROLE_WORD, haproxy::KEEPER_WORD] {
-        return ExitCode::from(haproxy::keeper());
+    if words == [supervisor::ROLE_WORD, haproxy::CERTIFICATE_WRITER_WORD] {
+        return ExitCode::from(haproxy::certificate_writer());
     }
     if let [supervisor::ROLE_WORD, successor::TRIAL_WORD, directory, ..] = words.as_slice() {
         return ExitCode::from(successor::answer(name, directory, &args[4..]));
     }
-    if let [supervisor::ROLE_WORD, historian::HISTORIAN_WORD, journals @ ..] = words.as_slice() {
-        return ExitCode::from(historian::run(journals));
+    if let [supervisor::ROLE_WORD, journal_reader::JOURNAL_READER_WORD, journals @ ..] =
+        words.as_slice()
+    {
+        return ExitCode::from(journal_reader::run(journals));
     }
     let role = match words.as_slice() {
         [supervisor::ROLE_WORD, kind, ..] => Kind::called(kind),
@@ -84,11 +90,11 @@ fn main() -> ExitCode {
     let is_daemon = matches!(name, "keepalived" | "haproxy") || words.first() == Some(&"run");
     // It would stand for another file or name than was meant.
     if is_daemon && let Some(word) = std::env::args_os().find(|it| it.to_str().is_none()) {
-        eprintln!("{name}: the argument '{}' is not UTF-8; use a name that is", word.display());
+        eprintln!("{name}: the argument '{}' is not UTF-8; use a UTF-8 name", word.display());
         return ExitCode::FAILURE;
     }
     if is_daemon && let Err(error) = sys::init::stay_behind_if_first() {
-        eprintln!("{name}: nobody reaps what scripts leave behind: {error}");
+        eprintln!("{name}: cannot reap orphaned child processes: {error}");
     }
     ExitCode::from(match name {
         "genhash" => genhash(&args[1..]),
@@ -102,7 +108,7 @@ fn main() -> ExitCode {
 fn keepalived(program: &str, args: &[String]) -> u8 {
     if let Some(place) = args.iter().position(|word| word == "-T" || word == "--genhash") {
         if place > 0 {
-            eprintln!("{}: not the first option; those before it are ignored", args[place]);
+            eprintln!("{}: not the first option; ignoring the options before it", args[place]);
         }
         return genhash(&args[place + 1..]);
     }
@@ -145,7 +151,7 @@ fn modern() -> u8 {
         Command::Run { options } => keepalived("standfast run", &options),
         Command::Check(options) => check::run(&options),
         Command::Doctor(options) => doctor::run(&options),
-        Command::Keywords { word } => keywords::run(&word),
+        Command::Keywords { haproxy, word } => keywords::run(&word, haproxy),
         Command::Status { daemon, check: true, health, .. } => {
             let (line, status) = client::check(&daemon.api(), health);
             print(&line).max(status)
@@ -213,9 +219,9 @@ fn modern() -> u8 {
         Command::Upgrade { which } => told(client::upgrade(which.target())),
         Command::Server { action } => told(server(action)),
         Command::Genhash { options } => genhash(&options),
-        Command::Demo => laboratory::demo(),
+        Command::Demo => lab_commands::demo(),
         Command::Lab { files, scenario, action } => {
-            laboratory::lab(&scenario, &files, action.as_ref())
+            lab_commands::lab(&scenario, &files, action.as_ref())
         }
         Command::Pages(what) => pages::run(&what),
     }
@@ -234,7 +240,7 @@ fn read(result: Result<String, timeline::Error>) -> u8 {
 
 /// `standfast server`.
 fn server(action: ServerAction) -> Result<String, client::Error> {
-    let order = |daemon: &Daemon, which: &Which, order: ServerOrder, wait: bool| {
+    let order = |daemon: &Daemon, which: &Which, order: ServerCommand, wait: bool| {
         let order = client::Order {
             virtual_server: &which.virtual_server,
             real_server: &which.real_server,
@@ -248,18 +254,18 @@ fn server(action: ServerAction) -> Result<String, client::Error> {
             client::list(&daemon.api(), virtual_server.as_deref(), json)
         }
         ServerAction::Weight { which, weight, daemon } => {
-            order(&daemon, &which, ServerOrder::Weight { weight: weight.0 }, false)
+            order(&daemon, &which, ServerCommand::Weight { weight: weight.0 }, false)
         }
         ServerAction::Drain { which, deadline, wait, daemon } => {
             let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
             let deadline_ms = deadline.map(milliseconds);
-            order(&daemon, &which, ServerOrder::Drain { deadline_ms }, wait)
+            order(&daemon, &which, ServerCommand::Drain { deadline_ms }, wait)
         }
         ServerAction::Disable { which, daemon } => {
-            order(&daemon, &which, ServerOrder::Disable, false)
+            order(&daemon, &which, ServerCommand::Disable, false)
         }
         ServerAction::Enable { which, daemon } => {
-            order(&daemon, &which, ServerOrder::Enable, false)
+            order(&daemon, &which, ServerCommand::Enable, false)
         }
         ServerAction::Retry { daemon } => client::retry(&daemon.api()),
     }

@@ -1,14 +1,14 @@
-//! `standfast plan`, and what `standfast reload --dry-run` says besides the difference: what a reload would add,
-//! change, move or interrupt, compared with the configuration that runs.
+//! `standfast plan` and the summary of `standfast reload --dry-run`: what a reload would add, change, move or
+//! interrupt, compared with the running configuration.
 //!
-//! Both sides are read from texts without passwords, in the same way: the one that runs comes from the API.
+//! Both sides are parsed in the same way from texts with masked passwords. The running one comes from the API.
 //!
-//! | part | module |
+//! | subject | module |
 //! |---|---|
 //! | virtual routers | `routers` |
 //! | virtual servers | `servers` |
 //! | the proxy | `proxies` |
-//! | `track_proxy`, which ties the two files | `tracked` |
+//! | `track_proxy`, which links the two files | `tracked` |
 
 mod proxies;
 mod routers;
@@ -33,7 +33,7 @@ use status::daemon::{ChangedSettings, Configuration, ConfigurationFile, Status};
 use status::proxy::ProxyStatus;
 
 use self::proxies::Reading;
-use crate::check::{self, Checked, Scope, Texts, World};
+use crate::check::{self, CheckEnvironment, Checked, Scope, Texts};
 use crate::cli::live::PlanOptions;
 use crate::client::{self, Api, Running};
 use crate::machine::ThisMachine;
@@ -45,17 +45,20 @@ use crate::terminal::{self, painted};
 const CHANGES: u8 = 2;
 
 /// What a reload may change although the plan does not show it.
-const NOT_COMPARED: &str = "not compared: passwords, keys, paths of webhooks, and the contents of\n    certificates, lists, maps and scripts\n";
+const NOT_COMPARED: &str = "not compared: passwords, keys, webhook paths, and the contents of\n    certificates, lists, \
+     maps and scripts\n";
 
 /// Follows it if the proxy does not report its runtime changes.
-const UNKNOWN: &str = "a reload of the proxy drops all runtime changes; only root can list them, and only\n    once the proxy runs this version\n";
+const UNKNOWN: &str = "reloading the proxy drops all runtime changes; listing them needs root and\n    a proxy \
+     that runs this version\n";
 
 /// Only the daemon knows the errors of its first configuration.
-const ROLLBACK: &str = "but errors of keepalived.conf that the daemon was started with may come back:\n    put the file in its place and ask `standfast reload --dry-run`\n";
+const ROLLBACK: &str = "keepalived.conf errors that the daemon was started with are accepted, though:\n    install \
+     the file and run `standfast reload --dry-run`\n";
 
 /// What follows if nodes do not agree on how they speak.
 const UNTIL_ALL: &str =
-    "until the other nodes have the same, two may be MASTER; reload all of them at once";
+    "two nodes may be MASTER until all have this change; reload all nodes at the same time";
 
 /// One thing that a reload would do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -134,7 +137,7 @@ pub(crate) fn text(changes: &[Change], colour: bool) -> String {
     let _ = match (changes.len(), interrupting) {
         (0, _) => writeln!(out, "nothing would change"),
         (_, 0) if changes.iter().all(|it| it.judged) => writeln!(out, "nothing is interrupted"),
-        (_, 0) => writeln!(out, "whether clients notice the changes is not examined"),
+        (_, 0) => writeln!(out, "the effect of the changes on clients was not checked"),
         (_, 1) => writeln!(out, "clients may notice 1 change"),
         (_, many) => writeln!(out, "clients may notice {many} changes"),
     };
@@ -161,7 +164,7 @@ pub(crate) fn run(options: &PlanOptions) -> u8 {
         nodes.iter().map(|node| broken(node, running.as_ref().ok(), colour)).collect();
     if !errors.is_empty() {
         eprint!("{errors}");
-        eprintln!("a reload would be refused; for everything else run `standfast check`");
+        eprintln!("a reload would be refused; run `standfast check` to see all findings");
         let has_reloaded = running.as_ref().is_ok_and(|it| it.configuration.generation > 1);
         if has_reloaded && nodes.iter().any(|node| node.failover.is_some()) {
             eprint!("{ROLLBACK}");
@@ -216,7 +219,7 @@ pub(crate) fn of_proxy_reloads(api: &Api) -> String {
     if lines.is_empty() {
         return lines;
     }
-    format!("this command does not reload the proxy; when that is reloaded:\n{lines}")
+    format!("this command does not reload the proxy; reloading the proxy would change:\n{lines}")
 }
 
 /// The runtime changes that a reload of the proxy with these files would drop. `None`: it does not report them.
@@ -283,7 +286,7 @@ fn changes(node: &Checked, running: &Running) -> Vec<Change> {
     let mut changes = Vec::new();
     if let Some(file) = &node.failover {
         if configuration.files.is_empty() && crate::doctor::runs_only_original("keepalived") {
-            let what = "Keepalived itself runs, and does not tell what it has read";
+            let what = "the original Keepalived is running, so the active configuration is unknown";
             changes.push(Change::changed("keepalived.conf", what));
         } else {
             let new = files::<Keepalived>(&file.loaded.sources);
@@ -294,7 +297,7 @@ fn changes(node: &Checked, running: &Running) -> Vec<Change> {
     let config = node.proxy.as_ref().and_then(|it| it.config.as_ref());
     if let Some(config) = config {
         for name in crate::doctor::unloaded_variables(config) {
-            let what = format!("${name} stays empty or as it was: its new value needs a restart");
+            let what = format!("${name} stays empty or unchanged: its new value needs a restart");
             changes.push(Change::changed("the proxy", what).interrupts_if(true));
         }
         let old = proxy.and_then(|proxy| {
@@ -303,7 +306,7 @@ fn changes(node: &Checked, running: &Running) -> Vec<Change> {
         });
         changes.extend(match old {
             Some((proxy, old)) => {
-                let world = World { texts: &Texts::default(), elsewhere: false };
+                let world = CheckEnvironment { texts: &Texts::default(), elsewhere: false };
                 let old = Reading::old(old, proxy, &world);
                 let new = Reading::new(&files::<HaProxy>(&config.sources), config, &world);
                 let mut all = proxies::in_use(&old, config);
@@ -314,17 +317,20 @@ fn changes(node: &Checked, running: &Running) -> Vec<Change> {
             None if status.proxies.iter().any(|it| it.silent) => {
                 vec![Change::changed(
                     "the proxy",
-                    "it does not answer, so nobody knows what it runs",
+                    "it does not respond, so the active configuration is unknown",
                 )]
             }
             None if crate::doctor::runs_only_original("haproxy") => {
                 vec![Change::changed(
                     "the proxy",
-                    "HAProxy itself runs, and does not tell what it has read",
+                    "the original HAProxy is running, so the active configuration is unknown",
                 )]
             }
             None => {
-                vec![Change::added("the proxy", "none runs: this is what it would start with")]
+                vec![Change::added(
+                    "the proxy",
+                    "not running: it would start with this configuration",
+                )]
             }
         });
     }
@@ -455,7 +461,8 @@ mod tests {
     #[test]
     fn a_priority_may_move_the_address() {
         let higher = BEFORE.replace("priority 100", "priority 150");
-        let said = "priority 100 → 150: it takes the addresses from 192.0.2.2 (a short failover)";
+        let said =
+            "priority 100 → 150: it takes over the addresses from 192.0.2.2 (a short failover)";
         assert_eq!(told(&higher, State::Backup), [format!("! vrrp_instance A: {said}")]);
         let kept = "~ vrrp_instance A: priority 100 → 150";
         assert_eq!(told(&higher, State::Master), [kept]);
@@ -474,13 +481,13 @@ mod tests {
         let said = told(&BEFORE.replace("id 51", "id 52"), State::Backup);
         assert!(said[0].starts_with('!') && said[0].ends_with(UNTIL_ALL), "{said:?}");
         let elsewhere = planned(&BEFORE.replace("100.2\n", "100.2 dev lo\n"), State::Master, 0);
-        assert!(text(&elsewhere, false).ends_with("is not examined\n"));
+        assert!(text(&elsewhere, false).ends_with("was not checked\n"));
     }
 
     #[test]
     fn the_last_advert_of_a_backup_promises_nothing() {
         let lower = BEFORE.replace("priority 100", "priority 90");
-        for (heard, end) in [(0, "clients may notice 1 change\n"), (40, "is not examined\n")] {
+        for (heard, end) in [(0, "clients may notice 1 change\n"), (40, "was not checked\n")] {
             let told = text(&planned(&lower, State::Master, heard), false);
             assert!(told.ends_with(end), "{told}");
         }
@@ -520,11 +527,11 @@ mod tests {
         let changes =
             [Change::added("a", "new").harmless_if(true), Change::changed("b", "settings change")];
         assert!(text(&changes[..1], false).ends_with("nothing is interrupted\n"));
-        assert!(text(&changes, false).ends_with("is not examined\n"));
+        assert!(text(&changes, false).ends_with("was not checked\n"));
         let wider = told(&BEFORE.replace("100.2\n", "100.2/24\n"), State::Master);
         assert_eq!(wider, ["~ vrrp_instance A: 198.51.100.2: settings change"]);
         let more = told(&BEFORE.replace("100.2\n", "100.2\n 198.51.100.3\n"), State::Master);
-        assert!(more.iter().any(|line| line.contains("Keepalived may reject")), "{more:?}");
+        assert!(more.iter().any(|line| line.contains("Keepalived node may reject")), "{more:?}");
     }
 
     #[test]
@@ -554,21 +561,21 @@ mod tests {
         let old = Configuration { files: file(BEFORE).into(), ..Configuration::default() };
         let new = file(&BEFORE.replace("priority 100", "priority 50"));
         let said = text(&failover(&old, &new, &Status::default()), false);
-        assert!(said.ends_with("is not examined\n"), "{said}");
+        assert!(said.ends_with("was not checked\n"), "{said}");
     }
 
     #[test]
     fn nothing_is_promised_of_a_new_instance() {
         let new = "vrrp_instance B {\n interface eth0\n virtual_router_id 52\n}\n";
         let said = text(&planned(&format!("{BEFORE}{new}"), State::Master, 0), false);
-        assert!(said.starts_with("+ vrrp_instance B") && said.ends_with("is not examined\n"));
+        assert!(said.starts_with("+ vrrp_instance B") && said.ends_with("was not checked\n"));
     }
 
     #[test]
     fn nothing_is_promised_of_a_new_virtual_server() {
         let new = "virtual_server 198.51.100.1 443 {\n real_server 10.0.0.1 443 {\n }\n}\n";
         let said = text(&planned(&format!("{BEFORE}{new}"), State::Master, 0), false);
-        assert!(said.starts_with("+ virtual_server") && said.ends_with("is not examined\n"));
+        assert!(said.starts_with("+ virtual_server") && said.ends_with("was not checked\n"));
     }
 
     #[test]
@@ -577,7 +584,7 @@ mod tests {
         let one = "~ virtual_server 198.51.100.1:80: real_server 10.0.0.1:80: weight 1 → 0";
         assert_eq!(told(&drained(1), State::Master), [one]);
         let all =
-            "! virtual_server 198.51.100.1:80: no real server is left that takes new connections";
+            "! virtual_server 198.51.100.1:80: no real server is left to accept new connections";
         assert_eq!(told(&drained(2), State::Master).last().unwrap(), all);
     }
 
@@ -615,8 +622,8 @@ mod tests {
         assert_eq!(said, ["~ vrrp_instance A: 198.51.100.2 moves from eth0 to vrrp.51"]);
         let fewer = BEFORE.replace(" real_server 10.0.0.2 80 {\n }\n", "");
         let said = told(&fewer, State::Master);
-        assert_eq!(said, ["- virtual_server 198.51.100.1:80: real_server 10.0.0.2:80 goes"]);
+        assert_eq!(said, ["- virtual_server 198.51.100.1:80: real_server 10.0.0.2:80 is removed"]);
         let gone = told(BEFORE.split_at(BEFORE.find("virtual_server").unwrap()).1, State::Master);
-        assert!(gone[0].starts_with("! vrrp_instance A: goes"), "{gone:?}");
+        assert!(gone[0].starts_with("! vrrp_instance A: removed"), "{gone:?}");
     }
 }

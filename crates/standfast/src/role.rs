@@ -1,4 +1,4 @@
-//! The hidden command by which the supervisor starts a role as the same program.
+//! The hidden command with which the supervisor starts this binary as a role.
 
 use role::Inherited;
 use status::control::FromRole;

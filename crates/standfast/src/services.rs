@@ -1,5 +1,5 @@
-//! The files that the services of this machine start with. Their options in `/etc/default` or `/etc/sysconfig`, and
-//! their units, may name others than the usual ones.
+//! Finds the configuration files that this machine's services use. Their units, or their options in `/etc/default` or
+//! `/etc/sysconfig`, may override the default paths.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,7 +1,7 @@
-//! The installed program, which may be another version than the running one, and can take its place.
+//! Replaces the running process with the installed binary, which may be another version.
 //!
-//! The supervisor and the proxy's master do so in the same way: they ask the installed program whether
-//! it could run, and then become it, with the same process id and the descriptors that it needs.
+//! The supervisor and the proxy's master share this procedure: they ask the installed binary whether it could run, then
+//! execute it, keeping the pid and the descriptors that it needs.
 
 use std::fmt::Display;
 use std::fs::{self, File};
@@ -88,7 +88,7 @@ impl Trial {
         token: Token,
     ) -> Result<Self, String> {
         let program = sys::process::installed()
-            .map_err(|error| format!("the program's file cannot be found: {error}"))?;
+            .map_err(|error| format!("cannot find the installed binary: {error}"))?;
         let begun = || -> io::Result<_> {
             let said = sys::memfd::create("standfast-trial")?;
             let output = || said.try_clone().map(|file| Stdio::Descriptor(file.into()));
@@ -135,7 +135,7 @@ impl Trial {
     fn verdict(&mut self) -> Result<PathBuf, String> {
         let status = self.child.wait().map_err(|error| error.to_string())?;
         if self.is_late {
-            return Err(format!("it has not answered within {} s", TRIAL.as_secs()));
+            return Err(format!("no response within {} s", TRIAL.as_secs()));
         }
         let said = sys::memfd::read_all(&self.said, MOST_BYTES).unwrap_or_default();
         match String::from_utf8_lossy(&said).trim() {
@@ -143,7 +143,7 @@ impl Trial {
                 supported(said).check(Supported::OURS).map_err(|error| error.to_string())?;
                 Ok(self.program.clone())
             }
-            "" => Err(format!("it gives no answer ({status})")),
+            "" => Err(format!("it exited without a response ({status})")),
             reason => Err(reason.to_owned()),
         }
     }
@@ -156,7 +156,7 @@ fn supported(answer: &str) -> Supported {
 }
 
 fn refusal(program: &Path, reason: &dyn Display) -> String {
-    format!("{} could not run: {reason}", program.display())
+    format!("{} would fail to start: {reason}", program.display())
 }
 
 /// Our command line and environment, with another program.

@@ -11,49 +11,49 @@ use sd_notify::NotifyState;
 
 /// How long the service manager may take to hear us. One that stands still must not hold up who restarts what
 /// has died.
-const PATIENCE: Duration = Duration::from_secs(1);
+const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 /// The same for what is not important.
-const NO_PATIENCE: Duration = Duration::from_millis(1);
+const STATUS_TIMEOUT: Duration = Duration::from_millis(1);
 
 /// The daemon works.
 pub(crate) fn ready() {
-    tell(&[NotifyState::Ready], PATIENCE);
+    tell(&[NotifyState::Ready], SEND_TIMEOUT);
 }
 
 /// A reload starts; [`ready`] ends it.
 pub(crate) fn reloading() {
     match NotifyState::monotonic_usec_now() {
-        Ok(stamp) => tell(&[NotifyState::Reloading, stamp], PATIENCE),
-        Err(_) => tell(&[NotifyState::Reloading], PATIENCE),
+        Ok(stamp) => tell(&[NotifyState::Reloading, stamp], SEND_TIMEOUT),
+        Err(_) => tell(&[NotifyState::Reloading], SEND_TIMEOUT),
     }
 }
 
 /// The daemon ends.
 pub(crate) fn stopping() {
-    tell(&[NotifyState::Stopping], PATIENCE);
+    tell(&[NotifyState::Stopping], SEND_TIMEOUT);
 }
 
 /// One line for `systemctl status`.
 pub(crate) fn status(text: &str) {
-    tell(&[NotifyState::Status(text)], NO_PATIENCE);
+    tell(&[NotifyState::Status(text)], STATUS_TIMEOUT);
 }
 
-fn tell(states: &[NotifyState<'_>], patience: Duration) {
+fn tell(states: &[NotifyState<'_>], timeout: Duration) {
     let Some(socket) = std::env::var_os("NOTIFY_SOCKET") else { return };
     let text: String = states.iter().map(|state| format!("{state}\n")).collect();
-    if let Err(error) = send(&socket, &text, patience) {
-        log::debug!("the service manager does not hear: {error}");
+    if let Err(error) = send(&socket, &text, timeout) {
+        log::debug!("cannot notify the service manager: {error}");
     }
 }
 
 /// Sends a message to a socket with a path, or with an abstract name behind an `@`.
-fn send(to: &OsStr, text: &str, patience: Duration) -> io::Result<()> {
+fn send(to: &OsStr, text: &str, timeout: Duration) -> io::Result<()> {
     let address = match to.as_bytes().strip_prefix(b"@") {
         Some(name) => SocketAddr::from_abstract_name(name)?,
         None => SocketAddr::from_pathname(to)?,
     };
     let socket = UnixDatagram::unbound()?;
-    socket.set_write_timeout(Some(patience))?;
+    socket.set_write_timeout(Some(timeout))?;
     socket.send_to_addr(text.as_bytes(), &address).map(drop)
 }
 
@@ -67,7 +67,7 @@ mod tests {
         let path = directory.path().join("notify");
         let manager = UnixDatagram::bind(&path).unwrap();
         // Its queue has an end.
-        while send(path.as_os_str(), "READY=1\n", NO_PATIENCE).is_ok() {}
+        while send(path.as_os_str(), "READY=1\n", STATUS_TIMEOUT).is_ok() {}
         let mut heard = [0; 100];
         let length = manager.recv(&mut heard).unwrap();
         assert_eq!(&heard[..length], b"READY=1\n");

@@ -1,4 +1,4 @@
-//! What the terminal can show: colours and columns.
+//! Terminal capabilities: colours and width.
 
 use std::io::IsTerminal;
 

@@ -1,5 +1,5 @@
-//! `standfast timeline` and `standfast replay`: read journals, whether a daemon runs or not. A daemon that runs is
-//! asked for the timeline first (`client`).
+//! `standfast timeline` and `standfast replay`: read the journals, with or without a running daemon. If one is running,
+//! the timeline is requested from it first (`client`).
 
 use std::collections::HashMap;
 use std::io;
@@ -20,7 +20,7 @@ use crate::calendar::at_local;
 pub(crate) enum Error {
     /// There are no journals.
     #[error(
-        "there is no journal in {}: no daemon has run here since Standfast was installed",
+        "no journal in {}: no daemon has run here since Standfast was installed",
         .0.display()
     )]
     None(PathBuf),
@@ -37,14 +37,14 @@ pub(crate) enum Error {
         error: io::Error,
     },
     /// The journals have no inputs of virtual routers.
-    #[error("the journal has no inputs of virtual routers: the failover role writes them")]
+    #[error("the journal has no VRRP inputs to replay: only the failover role records them")]
     NoInputs,
 }
 
 /// The journals to read.
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct Journals {
-    /// Journals, such as those of two nodes (default: those of this machine; -: standard input)
+    /// Journal files, for example from two nodes; `-` is standard input (default: this machine's)
     #[arg(value_name = "JOURNAL")]
     files: Vec<PathBuf>,
 }
@@ -109,7 +109,7 @@ pub(crate) fn timeline(
 /// A timeline for people.
 pub(crate) fn text(timeline: &Timeline) -> String {
     match timeline.incidents.is_empty() && timeline.errors.is_empty() {
-        true => "no event was found\n".to_owned(),
+        true => "no events found\n".to_owned(),
         false => timeline.text(&local_time),
     }
 }
@@ -185,7 +185,8 @@ pub(crate) fn replay(journals: &Journals, all: bool) -> Result<Replayed, Error> 
         if events.is_err() {
             replayed.is_same = false;
             replayed.text.push_str(
-                "! the replay ends early: the journal spans too many adverts, or has a damaged time\n",
+                "! the replay stopped early: the journal spans too many adverts, or has a \
+                 corrupt timestamp\n",
             );
         }
     }
@@ -225,10 +226,11 @@ impl Replayed {
         let count = now.len();
         let plural = if count == 1 { "transition" } else { "transitions" };
         if different == 0 {
-            self.text.push_str(&format!("{count} {plural}, all as in the journal\n"));
+            self.text.push_str(&format!("{count} {plural}, all matching the journal\n"));
         } else {
             self.is_same = false;
-            self.text.push_str(&format!("{count} {plural}, {different} not as in the journal\n"));
+            self.text
+                .push_str(&format!("{count} {plural}, {different} not matching the journal\n"));
         }
     }
 }
@@ -256,7 +258,10 @@ fn local_time(time: Timestamp) -> String {
 pub(crate) fn moment(text: &str) -> Result<Timestamp, String> {
     moment_at(text, sys::clock::unix_now().as_secs())
         .map(|secs| Timestamp::from_micros(secs.saturating_mul(1_000_000)))
-        .ok_or_else(|| "write 10m, 2h, 3d, 02:40, 2026-12-24 or \"2026-12-24 02:40\"".to_owned())
+        .ok_or_else(|| {
+            "expected a time such as 10m, 2h, 3d, 02:40, 2026-12-24 or \"2026-12-24 02:40\""
+                .to_owned()
+        })
 }
 
 fn moment_at(text: &str, now: u64) -> Option<u64> {

@@ -1,4 +1,4 @@
-//! `standfast lab FILE…`: somebody's own files, with interfaces and addresses that are not the laboratory's.
+//! `standfast lab FILE…` with a user's files, whose interfaces and addresses differ from the lab's.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -41,7 +41,7 @@ impl Drop for Laboratory {
 }
 
 #[test]
-fn own_files_run_in_the_laboratory() {
+fn own_files_run_in_the_lab() {
     let folder = tempfile::tempdir().unwrap();
     let files = [
         ("lb1.conf", vrrp(11, 12, 150)),
@@ -50,7 +50,7 @@ fn own_files_run_in_the_laboratory() {
         ("lb2.cfg", PROXY.to_owned()),
     ];
     let said = play(folder.path(), &files, "", || {});
-    assert!(said.contains("ens18 is eth0 there."), "{said}");
+    assert!(said.contains("ens18 is renamed to eth0."), "{said}");
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn files_that_name_users_run_without_root() {
     let mut program = Command::new("unshare");
     program.args(["--map-root-user", env!("CARGO_BIN_EXE_standfast")]);
     let said = play_with(program, folder.path(), &files, "", || {});
-    assert!(said.contains("Without root there is one user"), "{said}");
+    assert!(said.contains("Running without root"), "{said}");
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn files_without_a_virtual_ip_are_refused_with_the_reason() {
     assert!(said.contains("no valid virtual IP"), "{said}");
 }
 
-/// Runs the laboratory, with `commands`, until n1 has the address and `then` is done. Returns what it has said.
+/// Runs the lab, with `commands`, until n1 has the address and `then` is done. Returns what it has said.
 fn play(folder: &Path, files: &[(&str, String)], commands: &str, then: impl FnOnce()) -> String {
     play_with(Command::new(env!("CARGO_BIN_EXE_standfast")), folder, files, commands, then)
 }

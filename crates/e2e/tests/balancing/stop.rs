@@ -78,7 +78,7 @@ fn hanging(play: &mut Play) {
         assert_eq!(play.table(), if arguments.contains(&"-I") { table } else { Vec::new() });
         assert_eq!(play.run("ipvsadm -Ln --daemon").trim(), "");
         play.log("Stopped Standfast");
-        !play.log_of(&["it is done here"]).is_empty()
+        !play.log_of(&["cleaning up in the supervisor"]).is_empty()
     };
     assert!(!stop(&["-C", "-I"], false));
     // The process that cleans up can be done before it is killed.

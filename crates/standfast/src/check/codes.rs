@@ -1,4 +1,4 @@
-//! `--explain CODE`: what a finding means.
+//! `--explain CODE`: prints the explanation of a finding code.
 
 use findings::CodeInfo;
 

@@ -60,7 +60,7 @@ pub(crate) fn config_test(options: &Options, log: Option<&Path>) -> u8 {
     if advice > 0 && log.is_none() {
         let _ = writeln!(
             out,
-            "standfast check {} has more to say ({advice})",
+            "run standfast check {} for more findings ({advice})",
             options.config.display()
         );
     }

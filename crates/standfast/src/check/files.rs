@@ -1,21 +1,21 @@
-//! The files of a node, read and judged: each by itself, and both together.
+//! Loads and checks the files of one node, individually and together.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use findings::render;
 use findings::source::SourceMap;
-use haproxy_cfg::diagnostics::Syntax;
+use haproxy_cfg::diagnostics::{Consistency, Syntax};
 use haproxy_cfg::model::Config;
 use haproxy_cfg::{Finding, outages};
 use keepalived_conf::Loaded;
 use keepalived_conf::checks::{Elsewhere, Environment};
-use keepalived_conf::diagnostic::Diagnostic;
+use keepalived_conf::diagnostic::{Diagnostic, is_limit};
 use keepalived_conf::model::{Address, Instance, Model};
 use sys::memory::LargeSteps;
 
 use super::nodes::Node;
-use super::texts::{Texts, World};
+use super::texts::{CheckEnvironment, Texts};
 use crate::haproxy::VirtualIps;
 use crate::machine::{self, ThisMachine};
 use crate::names::MachineNames;
@@ -37,7 +37,7 @@ pub(crate) struct Checked {
     pub(crate) failover: Option<FailoverFile>,
     pub(crate) proxy: Option<ProxyFile>,
     /// What shows when both are there.
-    pub(crate) together: Option<doctor::Told>,
+    pub(crate) together: Option<doctor::Report>,
 }
 
 /// A keepalived.conf that was checked.
@@ -106,12 +106,10 @@ pub(crate) fn judge(path: &Path, loaded: Loaded, environment: &dyn Environment) 
     let lowered = keepalived_conf::lower::lower(&loaded.tree, &MachineNames::default());
     let mut findings = loaded.diagnostics.clone();
     findings.extend(lowered.diagnostics);
-    findings.extend(keepalived_conf::checks::check(
-        &loaded.tree,
-        &lowered.model,
-        &loaded.sources,
-        environment,
-    ));
+    if !findings.iter().any(is_limit) {
+        let Loaded { tree, sources, .. } = &loaded;
+        findings.extend(keepalived_conf::checks::check(tree, &lowered.model, sources, environment));
+    }
     render::sort(&mut findings, &loaded.sources);
     FailoverFile { path: path.to_owned(), loaded, model: lowered.model, findings }
 }
@@ -125,7 +123,7 @@ fn judge_proxy(
     texts: &Texts,
     scope: &Scope<'_>,
 ) -> ProxyFile {
-    let world = World { texts, elsewhere: scope.elsewhere };
+    let world = CheckEnvironment { texts, elsewhere: scope.elsewhere };
     let options = haproxy_cfg::Options {
         ignore_unresolved: scope.elsewhere,
         only_checks: !scope.for_reload,
@@ -143,6 +141,9 @@ fn judge_proxy(
             let message = format!("{} is empty: there is nothing to listen on", path.display());
             findings.push(Finding::error(Syntax::Empty, message));
         }
+        // A start would be refused, for example for a key that does not belong to its certificate.
+        let unusable = proxy::run::check(config).err();
+        findings.extend(unusable.map(|cause| Finding::error(Consistency::Certificate, cause)));
         findings.extend(outages::find(config, &world));
         findings.extend(outages::privileged(config));
         // With a keepalived.conf, both together tell more.

@@ -1,5 +1,5 @@
-//! `standfast check --fix`: writes what findings propose. Only the words that are wrong change; comments and
-//! layout stay. What one change brings to light is mended too, until nothing is left.
+//! `standfast check --fix`: applies the suggested fixes. Only the affected words change; comments and layout are
+//! preserved. A fix can reveal further findings, so fixing repeats until none is left.
 
 use std::collections::BTreeMap;
 use std::io::{IsTerminal as _, Write as _};
@@ -7,7 +7,6 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use findings::files::FileSystem as _;
 use findings::render::shown;
 use findings::source::{SourceMap, TrailId};
 use findings::{Finding, Language};
@@ -32,18 +31,22 @@ pub(super) fn run(
     options: FixOptions,
     colour: bool,
 ) -> Result<(), u8> {
-    let unmended = look();
-    let originals = mend(&look, texts);
+    let unfixed = look();
+    let originals = apply_fixes(&look, texts);
     if originals.is_empty() {
-        crate::print("nothing to write: no finding has a remedy that is safe to apply\n\n");
+        crate::print("nothing to fix: no finding has a fix that is safe to apply\n\n");
         return Ok(());
     }
     let mut shown = String::new();
     for (path, before) in &originals {
-        let after = texts.read(path).unwrap_or_default();
+        let after = texts.text(path).unwrap_or_default();
         shown += &difference(path, before, &String::from_utf8_lossy(&after), colour);
+        if sys::fsafe::read(path).is_ok_and(|bytes| bytes != before.as_bytes()) {
+            shown +=
+                &format!("{} will be saved as UTF-8 without a byte order mark\n\n", path.display());
+        }
     }
-    shown += &effects(&unmended, &look(), colour);
+    shown += &effects(&unfixed, &look(), colour);
     crate::print(&shown);
     if options.dry_run {
         return Err(NOT_WRITTEN);
@@ -53,7 +56,7 @@ pub(super) fn run(
         return Err(NOT_WRITTEN);
     }
     for (path, before) in &originals {
-        let after = texts.read(path).unwrap_or_default();
+        let after = texts.text(path).unwrap_or_default();
         if let Err(error) = write(path, before.as_bytes(), &after) {
             eprintln!("{}: {error}", path.display());
             return Err(super::UNREADABLE);
@@ -65,7 +68,7 @@ pub(super) fn run(
 }
 
 /// Applies what findings propose to the texts, not to the files. Returns the original of each that changed.
-fn mend(look: impl Fn() -> Vec<Checked>, texts: &Texts) -> BTreeMap<PathBuf, Arc<String>> {
+fn apply_fixes(look: impl Fn() -> Vec<Checked>, texts: &Texts) -> BTreeMap<PathBuf, Arc<String>> {
     let mut originals = BTreeMap::new();
     let mut known: Vec<Vec<u8>> = Vec::new();
     for _ in 0..ROUNDS {
@@ -83,8 +86,8 @@ fn mend(look: impl Fn() -> Vec<Checked>, texts: &Texts) -> BTreeMap<PathBuf, Arc
         }
         let mut changed = false;
         for (path, (before, edits)) in plan.files {
-            // Places are those of the text as it was understood: a file in another encoding is left alone.
-            if texts.read(&path).ok().as_deref() != Some(before.as_bytes()) {
+            // Places are those of the text as it was understood: a file in Latin-1 or the like is left alone.
+            if texts.text(&path).as_deref() != Some(before.as_bytes()) {
                 continue;
             }
             let after = apply(&before, edits);
@@ -101,7 +104,7 @@ fn mend(look: impl Fn() -> Vec<Checked>, texts: &Texts) -> BTreeMap<PathBuf, Arc
             break;
         }
     }
-    originals.retain(|path, before| texts.read(path).ok().as_deref() != Some(before.as_bytes()));
+    originals.retain(|path, before| texts.text(path).as_deref() != Some(before.as_bytes()));
     originals
 }
 
@@ -192,7 +195,8 @@ fn effects(before: &[Checked], after: &[Checked], colour: bool) -> String {
         let changes = plan::between(&before.model, &after.model, &Status::default());
         let lines: String = changes.iter().map(|it| it.line(colour)).collect();
         if !lines.is_empty() {
-            out += &format!("{} means something else then:\n{lines}\n", after.path.display());
+            out +=
+                &format!("the fixes change the behaviour of {}:\n{lines}\n", after.path.display());
         }
     }
     out
@@ -201,10 +205,13 @@ fn effects(before: &[Checked], after: &[Checked], colour: bool) -> String {
 /// Asks, if there is somebody to ask.
 fn confirm() -> bool {
     if !std::io::stdin().is_terminal() || !std::io::stdout().is_terminal() {
-        eprintln!("nobody can be asked here: --yes writes it, --dry-run only shows it");
+        eprintln!(
+            "no terminal for confirmation: use --yes to apply the fixes, or --dry-run to only \
+             show them"
+        );
         return false;
     }
-    print!("Write this? [y/N] ");
+    print!("Apply these fixes? [y/N] ");
     let _ = std::io::stdout().flush();
     let mut answer = String::new();
     let read = std::io::stdin().read_line(&mut answer);
@@ -214,12 +221,12 @@ fn confirm() -> bool {
 /// Replaces a file at once; owner, mode and access control list stay.
 fn write(path: &Path, before: &[u8], after: &[u8]) -> std::io::Result<()> {
     let other = |reason: &str| Err(std::io::Error::other(reason.to_owned()));
-    let Ok(real) = path.canonicalize() else { return other("it is no file that could be written") };
+    let Ok(real) = path.canonicalize() else { return other("not a regular file") };
     if !std::fs::metadata(&real)?.is_file() {
-        return other("it is no file that could be written");
+        return other("not a regular file");
     }
-    if std::fs::read(&real)? != before {
-        return other("somebody else has changed it meanwhile");
+    if sys::fsafe::read_text(&real)? != before {
+        return other("the file was modified by another process; run the command again");
     }
     sys::fsafe::rewrite(&real, after)
 }
@@ -231,7 +238,7 @@ mod tests {
     use super::*;
 
     /// What `--fix` makes of a keepalived.conf.
-    fn mended(text: &str) -> String {
+    fn fixed(text: &str) -> String {
         with_effects(text).0
     }
 
@@ -244,8 +251,8 @@ mod tests {
         let scope = Scope { elsewhere: true, config_id: Some("n1"), for_reload: false };
         let look = || vec![check(&node, &texts, &scope)];
         let before = look();
-        mend(look, &texts);
-        (String::from_utf8(texts.read(&path).unwrap()).unwrap(), effects(&before, &look(), false))
+        apply_fixes(look, &texts);
+        (String::from_utf8(texts.text(&path).unwrap()).unwrap(), effects(&before, &look(), false))
     }
 
     #[test]
@@ -262,8 +269,8 @@ mod tests {
         let text = "# lb1\nvrrp_instance  V {   ! the web\n\tinterface eth0\n    virtual_router_id 51\n  \
                     prioritty 150 # high\n    virtual_ipaddress {\n        192.0.2.9   # www\n    }\n}\n";
         let expected = text.replace("prioritty", "priority").replace("192.0.2.9", "192.0.2.9/32");
-        assert_eq!(mended(text), expected);
-        assert_eq!(mended(&expected), expected);
+        assert_eq!(fixed(text), expected);
+        assert_eq!(fixed(&expected), expected);
     }
 
     #[test]
@@ -272,7 +279,7 @@ mod tests {
                     prioritty 150\n virtual_ipaddress {\n\u{a0}192.0.2.9\n }\n}\n";
         let expected = "vrrp_instance V {\n  interface eth0\n  virtual_router_id 51\n  priority 150\n \
                         virtual_ipaddress {\n 192.0.2.9/32\n }\n}\n";
-        assert_eq!(mended(text), expected);
+        assert_eq!(fixed(text), expected);
     }
 
     #[test]
@@ -281,20 +288,20 @@ mod tests {
         let text = "vrrp_script chk_web1 {\n script /bin/true\n user root\n}\nvrrp_instance V {\n \
                     interface eth0\n virtual_router_id 51\n priority 150\n virtual_ipaddress {\n \
                     192.0.2.9/32\n }\n track_script {\n chk_web2\n }\n garp_mastr_dely 5\n}\n";
-        assert_eq!(mended(text), text);
+        assert_eq!(fixed(text), text);
     }
 
     #[test]
     fn a_keyword_of_another_block_is_not_written() {
         let text = "vrrp_instance V {\n interface eth0\n linkbeat_use_polling\n}\n";
-        assert_eq!(mended(text), text);
+        assert_eq!(fixed(text), text);
     }
 
     #[test]
     fn definitions_are_left_alone() {
         let text = "$VIP=192.0.2.9\nvrrp_instance V {\n interface eth0\n virtual_router_id 51\n \
                     virtual_ipaddress {\n $VIP\n }\n}\n";
-        assert_eq!(mended(text), text);
+        assert_eq!(fixed(text), text);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Which files on the command line belong to which node.
+//! Assigns the files on the command line to nodes.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -114,9 +114,10 @@ fn continues(node: &Node, path: &Path) -> bool {
         && folder(path).is_none_or(|it| it.failover.is_none())
 }
 
-/// Whether this is a haproxy.cfg: its first word starts a section. `None`: it has no word.
-fn is_haproxy(text: &[u8]) -> Option<bool> {
-    let text = String::from_utf8_lossy(text);
+/// Whether this is a haproxy.cfg: its first word starts a section. `None`: it has no word, or is not text.
+fn is_haproxy(bytes: &[u8]) -> Option<bool> {
+    let text = textfile::decode(bytes).ok()?;
+    let text = String::from_utf8_lossy(&text);
     let mut lines = text.lines().map(str::trim_start);
     let first = lines.find(|line| !line.is_empty() && !line.starts_with(['#', '!']));
     let word = first?.split_whitespace().next()?;

@@ -1,13 +1,12 @@
-//! Configuration files as `standfast check` reads them: also from standard input and from pipes, which can
-//! be read once only, and with changes that are not written yet.
+//! Configuration file contents for `standfast check`. Caches standard input and pipes, which can be read only once,
+//! and holds fixes that are not written yet.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::io::Read as _;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use findings::files::{FileSystem, MOST_BYTES, ReadError, RealFiles};
+use findings::files::{FileSystem, ReadError, RealFiles};
 use haproxy_cfg::{Environment, System};
 use keepalived_conf::files::PlainFiles;
 
@@ -32,13 +31,7 @@ impl Texts {
     /// Reads what can be read once only; returns the name that it has from now on.
     pub(super) fn take_in(&self, path: &Path) -> Result<PathBuf, ReadError> {
         if path == Path::new(INPUT) {
-            let mut text = Vec::new();
-            let input = std::io::stdin().lock().take(MOST_BYTES + 1).read_to_end(&mut text);
-            input.map_err(|error| ReadError::Other(error.to_string()))?;
-            if text.len() as u64 > MOST_BYTES {
-                return Err(ReadError::TooLarge);
-            }
-            self.keep(Path::new(INPUT_NAME), text);
+            self.keep(Path::new(INPUT_NAME), textfile::read_stream(std::io::stdin().lock())?);
             return Ok(INPUT_NAME.into());
         }
         let is_pipe = std::fs::metadata(path).is_ok_and(|it| !it.is_file() && !it.is_dir());
@@ -56,6 +49,11 @@ impl Texts {
     /// Whether a text was kept under this name.
     pub(super) fn has(&self, path: &Path) -> bool {
         self.kept.borrow().contains_key(path)
+    }
+
+    /// The decoded text of a file, with the changes that are not written yet.
+    pub(super) fn text(&self, path: &Path) -> Option<Vec<u8>> {
+        textfile::decode(&self.read(path).ok()?).ok()
     }
 
     /// Reads a file for whoever asks for it next, and lets `look` see it first.
@@ -97,13 +95,13 @@ impl FileSystem for Texts {
 }
 
 /// As haproxy.cfg is read, on this machine or for another one.
-pub(crate) struct World<'a> {
+pub(crate) struct CheckEnvironment<'a> {
     pub(crate) texts: &'a Texts,
     /// The files are here, and the users are not.
     pub(crate) elsewhere: bool,
 }
 
-impl Environment for World<'_> {
+impl Environment for CheckEnvironment<'_> {
     fn read(&self, path: &Path) -> Result<Vec<u8>, ReadError> {
         // This machine's limits do not apply to another.
         if self.elsewhere && path.starts_with("/proc") {

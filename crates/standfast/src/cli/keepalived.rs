@@ -37,20 +37,20 @@ static SPECS: &[Spec] = &[
         "FILE",
         "read this configuration (default /etc/keepalived/keepalived.conf)",
     ),
-    flag(Some('P'), "vrrp", "only VRRP"),
-    flag(Some('C'), "check", "only virtual servers and their checks"),
-    flag(Some('B'), "no_bfd", "without BFD"),
-    flag(None, "all", "every role, also without configuration"),
+    flag(Some('P'), "vrrp", "run only VRRP"),
+    flag(Some('C'), "check", "run only virtual servers and their checks"),
+    flag(Some('B'), "no_bfd", "do not run BFD"),
+    flag(None, "all", "start every role, even if it has no configuration"),
     flag(Some('l'), "log-console", "log to standard error"),
-    flag(Some('D'), "log-detail", "log details (twice: more)"),
+    flag(Some('D'), "log-detail", "log details (give twice for more)"),
     with(Some('S'), "log-facility", "0-7|local0-7|user|daemon", "syslog facility (default daemon)"),
     flag(Some('G'), "no-syslog", "do not log to syslog or the journal"),
-    maybe(Some('g'), "log-file", "FILE", "log to a file too (default /tmp/keepalived.log)"),
-    flag(None, "flush-log-file", "write each line to the log file at once"),
-    with(Some('u'), "umask", "MASK", "umask for files, as in 022"),
-    flag(Some('X'), "release-vips", "remove addresses at the end (always so, but with -V)"),
-    flag(Some('V'), "dont-release-vrrp", "leave addresses and routes in place at the end"),
-    flag(Some('I'), "dont-release-ipvs", "keep the IPVS table when stopping"),
+    maybe(Some('g'), "log-file", "FILE", "also log to a file (default /tmp/keepalived.log)"),
+    flag(None, "flush-log-file", "flush the log file after each line"),
+    with(Some('u'), "umask", "MASK", "umask for created files, such as 022"),
+    flag(Some('X'), "release-vips", "remove addresses on exit (the default, unless -V is given)"),
+    flag(Some('V'), "dont-release-vrrp", "keep addresses and routes on exit"),
+    flag(Some('I'), "dont-release-ipvs", "keep the IPVS table on exit"),
     flag(Some('R'), "dont-respawn", "do not restart a role that crashed"),
     flag(Some('n'), "dont-fork", "stay in the foreground"),
     flag(Some('d'), "dump-conf", "log the configuration"),
@@ -58,8 +58,8 @@ static SPECS: &[Spec] = &[
     with(Some('r'), "vrrp_pid", "FILE", "pid file of the failover role"),
     with(Some('c'), "checkers_pid", "FILE", "pid file of the balancer role"),
     with(Some('b'), "bfd_pid", "FILE", "pid file of the BFD role"),
-    flag(Some('T'), "genhash", "work as genhash"),
-    flag(Some('a'), "address-monitoring", "log each change of an address"),
+    flag(Some('T'), "genhash", "run as genhash"),
+    flag(Some('a'), "address-monitoring", "log every address change"),
     flag(Some('x'), "snmp", "serve all MIBs to the SNMP master agent"),
     with(Some('A'), "snmp-agent-socket", "FILE", "the SNMP master agent's socket"),
     with(Some('s'), "namespace", "NAME", "run in this network namespace"),
@@ -68,26 +68,21 @@ static SPECS: &[Spec] = &[
         Some('M'),
         "core-dump-pattern",
         "PATTERN",
-        "allow core dumps and set the kernel's pattern",
+        "allow core dumps and set kernel.core_pattern",
     ),
-    flag(Some('e'), "all-config", "a missing included file is an error"),
-    with(
-        Some('i'),
-        "config-id",
-        "ID",
-        "the id that selects lines with @ID (default: the host name)",
-    ),
+    flag(Some('e'), "all-config", "treat a missing include file as an error"),
+    with(Some('i'), "config-id", "ID", "the ID that selects @ID lines (default: the host name)"),
     with(
         None,
         "signum",
         "NAME",
-        "print the number of STOP, RELOAD, DATA, STATS, STATS_CLEAR or JSON",
+        "print the signal number of STOP, RELOAD, DATA, STATS, STATS_CLEAR or JSON",
     ),
     maybe(
         Some('t'),
         "config-test",
         "LOG",
-        "check the configuration and exit; messages to standard error or LOG",
+        "check the configuration and exit; write messages to standard error or LOG",
     ),
     flag(Some('v'), "version", "print the version"),
     flag(Some('h'), "help", "print this help"),
@@ -181,9 +176,11 @@ pub(crate) enum Only {
 pub(crate) enum Error {
     #[error(transparent)]
     Usage(#[from] UsageError),
-    #[error("Unknown sigfunc {0}: STOP, RELOAD, DATA, STATS, STATS_CLEAR or JSON")]
+    #[error("Unknown sigfunc {0}: expected STOP, RELOAD, DATA, STATS, STATS_CLEAR or JSON")]
     Signum(String),
-    #[error("-T is an option of its own and the first: -T OPTION... or --genhash OPTION...")]
+    #[error(
+        "-T must be the first option and cannot be bundled: use -T OPTION... or --genhash OPTION..."
+    )]
     GenhashBundled,
 }
 
@@ -271,15 +268,15 @@ fn facility(text: &str) -> Result<u8, String> {
         ("daemon", _) => Ok(3),
         (_, Ok(n)) if n <= 7 => Ok(16 + n),
         _ => Err(format!(
-            "Invalid log facility '{text}': 0 to 7, local0 to local7, user or daemon; it is \
-             daemon now"
+            "Invalid log facility '{text}': expected 0 to 7, local0 to local7, user or daemon; \
+             using daemon"
         )),
     }
 }
 
 fn umask(text: &str) -> Result<u32, String> {
     keepalived_conf::lower::permission_bits(text)
-        .ok_or_else(|| format!("Invalid umask '{text}': a number up to 0777; it is ignored"))
+        .ok_or_else(|| format!("Invalid umask '{text}': expected a number up to 0777; ignoring it"))
 }
 
 fn signum(name: &str) -> Result<i32, Error> {

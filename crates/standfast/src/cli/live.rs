@@ -1,4 +1,4 @@
-//! Options of the commands that show what is now, and what would be.
+//! Options of `tail`, `top` and `plan`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -27,22 +27,22 @@ pub(crate) struct TailOptions {
     /// Only requests that took longer (500ms, 2s)
     #[arg(long, value_name = "TIME", value_parser = duration)]
     slower_than: Option<Duration>,
-    /// Only requests whose path begins with this
+    /// Only requests whose path starts with this prefix
     #[arg(long, value_name = "PATH")]
     path: Option<String>,
-    /// Only requests of this address or network
+    /// Only requests from this address or network
     #[arg(long, value_name = "ADDRESS")]
     client: Option<String>,
-    /// Only requests that fulfil this condition of haproxy.cfg; needs root
+    /// Only requests that match this haproxy.cfg condition; needs root
     #[arg(long = "where", value_name = "CONDITION")]
     condition: Option<String>,
-    /// Show the values of parameters too, which may be secrets; needs root
+    /// Also show query parameter values, which may contain secrets; needs root
     #[arg(long)]
     values: bool,
     /// Print one JSON value per line
     #[arg(long)]
     pub(crate) json: bool,
-    /// Colours
+    /// When to use colours
     #[arg(long, value_enum, default_value_t)]
     pub(crate) color: Color,
     #[command(flatten)]
@@ -69,13 +69,13 @@ impl TailOptions {
 /// The options of `standfast top`.
 #[derive(Debug, Args)]
 pub(crate) struct TopOptions {
-    /// Print everything once
+    /// Print once and exit
     #[arg(long)]
     pub(crate) once: bool,
-    /// Print JSON, once
+    /// Print JSON once and exit
     #[arg(long)]
     pub(crate) json: bool,
-    /// Colours
+    /// When to use colours
     #[arg(long, value_enum, default_value_t)]
     pub(crate) color: Color,
     #[command(flatten)]
@@ -85,14 +85,14 @@ pub(crate) struct TopOptions {
 /// The options of `standfast plan`.
 #[derive(Debug, Args)]
 pub(crate) struct PlanOptions {
-    /// keepalived.conf, haproxy.cfg or a folder with them; `-` is standard input (default: those in
-    /// /etc/keepalived and /etc/haproxy)
+    /// keepalived.conf, haproxy.cfg or a directory that contains them; `-` is standard input
+    /// (default: the files in /etc/keepalived and /etc/haproxy)
     #[arg(value_name = "FILE")]
     pub(crate) files: Vec<PathBuf>,
     /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,
-    /// Colours
+    /// When to use colours
     #[arg(long, value_enum, default_value_t)]
     pub(crate) color: Color,
     #[command(flatten)]

@@ -10,11 +10,11 @@ use super::standfast::{Color, Daemon, Format};
 /// The options of `standfast check`.
 #[derive(Debug, Args)]
 pub(crate) struct CheckOptions {
-    /// keepalived.conf, haproxy.cfg or a folder with them; `-` is standard input (default: those in
-    /// /etc/keepalived and /etc/haproxy)
+    /// keepalived.conf, haproxy.cfg or a directory that contains them; `-` is standard input
+    /// (default: the files in /etc/keepalived and /etc/haproxy)
     #[arg(value_name = "FILE")]
     pub(crate) files: Vec<PathBuf>,
-    /// Also compare the files, as those of nodes that back each other up
+    /// Also check that the files are consistent, as for the nodes of a failover pair
     #[arg(long)]
     pub(crate) pair: bool,
     #[command(flatten)]
@@ -31,13 +31,14 @@ pub(crate) struct CheckOptions {
     /// Explain a code, such as SF0101
     #[arg(long, value_name = "CODE")]
     pub(crate) explain: Option<String>,
-    /// The id that selects lines with @ID (default: the service's, or the host name); once, or once for each node
+    /// The ID that selects @ID lines (default: the service's ID, or the host name); give it once,
+    /// or once per node
     #[arg(short = 'i', long, value_name = "ID")]
     pub(crate) config_id: Vec<String>,
-    /// Do not check interfaces, users and scripts of this machine
+    /// The files are for another machine: do not check local interfaces, users and scripts
     #[arg(long)]
     pub(crate) elsewhere: bool,
-    /// Colours
+    /// When to use colours
     #[arg(long, value_enum, default_value_t)]
     pub(crate) color: Color,
 }
@@ -45,13 +46,13 @@ pub(crate) struct CheckOptions {
 /// What `standfast check` may write.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct FixOptions {
-    /// Write what findings propose; shows the difference and asks first
+    /// Apply the suggested fixes, after showing a diff and asking for confirmation
     #[arg(long)]
     pub(crate) fix: bool,
-    /// With --fix: only show the difference (exit status 1 if there is one)
+    /// With --fix: only show the diff (exit status 1 if it is not empty)
     #[arg(long, requires = "fix")]
     pub(crate) dry_run: bool,
-    /// With --fix: do not ask
+    /// With --fix: do not ask for confirmation
     #[arg(short, long, requires = "fix")]
     pub(crate) yes: bool,
 }
@@ -59,8 +60,8 @@ pub(crate) struct FixOptions {
 /// The options of `standfast doctor`.
 #[derive(Debug, Args)]
 pub(crate) struct DoctorOptions {
-    /// keepalived.conf, haproxy.cfg or a folder with them (default: those in /etc/keepalived and
-    /// /etc/haproxy)
+    /// keepalived.conf, haproxy.cfg or a directory that contains them (default: the files in
+    /// /etc/keepalived and /etc/haproxy)
     #[arg(value_name = "FILE")]
     pub(crate) files: Vec<PathBuf>,
     #[command(flatten)]
@@ -71,22 +72,22 @@ pub(crate) struct DoctorOptions {
     /// Return an error status for warnings too
     #[arg(long)]
     pub(crate) strict: bool,
-    /// Colours
+    /// When to use colours
     #[arg(long, value_enum, default_value_t)]
     pub(crate) color: Color,
 }
 
-/// What packages install beside the program.
+/// Generated files that the packages install.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Pages {
-    /// Print the completions of a shell
+    /// Print the completion script for a shell
     Completions {
         /// The shell
         shell: Shell,
     },
     /// Write a man page for each command
     Man {
-        /// The folder to write them to
+        /// The output directory
         folder: PathBuf,
     },
 }

@@ -1,4 +1,4 @@
-//! `standfast COMMAND`: our own command line.
+//! `standfast COMMAND`: the native command line.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,12 +11,11 @@ use super::offline::{CheckOptions, DoctorOptions, Pages};
 use crate::client::{Api, SOCKET, Target, duration, weight};
 use crate::timeline::{Journals, moment};
 
-/// Keeps a service reachable: virtual IPs shared by several nodes (VRRP), load balancing with health
-/// checks (IPVS), and a proxy for TCP and HTTP, configured by your existing keepalived.conf and
-/// haproxy.cfg.
+/// Keeps services available with virtual IP failover (VRRP), load balancing with health checks
+/// (IPVS) and a TCP/HTTP proxy, configured by your existing keepalived.conf and haproxy.cfg.
 ///
-/// When started as keepalived or haproxy, it accepts the options of that program. The services
-/// standfast and standfast-proxy start it so.
+/// When invoked as keepalived or haproxy, it accepts that program's options. This is how the
+/// standfast and standfast-proxy services start it.
 #[derive(Debug, Parser)]
 #[command(name = "standfast", version, max_term_width = 80)]
 pub(crate) struct Cli {
@@ -41,25 +40,29 @@ pub(crate) enum Command {
     /// Exit status: 0 no errors (with --strict: no warnings either); 1 warnings, with --strict;
     /// 2 errors; 6 a file cannot be read.
     Check(CheckOptions),
-    /// Examine this machine: firewall, interfaces, kernel settings, certificates and more
+    /// Check this machine: firewall, interfaces, kernel settings, certificates and more
     ///
-    /// Each finding comes with the command that mends it. Nothing is changed.
+    /// Each finding includes a command that fixes it. Nothing is changed.
     ///
     /// Exit status: 0 no errors (with --strict: no warnings either); 1 warnings, with --strict;
     /// 2 errors; 6 a file cannot be read.
     Doctor(DoctorOptions),
-    /// Describe the keywords of keepalived.conf: a block with its lines, or one line
+    /// Describe the keywords of keepalived.conf or haproxy.cfg
     ///
-    /// Examples: standfast keywords vrrp_instance; standfast keywords vrrp_instance.priority
+    /// Examples: standfast keywords vrrp_instance; standfast keywords vrrp_instance.priority;
+    /// standfast keywords --haproxy server check
     Keywords {
+        /// Describe haproxy.cfg keywords instead of keepalived.conf keywords
+        #[arg(long)]
+        haproxy: bool,
         /// A block, a keyword or part of one (default: list all)
         word: Vec<String>,
     },
     /// Show the state of virtual IPs and virtual servers, and current problems
     ///
-    /// Exit status: 0; 1 the daemon cannot be reached; 3 two nodes are MASTER at once, or a node
-    /// rejects the adverts of another. With --check: 0 this node can do its work; 2 it cannot; 3 the
-    /// daemon does not answer.
+    /// Exit status: 0 success; 1 the daemon is unreachable; 3 two nodes are MASTER at once, or a
+    /// node rejects another's adverts. With --check: 0 this node is healthy; 2 it is not; 3 the
+    /// daemon does not respond.
     Status {
         #[command(flatten)]
         daemon: Daemon,
@@ -73,8 +76,7 @@ pub(crate) enum Command {
         #[arg(long, requires = "check")]
         health: bool,
     },
-    /// Explain the state of an instance, a virtual server or a real server, or a log line of the
-    /// proxy
+    /// Explain the state of an instance, a virtual server or a real server, or a proxy log line
     ///
     /// Examples: standfast explain VI_1; standfast explain sC--; standfast explain 'a whole log
     /// line'
@@ -93,15 +95,15 @@ pub(crate) enum Command {
     ///
     /// Example: `standfast try haproxy.cfg GET https://www.example.com/api/x --from 203.0.113.7`
     ///
-    /// Exit status: 0; 1 a result differs from what --cases expects; 2 the configuration or the
-    /// request is invalid.
+    /// Exit status: 0 success; 1 a result differs from what --cases expects; 2 the configuration or
+    /// the request is invalid.
     Try(Trying),
     /// Reload keepalived.conf; show the changes and the result
     ///
-    /// For haproxy.cfg: systemctl reload standfast-proxy
+    /// To reload haproxy.cfg, run: systemctl reload standfast-proxy
     ///
-    /// Exit status: 0 it is in force (with --dry-run: it would be accepted); 1 it was refused, and
-    /// the current configuration stays.
+    /// Exit status: 0 reloaded (with --dry-run: the file would be accepted); 1 refused, and the
+    /// running configuration stays active.
     Reload {
         /// Only show the changes, and whether the configuration would be accepted
         #[arg(long)]
@@ -109,10 +111,10 @@ pub(crate) enum Command {
         #[command(flatten)]
         which: Reloaded,
     },
-    /// Replace the running daemon by the installed program, without interruption
+    /// Upgrade the running daemon to the installed binary, without interruption
     ///
-    /// Everything keeps its state: no failover, no lost address. If the installed program cannot run
-    /// the configuration, the running one goes on, and the command fails.
+    /// All state is kept: there is no failover and no address is lost. If the installed binary
+    /// cannot run the configuration, the command fails and the old version keeps running.
     Upgrade {
         #[command(flatten)]
         which: Reloaded,
@@ -123,7 +125,7 @@ pub(crate) enum Command {
     Handover {
         /// The vrrp_instance, or its sync group
         instance: String,
-        /// Take part in elections again after a handover
+        /// Rejoin the election after a handover
         #[arg(long)]
         undo: bool,
         #[command(flatten)]
@@ -133,7 +135,7 @@ pub(crate) enum Command {
     Events {
         /// Only events of this instance, sync group or server
         name: Option<String>,
-        /// Continue with new events
+        /// Keep running and print new events
         #[arg(short, long)]
         follow: bool,
         #[command(flatten)]
@@ -142,50 +144,50 @@ pub(crate) enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Show requests of the running proxy as they end: who asked for what, where it went, and where the
-    /// time went
+    /// Show the proxy's requests as they complete: client, path, server and timings
     ///
     /// Examples: standfast tail --status 5xx; standfast tail --slower-than 500ms --path /api;
     /// standfast tail --where '{ req.hdr(host) -m end example.com }'
     ///
-    /// Of parameters only the names are shown, unless --values is given. The proxy never waits: who
-    /// reads too slowly is told how many requests are missing.
+    /// Query parameter values are hidden unless --values is given. The proxy never waits for this
+    /// command: if the output cannot keep up, requests are skipped and their number is shown.
     Tail(TailOptions),
-    /// Show requests, servers and virtual IPs as they are now, problems first
+    /// Show a live view of traffic, servers and virtual IPs, problems first
     ///
-    /// Rates and times are those of the last seconds. Without a terminal it prints them once.
+    /// Rates and latencies cover the last few seconds. Without a terminal, the view is printed
+    /// once.
     Top(TopOptions),
     /// Show what a reload with these files would change, move or interrupt
     ///
     /// Examples: standfast plan new.conf; ssh lb2 cat /etc/haproxy/haproxy.cfg | standfast plan -
     ///
-    /// Nothing is changed. The files are compared with the configuration that runs, except for
-    /// passwords. Clients may notice lines that begin with `!`.
+    /// Nothing is changed. The files are compared with the running configuration, except for
+    /// passwords. A line that starts with `!` is a change that clients may notice.
     ///
-    /// Exit status: 0 nothing would change; 1 a file has errors, or nothing runs here; 2 something
-    /// would change.
+    /// Exit status: 0 nothing would change; 1 a file has errors, or Standfast is not running; 2
+    /// something would change.
     Plan(PlanOptions),
-    /// Show what happened, when and why: also before a restart or a crash
+    /// Show what happened, when and why, including before a restart or crash
     ///
-    /// An incident begins with its cause. A running daemon also knows the other nodes if their
-    /// consoles know each other; without a daemon the journals are read. Both nodes in one timeline:
-    /// `standfast timeline --with <(ssh lb2 standfast timeline --json)`
+    /// Each incident starts with its cause. A running daemon includes the other nodes if their
+    /// consoles are linked; without a daemon, the local journals are read. To merge two nodes by
+    /// hand: `standfast timeline --with <(ssh lb2 standfast timeline --json)`
     Timeline {
         #[command(flatten)]
         journals: Journals,
-        /// Another journal beside the default ones
+        /// Read this journal in addition to the default ones
         #[arg(long, value_name = "JOURNAL")]
         with: Vec<PathBuf>,
-        /// Only events from then on: 10m, 2h, 3d, 02:40 or "2026-12-24 02:40"
+        /// Only events after this time: 10m, 2h, 3d, 02:40 or "2026-12-24 02:40"
         #[arg(long, value_name = "TIME", value_parser = moment)]
         since: Option<Timestamp>,
-        /// Only events until then
+        /// Only events before this time
         #[arg(long, value_name = "TIME", value_parser = moment)]
         until: Option<Timestamp>,
-        /// Only what concerns this instance, sync group or server
+        /// Only events of this instance, sync group or server
         #[arg(long, value_name = "NAME")]
         instance: Option<String>,
-        /// Also show the steps between causes and consequences
+        /// Also show the intermediate steps between cause and effect
         #[arg(short, long)]
         all: bool,
         /// Print one JSON value per line, as in the journal
@@ -194,9 +196,9 @@ pub(crate) enum Command {
         #[command(flatten)]
         daemon: Daemon,
     },
-    /// Let the virtual routers decide again what they decided, and show each reason
+    /// Replay the recorded VRRP decisions and show the reason for each
     ///
-    /// Exit status: 0 all decisions are those of the journal; 1 some differ, or there is no journal.
+    /// Exit status: 0 all decisions match the journal; 1 some differ, or there is no journal.
     Replay {
         #[command(flatten)]
         journals: Journals,
@@ -206,10 +208,10 @@ pub(crate) enum Command {
     },
     /// Show and control the real servers of keepalived.conf without editing files
     ///
-    /// A virtual server is named 198.51.100.1:80, tcp:198.51.100.1:80, fwmark:3 or by its group; a
-    /// real server 10.0.0.2:80, 10.0.0.2 or by its DNS name; `all` selects every one. Changes stay
-    /// in force until `enable`, also over reloads and upgrades. A restart of the service ends them.
-    /// They hold on this node only: repeat them on the other nodes.
+    /// Specify a virtual server as 198.51.100.1:80, tcp:198.51.100.1:80, fwmark:3 or its group
+    /// name, and a real server as 10.0.0.2:80, 10.0.0.2 or its DNS name; `all` selects every one.
+    /// Overrides last until `enable` or a restart of the service, and survive reloads and upgrades.
+    /// They apply to this node only: repeat them on the other nodes.
     Server {
         #[command(subcommand)]
         action: ServerAction,
@@ -223,23 +225,22 @@ pub(crate) enum Command {
     },
     /// Demonstrate a failover in network namespaces (takes less than a minute)
     Demo,
-    /// Create a test network in network namespaces: that of the demo, of a tutorial, or for your own
-    /// files
+    /// Create a test network in network namespaces for the demo, a tutorial or your own files
     ///
     /// Example: standfast lab lb1.conf lb2.conf haproxy1.cfg haproxy2.cfg
     #[command(args_conflicts_with_subcommands = true)]
     Lab {
-        /// keepalived.conf of two nodes, and their haproxy.cfg; or a folder for each node
+        /// The keepalived.conf and haproxy.cfg of two nodes, or one directory per node
         #[arg(value_name = "FILE", conflicts_with = "scenario")]
         files: Vec<PathBuf>,
-        /// What to build
+        /// The scenario to build
         #[arg(long, value_name = "NAME", default_value = lab::scenario::ALL[0].name,
               value_parser = lab::scenario::ALL.map(|it| it.name))]
         scenario: String,
         #[command(subcommand)]
         action: Option<LabAction>,
     },
-    /// Make what packages install beside the program
+    /// Generate man pages and shell completions
     #[command(hide = true, subcommand)]
     Pages(Pages),
 }
@@ -251,7 +252,7 @@ pub(crate) struct Trying {
     /// that starts with http://, https:// or tcp://
     #[arg(value_name = "FILE | METHOD | URL")]
     pub(crate) words: Vec<String>,
-    /// Files and folders of the configuration, as for haproxy -f
+    /// Configuration files and directories, as for haproxy -f
     #[arg(short = 'f', value_name = "PATH")]
     pub(crate) files: Vec<PathBuf>,
     #[command(flatten)]
@@ -297,7 +298,7 @@ pub(crate) struct Client {
     /// The server name in the TLS handshake [default: the URL's host]
     #[arg(long, value_name = "NAME")]
     pub(crate) sni: Option<String>,
-    /// A server that is down; all others are up
+    /// Treat this server as down; all others are up
     #[arg(long, value_name = "BACKEND/SERVER")]
     pub(crate) down: Vec<String>,
 }
@@ -359,7 +360,7 @@ pub(crate) enum ServerAction {
     Drain {
         #[command(flatten)]
         which: Which,
-        /// Remove it after this time in any case (30s, 5m, 1h)
+        /// Remove it after this time even if connections remain (30s, 5m, 1h)
         #[arg(long, value_name = "TIME", value_parser = duration)]
         deadline: Option<Duration>,
         /// Show the open connections and exit when the server is drained
@@ -368,7 +369,7 @@ pub(crate) enum ServerAction {
         #[command(flatten)]
         daemon: Daemon,
     },
-    /// Remove a real server at once
+    /// Remove a real server immediately
     Disable {
         #[command(flatten)]
         which: Which,
@@ -382,7 +383,7 @@ pub(crate) enum ServerAction {
         #[command(flatten)]
         daemon: Daemon,
     },
-    /// Open IPVS in the kernel again, and compare its table now
+    /// Reconnect to IPVS in the kernel and resynchronize its table now
     Retry {
         #[command(flatten)]
         daemon: Daemon,
@@ -411,8 +412,7 @@ impl Weight {
 /// The daemon to ask.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Daemon {
-    /// The socket of the daemon's API, if several daemons run here. One with a pid file of its own has
-    /// it beside that file
+    /// The daemon's API socket. A daemon with a custom pid file has its socket next to that file
     #[arg(long, env = "STANDFAST_SOCKET", value_name = "PATH", default_value = SOCKET,
           alias = "balancer-socket", hide_env_values = true)]
     socket: PathBuf,
@@ -427,7 +427,7 @@ impl Daemon {
 /// The daemon to reload or upgrade.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Reloaded {
-    /// The daemon's process
+    /// The daemon's process ID
     #[arg(long, env = "MAINPID", hide_env_values = true)]
     pid: Option<u32>,
     /// The daemon's pid file
@@ -449,7 +449,7 @@ impl Reloaded {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    /// For people
+    /// Human-readable text
     #[default]
     Text,
     /// For editors and CI

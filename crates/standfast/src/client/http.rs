@@ -1,4 +1,4 @@
-//! Speaks HTTP with the API on its unix socket.
+//! HTTP client for the API's unix socket.
 
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
@@ -136,7 +136,7 @@ impl Api {
         let failed = |error| Error::Connect { path: self.socket.clone(), error };
         let mut stream = UnixStream::connect(&self.socket).map_err(failed)?;
         if let Some(pid) = sys::process::at_other_end(&stream).filter(|pid| is_held(*pid)) {
-            return Err(Error::Held(pid));
+            return Err(Error::Suspended(pid));
         }
         let mut head = Head::request(method.as_bytes(), target.as_bytes(), Version::Http11);
         head.add(b"host", b"localhost");
@@ -171,11 +171,11 @@ impl Received {
         let mut piece = [0; 4096];
         loop {
             let length = (&stream).read(&mut piece).map_err(|error| match error.kind() {
-                io::ErrorKind::WouldBlock => io::Error::other("the daemon did not answer in time"),
+                io::ErrorKind::WouldBlock => io::Error::other("timed out"),
                 _ => error,
             })?;
             if length == 0 {
-                let reason = "it ended, or became another version, before it answered; ask again";
+                let reason = "the daemon exited or was upgraded before it responded; try again";
                 return Err(io::Error::new(io::ErrorKind::UnexpectedEof, reason).into());
             }
             input.extend_from_slice(&piece[..length]);

@@ -1,5 +1,5 @@
-//! Commands for a running daemon. All of them ask its API (`docs/api.md`): `status`, `explain` and
-//! `handover` here, others in their own files.
+//! Commands that use the API of a running daemon (`docs/api.md`). `status`, `explain` and `handover` are here; the
+//! others have their own files.
 
 mod events;
 mod http;
@@ -57,15 +57,16 @@ pub(crate) enum Error {
     },
     /// It stands still.
     #[error(
-        "the daemon stands still: a signal (SIGSTOP) or a debugger holds process {0}. Its roles keep \
-         their addresses and servers unless they are held too.\nkill -CONT {0} lets it go on"
+        "the daemon is suspended: process {0} was stopped by SIGSTOP or a debugger. Its roles \
+         keep their addresses and servers unless they are suspended too.\n\
+         Resume it with kill -CONT {0}"
     )]
-    Held(u32),
+    Suspended(u32),
     /// The connection failed.
-    #[error("the daemon's answer: {0}")]
+    #[error("request to the daemon failed: {0}")]
     Io(#[from] io::Error),
     /// The answer is invalid.
-    #[error("the daemon's answer cannot be read (is it another version?): {0}")]
+    #[error("cannot parse the daemon's response (is it running another version?): {0}")]
     Json(#[from] serde_json::Error),
     /// The daemon refused the request.
     #[error("{0}")]
@@ -90,27 +91,31 @@ fn unreachable(socket: &std::path::Path, error: &io::Error) -> String {
         && let Some(pid) = reload::owner_of(socket)
     {
         return format!(
-            "the daemon runs, but its socket {path} was deleted\n\
-             `kill -HUP {pid}` reloads the configuration and creates the socket again\n\
-             a proxy whose socket was deleted too needs a restart: without it, track_proxy fails \
-             after the daemon's next upgrade or restart"
+            "the daemon is running, but its socket {path} was deleted\n\
+             `kill -HUP {pid}` reloads the configuration and recreates the socket\n\
+             if the proxy's socket was deleted too, restart the proxy: otherwise track_proxy \
+             fails after the daemon's next upgrade or restart"
         );
     }
     if error.kind() == io::ErrorKind::PermissionDenied {
         return format!(
-            "only root and the members of api_group may ask the daemon ({path}): use sudo"
+            "only root and members of api_group may connect to the daemon ({path}): use sudo"
         );
     }
     let original = [("Keepalived", "keepalived"), ("HAProxy", "haproxy")]
         .into_iter()
         .find(|(_, role)| crate::doctor::runs_only_original(role))
         .map(|(name, role)| {
-            format!("{name} itself runs here, and cannot be asked: journalctl -u {role}\n")
+            format!(
+                "The original {name} is running here and cannot be queried: see journalctl -u \
+                 {role}\n"
+            )
         })
         .unwrap_or_default();
     format!(
-        "{path}: {error}\n{original}Is the daemon running? One with a pid file of its own has its \
-         socket beside it: --socket PATH"
+        "{path}: {error}\n\
+         {original}Is the daemon running? If it uses a custom pid file, its socket is next to \
+         that file: use --socket PATH"
     )
 }
 
@@ -147,9 +152,13 @@ pub(crate) struct Overview {
 /// `standfast status`.
 pub(crate) fn status(api: &Api, json: bool) -> Result<Overview, Error> {
     let status: Status = api.read("/v1/status").map_err(|error| match error {
-        error if error.nobody_listens() && !proxies::running().is_empty() => Error::Refused(format!(
-            "{error}\nThe proxy runs: `standfast doctor` tells what is wrong with it, `standfast top` how it is"
-        )),
+        error if error.nobody_listens() && !proxies::running().is_empty() => {
+            Error::Refused(format!(
+                "{error}\n\
+                 The proxy is running: use `standfast doctor` for its problems and `standfast top` \
+                 for its state"
+            ))
+        }
         error => error,
     })?;
     let is_split = status.failover.as_ref().is_some_and(Snapshot::is_split);
@@ -169,7 +178,7 @@ pub(crate) fn check(api: &Api, health_only: bool) -> (String, u8) {
         .collect();
     match health {
         Ok(Health { healthy: true, .. }) if found.is_empty() => {
-            return ("OK: this node can do its work\n".to_owned(), 0);
+            return ("OK: this node is healthy\n".to_owned(), 0);
         }
         Err(error) if found.is_empty() => return (format!("UNKNOWN: {error}\n"), 3),
         Ok(health) => found = [health.problems, found].concat(),
@@ -216,7 +225,7 @@ fn overview(api: &Api, status: &Status) -> String {
             let node = status.balancing.as_ref().map(|balancing| &balancing.node);
             let time = node.map_or(status.daemon.started, |node| node.config_time);
             out.push_str(&format!(
-                "{}: {} (configuration {} of {})\n",
+                "{}: {} (generation {}, loaded {})\n",
                 node.map_or("standfast", |node| &node.router_id),
                 status.daemon.config_file,
                 status.daemon.config_generation,
@@ -236,8 +245,8 @@ fn overview(api: &Api, status: &Status) -> String {
     for role in &status.daemon.roles {
         let name = &role.name;
         match role.state {
-            RoleState::Silent => out.push_str(&format!("! the {name} role does not answer\n")),
-            RoleState::Stopped => out.push_str(&format!("! the {name} role does not run\n")),
+            RoleState::Silent => out.push_str(&format!("! the {name} role does not respond\n")),
+            RoleState::Stopped => out.push_str(&format!("! the {name} role is not running\n")),
             RoleState::Running | RoleState::Starting => {}
         }
     }
@@ -248,9 +257,7 @@ fn overview(api: &Api, status: &Status) -> String {
     let full = crate::doctor::full_folders();
     if let Some(first) = full.first() {
         let all = full.join(", ");
-        out.push_str(&format!(
-            "! a disk is full: nothing can be written to {all}\n  > df -h {first}\n"
-        ));
+        out.push_str(&format!("! disk full: cannot write to {all}\n  > df -h {first}\n"));
     }
     out
 }
@@ -267,7 +274,7 @@ fn missing_proxy(api: &Api, status: &Status) -> Option<Problem> {
     {
         return Some(Problem {
             subject: console::problems::PROXY.to_owned(),
-            what: "no proxy runs".to_owned(),
+            what: "no proxy is running".to_owned(),
             why: format!("{service} is enabled, and this node is MASTER"),
             command: format!("journalctl -u {service} -n 50"),
             ..Problem::default()
@@ -350,9 +357,12 @@ pub(crate) fn explain(api: &Api, name: &str, json: bool) -> Result<String, Error
         }
         Err(reason) => {
             let of_proxy = match &*proxies {
-                [] => "no proxy runs here that could have it",
+                [] => {
+                    "no proxy is running here, so its frontends, backends and servers were not \
+                     searched"
+                }
                 _ if hangs => proxies::SILENT,
-                _ => "the proxy has no frontend, backend or server of this name either",
+                _ => "the proxy has no frontend, backend or server with this name either",
             };
             let reason = || silent(&status).unwrap_or_else(|| format!("{reason}\n{of_proxy}"));
             return of_proxies().ok_or_else(|| Error::Refused(reason()));
@@ -367,14 +377,15 @@ pub(crate) fn explain(api: &Api, name: &str, json: bool) -> Result<String, Error
 fn silent(status: &Status) -> Option<String> {
     let role = status.daemon.roles.iter().find(|role| role.state == RoleState::Silent)?;
     let name = &role.name;
-    let consequence = if name == "failover" { ", and other nodes take over" } else { "" };
+    let consequence = if name == "failover" { ", so other nodes take over" } else { "" };
     Some(match role.pid {
         Some(pid) if sys::process::is_held(pid) => format!(
-            "the {name} role stands still: a signal (SIGSTOP) or a debugger holds process {pid}{consequence}.\n\
-             kill -CONT {pid} lets it go on"
+            "the {name} role is suspended: process {pid} was stopped by SIGSTOP or a \
+             debugger{consequence}.\n\
+             Resume it with kill -CONT {pid}"
         ),
         _ => format!(
-            "the {name} role does not answer; journalctl -u standfast -u keepalived -n 50 may say why"
+            "the {name} role does not respond; see journalctl -u standfast -u keepalived -n 50"
         ),
     })
 }

@@ -57,7 +57,9 @@ pub(super) fn explain(
                 if server.answers_to(&backend.name, name) {
                     let since = local_time(server.since(now));
                     let head = match &*server.state {
-                        "no check" => format!("{} is in use, and not checked", whole(server)),
+                        "no check" => {
+                            format!("{} is in use and has no health check", whole(server))
+                        }
                         state => format!("{} is {state} since {since}", whole(server)),
                     };
                     tell(head, &[whole(server)]);
@@ -101,7 +103,7 @@ fn about(server: &Server) -> String {
     let check = if check.is_empty() { String::new() } else { format!("; last check: {check}") };
     let check = if output.is_empty() { check } else { format!("{check}; output: {output}") };
     let repeat =
-        if by_hand.is_empty() { String::new() } else { format!("; to repeat it: {by_hand}") };
+        if by_hand.is_empty() { String::new() } else { format!("; to run it by hand: {by_hand}") };
     format!("{name} at {address}: {state}, weight {weight}, {sessions} sessions{check}{repeat}")
 }
 

@@ -1,5 +1,5 @@
-//! Asks the proxies of this machine on their own sockets, as the console does: for a machine on which no
-//! daemon runs that could be asked instead, and for the supervisor.
+//! Queries the local proxies directly on their sockets, as the console does. Used when no daemon is running, and by
+//! the supervisor.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -19,7 +19,7 @@ use status::requests::{Batch, Choice};
 use super::Error;
 
 /// Why nothing can be told of a proxy that hangs.
-pub(super) const SILENT: &str = "the proxy runs, and does not answer: standfast doctor";
+pub(super) const SILENT: &str = "the proxy is running but does not respond: run standfast doctor";
 
 /// Time for a proxy to answer.
 const ANSWER: Duration = Duration::from_millis(500);
@@ -161,7 +161,7 @@ pub(super) fn follow(
             }
         }
         if known.is_empty() {
-            let none = "neither a daemon nor a proxy of Standfast runs on this machine";
+            let none = "no Standfast daemon or proxy is running on this machine";
             return Err(Error::Refused(refused.unwrap_or_else(|| none.to_owned())));
         }
         let until = Instant::now() + LOOK;

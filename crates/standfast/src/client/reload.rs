@@ -5,7 +5,6 @@ use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use findings::files::{FileSystem as _, RealFiles};
 use findings::render::whole;
 use haproxy_cfg::diagnostics::HaProxy;
 use serde_json::json;
@@ -35,12 +34,12 @@ impl Target {
             Self::Api(api) => return Ok(api),
             Self::Process(pid) => pid,
             Self::PidFile(path) => pid_in(&path).ok_or_else(|| {
-                Error::Refused(format!("{}: no pid file of a daemon", path.display()))
+                Error::Refused(format!("{}: not the pid file of a running daemon", path.display()))
             })?,
         };
         socket_of(pid).map(Api::at).ok_or_else(|| {
             Error::Refused(format!(
-                "process {pid} has no API. Is it a running daemon, and are you root?"
+                "process {pid} has no API socket. Is it a running daemon, and are you root?"
             ))
         })
     }
@@ -118,19 +117,21 @@ pub(crate) fn reload(target: Target, dry_run: bool) -> Result<String, Error> {
             let dropped =
                 if difference.is_empty() { String::new() } else { dropped_orders(&api, begun) };
             let missing = api.read("/v1/status").map(|it| failed_tracking(&it)).unwrap_or_default();
-            Ok(format!("{told}{dropped}{missing}configuration {generation} is in force\n"))
+            Ok(format!("{told}{dropped}{missing}reloaded (generation {generation})\n"))
         }
-        (None, true) if difference.is_empty() => Ok(format!("{told}the text has not changed\n")),
+        (None, true) if difference.is_empty() => {
+            Ok(format!("{told}the configuration has not changed\n"))
+        }
         (None, true) => {
             let effects =
                 plan::of_reload(&api, settings).map_or(String::new(), |it| plan::text(&it, false));
             Ok(format!("{told}{effects}the reload would be accepted\n"))
         }
-        (Some(reason), _) if incomplete => Err(Error::InVain(format!(
-            "{told}configuration {generation} is accepted, but {reason}"
-        ))),
+        (Some(reason), _) if incomplete => {
+            Err(Error::InVain(format!("{told}generation {generation} was accepted, but {reason}")))
+        }
         (Some(reason), _) => Err(Error::Refused(format!(
-            "{told}refused, configuration {generation} stays: {reason}"
+            "{told}reload refused, generation {generation} stays active: {reason}"
         ))),
     }
 }
@@ -150,8 +151,8 @@ fn failed_tracking(status: &Status) -> &'static str {
     let mut trackers = status.failover.iter().flat_map(|it| &it.trackers);
     match status.proxies.iter().all(|it| it.silent) && trackers.any(|it| it.kind == "proxy") {
         true => {
-            "! track_proxy: no proxy of Standfast answers, which counts as a failure: FAULT, or a lower priority. \
-             HAProxy itself needs a `vrrp_script`\n"
+            "! track_proxy: no Standfast proxy responds, which counts as a failure (FAULT or a \
+             lower priority). To track the original HAProxy, use a `vrrp_script`\n"
         }
         false => "",
     }
@@ -166,14 +167,16 @@ fn waiting_for_the_proxy() -> String {
     let is_same_here = |path: &&str| path.starts_with('/') && Path::new(path).is_file();
     let paths = files.iter().map(|it| it.path.as_str()).filter(is_same_here);
     let has_changed = |path: &&str| {
-        let text = RealFiles.read(Path::new(path)).ok().and_then(|it| String::from_utf8(it).ok());
+        let text =
+            sys::fsafe::read_text(Path::new(path)).ok().and_then(|it| String::from_utf8(it).ok());
         let text = text.map(|text| whole::<HaProxy>(&text));
         // A proxy that is ending may still have the former text.
         text.is_some_and(|text| files.iter().all(|it| it.text != text))
     };
     let line = |path| {
         format!(
-            "! {path} has changed, and this command does not reload the proxy: systemctl reload standfast-proxy (or haproxy)\n"
+            "! {path} has changed, but this command does not reload the proxy: run systemctl \
+             reload standfast-proxy (or haproxy)\n"
         )
     };
     paths.collect::<BTreeSet<_>>().into_iter().filter(has_changed).map(line).collect()

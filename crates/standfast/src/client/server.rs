@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use status::Balancing;
-use status::api::ServerOrder;
+use status::api::ServerCommand;
 use status::balancing::{self, ALL};
 
 use super::http::encoded;
@@ -22,7 +22,7 @@ const LOOK: Duration = Duration::from_millis(500);
 pub(crate) struct Order<'a> {
     pub(crate) virtual_server: &'a str,
     pub(crate) real_server: &'a str,
-    pub(crate) order: ServerOrder,
+    pub(crate) order: ServerCommand,
     /// Whether to wait until a drain has ended.
     pub(crate) wait: bool,
 }
@@ -47,16 +47,16 @@ pub(crate) fn order(api: &Api, order: &Order<'_>, out: &mut dyn Write) -> Result
     let Order { virtual_server, real_server, .. } = order;
     let mut body = json!({ "virtual_server": virtual_server, "real_server": real_server });
     let action = match order.order {
-        ServerOrder::Weight { weight } => {
+        ServerCommand::Weight { weight } => {
             body["weight"] = weight.into();
             "weight"
         }
-        ServerOrder::Drain { deadline_ms } => {
+        ServerCommand::Drain { deadline_ms } => {
             body["deadline_ms"] = deadline_ms.into();
             "drain"
         }
-        ServerOrder::Disable => "disable",
-        ServerOrder::Enable => "enable",
+        ServerCommand::Disable => "disable",
+        ServerCommand::Enable => "enable",
     };
     let target = format!("/v1/servers/{action}");
     let told = done(api.ask("POST", &target, Some(&body), TIMEOUT)?.value(&[200])?)?;
@@ -77,12 +77,13 @@ fn wait_drained(api: &Api, order: &Order<'_>, out: &mut dyn Write) -> Result<Str
             Verdict::Drained => return Ok("drained\n".to_owned()),
             Verdict::Ended(name) => {
                 return Err(Error::InVain(format!(
-                    "{name} is not draining any more: another command or a reload has ended that"
+                    "{name} is no longer draining: another command or a reload cancelled the drain"
                 )));
             }
             Verdict::Sorry(name) => {
                 return Err(Error::InVain(format!(
-                    "{name} still gets clients: it is the sorry server too, and the quorum is lost"
+                    "{name} still receives connections: it is also the sorry server, and the \
+                     quorum is lost"
                 )));
             }
             Verdict::Waits if before != Some(left.open) => {
@@ -152,9 +153,10 @@ impl Left {
             match r.order {
                 // A drain leaves a disabled server as it is: out.
                 Some(
-                    balancing::Order::Drain { finished: true, .. } | balancing::Order::Disable,
+                    balancing::Override::Drain { finished: true, .. }
+                    | balancing::Override::Disable,
                 ) => {}
-                Some(balancing::Order::Drain { .. }) => {
+                Some(balancing::Override::Drain { .. }) => {
                     followed.insert(names);
                     left.draining += 1;
                     left.open.active += r.connections.active;
@@ -190,13 +192,13 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
         "" | "s" => 1000,
         "m" | "min" => 60_000,
         "h" => 3_600_000,
-        _ => return Err("write a time as 30s, 500ms, 5m or 1h".to_owned()),
+        _ => return Err("expected a duration such as 30s, 500ms, 5m or 1h".to_owned()),
     };
     let milliseconds = number.parse::<u64>().ok().and_then(|n| n.checked_mul(scale));
     match milliseconds.map(Duration::from_millis) {
         Some(time) if time <= LONGEST => Ok(time),
         Some(_) => Err("the maximum is 365 days".to_owned()),
-        None => Err("write a time as 30s, 500ms, 5m or 1h".to_owned()),
+        None => Err("expected a duration such as 30s, 500ms, 5m or 1h".to_owned()),
     }
 }
 
@@ -211,7 +213,7 @@ pub(crate) fn weight(text: &str) -> Result<Option<u32>, String> {
     match text.parse::<i32>() {
         _ if text == "default" => Ok(None),
         Ok(number) => u32::try_from(number).map(Some).map_err(|_| "the minimum is 0".to_owned()),
-        Err(_) => Err(format!("a number from 0 to {} or `default`", i32::MAX)),
+        Err(_) => Err(format!("expected a number from 0 to {} or `default`", i32::MAX)),
     }
 }
 
@@ -221,7 +223,7 @@ mod tests {
 
     use super::*;
 
-    fn real(host: u8, order: Option<balancing::Order>) -> RealServer {
+    fn real(host: u8, order: Option<balancing::Override>) -> RealServer {
         RealServer {
             name: format!("[10.0.0.{host}]:tcp:80"),
             address: Some(([10, 0, 0, host], 80).into()),
@@ -240,10 +242,10 @@ mod tests {
         Left::of(shown, real_server, &mut Followed::new())
     }
 
-    const DRAINING: Option<balancing::Order> =
-        Some(balancing::Order::Drain { deadline_in: None, finished: false });
-    const DRAINED: Option<balancing::Order> =
-        Some(balancing::Order::Drain { deadline_in: None, finished: true });
+    const DRAINING: Option<balancing::Override> =
+        Some(balancing::Override::Drain { deadline_in: None, finished: false });
+    const DRAINED: Option<balancing::Override> =
+        Some(balancing::Override::Drain { deadline_in: None, finished: true });
 
     #[test]
     fn a_drain_is_waited_for_until_the_last_server_is_done() {
@@ -252,7 +254,7 @@ mod tests {
         assert_eq!(left.open, Open { active: 2, inactive: 1 });
         assert_eq!(left.verdict(), Verdict::Waits);
         assert_eq!(first_look(&both, "10.0.0.3").verdict(), Verdict::Drained);
-        let disabled = farm(vec![real(2, Some(balancing::Order::Disable))]);
+        let disabled = farm(vec![real(2, Some(balancing::Override::Disable))]);
         assert_eq!(first_look(&disabled, "all").verdict(), Verdict::Drained);
         // One that a reload has removed has no connections of ours.
         assert_eq!(first_look(&both, "10.0.0.4").verdict(), Verdict::Drained);

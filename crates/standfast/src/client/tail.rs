@@ -1,4 +1,4 @@
-//! `standfast tail`: requests as they pass through the proxies, a line for each.
+//! `standfast tail`: prints one line for each request that passes through the proxies.
 
 use std::io::{self, Write};
 
@@ -38,7 +38,7 @@ pub(crate) fn tail(
             0 => {}
             missed if look.json => text.push_str(&format!("{{\"missed\":{missed}}}\n")),
             missed => text.push_str(&format!(
-                "… {missed} more are not shown: they came faster than they could be printed\n"
+                "… {missed} more not shown: requests arrived faster than they could be printed\n"
             )),
         }
         out.write_all(crate::terminal::harmless(&text).as_bytes())?;
@@ -94,7 +94,7 @@ fn line(passed: &Passed, colour: bool) -> String {
         _ if !is_own => painted(&status, 3, colour),
         _ => status,
     };
-    let client = passed.client.map_or("a unix socket".to_owned(), |it| it.ip().to_string());
+    let client = passed.client.map_or("unix socket".to_owned(), |it| it.ip().to_string());
     let asked = match (&passed.method, &passed.path) {
         (Some(method), Some(path)) => format!("{method} {path}  "),
         _ => String::new(),
@@ -151,7 +151,7 @@ fn phases(spent: &Spent) -> String {
     ];
     let notable = all.iter().filter(|(_, spent)| *spent > 0 && *spent >= total / 20);
     let told: Vec<_> = notable.map(|(name, spent)| format!("{name} {}", time(*spent))).collect();
-    if told.is_empty() { "at once".to_owned() } else { told.join(", ") }
+    if told.is_empty() { "no delay".to_owned() } else { told.join(", ") }
 }
 
 /// Milliseconds for people: `345 ms`, `5.02 s`, `75 s`, `62 min`.
@@ -216,7 +216,7 @@ mod tests {
         assert!(line(&down, false).contains("refused the connection"));
         let unserved = Passed { server: None, ..down };
         let text = line(&unserved, false);
-        assert!(text.ends_with("the backend had no server that can be used (SC--)\n"), "{text}");
+        assert!(text.ends_with("the backend had no available server (SC--)\n"), "{text}");
         let text = line(&Passed { backend: None, ..unserved }, false);
         assert!(text.ends_with("the frontend selected no backend (SC--)\n"), "{text}");
     }

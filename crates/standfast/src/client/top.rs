@@ -1,10 +1,10 @@
-//! `standfast top`: requests, servers and nodes as they are now, drawn anew each second.
+//! `standfast top`: a live view of requests, servers and nodes, redrawn every second.
 //!
-//! | part | module |
+//! | task | module |
 //! |---|---|
-//! | rates and percentiles, from two looks at the state | `figures` |
-//! | the picture | `picture` |
-//! | the terminal | `screen` |
+//! | computing rates and percentiles from two samples | `figures` |
+//! | rendering | `picture` |
+//! | terminal control | `screen` |
 
 mod figures;
 mod picture;
@@ -101,7 +101,9 @@ fn watch(api: &Api, colour: bool) -> Result<(), Error> {
                 }
             }
             Err(TryRecvError::Disconnected) => {
-                return Err(Error::InVain("nobody looks at the state any more".to_owned()));
+                return Err(Error::InVain(
+                    "the thread that collects the statistics has exited".to_owned(),
+                ));
             }
         }
         let size = screen::size();
@@ -126,7 +128,8 @@ fn watch(api: &Api, colour: bool) -> Result<(), Error> {
 
 /// A picture that stands still must not pass for the present.
 fn lateness(waited: Duration) -> Option<String> {
-    (waited >= OLD).then(|| format!("no answer for {} s; a process may hang", waited.as_secs()))
+    (waited >= OLD)
+        .then(|| format!("no response for {} s; a process may be hung", waited.as_secs()))
 }
 
 fn has_daemon(sample: &Sample) -> bool {
@@ -138,8 +141,8 @@ fn lost_daemon(was_seen: &mut bool, runs: bool) -> Option<Problem> {
     *was_seen |= runs;
     (*was_seen && !runs).then(|| Problem {
         weight: Weight::Outage,
-        what: "the daemon has ended".to_owned(),
-        why: "nothing is known of virtual IPs and other nodes".to_owned(),
+        what: "the daemon has exited".to_owned(),
+        why: "the state of virtual IPs and other nodes is unknown".to_owned(),
         ..Problem::default()
     })
 }
@@ -176,7 +179,7 @@ mod tests {
     #[test]
     fn a_late_answer_is_told_before_it_comes() {
         assert_eq!(lateness(PAUSE * 2), None);
-        assert_eq!(lateness(OLD).unwrap(), "no answer for 3 s; a process may hang");
+        assert_eq!(lateness(OLD).unwrap(), "no response for 3 s; a process may be hung");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! `standfast upgrade`: the running daemon becomes the program that is installed now.
+//! `standfast upgrade`: asks the running daemon to upgrade to the installed binary.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -24,7 +24,9 @@ pub(crate) fn upgrade(target: Target) -> Result<String, Error> {
         Ok(answer) => {
             let Upgrade { version, refused } = answer.value(&[200, 422])?;
             if let Some(reason) = refused {
-                return Err(Error::Refused(format!("version {version} goes on: {reason}")));
+                return Err(Error::Refused(format!(
+                    "upgrade refused, version {version} keeps running: {reason}"
+                )));
             }
         }
         // The process that answers ends with the old program.
@@ -40,10 +42,16 @@ pub(crate) fn upgrade(target: Target) -> Result<String, Error> {
     while Instant::now() < until {
         if let Ok(now) = state() {
             if now.started != before.started && works(&now) {
-                return Ok(format!("version {} runs; it was {}\n", now.version, before.version));
+                return Ok(format!(
+                    "upgraded: now running version {} (was {})\n",
+                    now.version, before.version
+                ));
             }
             if now.failed_upgrades > before.failed_upgrades {
-                let text = format!("version {} goes on: the daemon's log says why", now.version);
+                let text = format!(
+                    "upgrade failed, version {} keeps running: see the daemon's log",
+                    now.version
+                );
                 return Err(Error::InVain(text));
             }
         }
@@ -52,7 +60,7 @@ pub(crate) fn upgrade(target: Target) -> Result<String, Error> {
         }
         sleep(PAUSE);
     }
-    Err(Error::InVain("the new program does not answer; see the daemon's log".to_owned()))
+    Err(Error::InVain("the new version does not respond; see the daemon's log".to_owned()))
 }
 
 fn works(daemon: &Daemon) -> bool {

@@ -1,4 +1,4 @@
-//! What has expired in the proxy's files besides its own certificates: their issuers, trusted authorities, and revocation lists.
+//! Finds expired issuer certificates, trusted CAs and revocation lists in the proxy's files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;

@@ -1,5 +1,5 @@
-//! Looks at this machine for [`Facts`]. What cannot be found out is left out, and named where a whole area
-//! depends on it.
+//! Collects the state of this machine for the `doctor` crate. Anything that cannot be determined is omitted, and
+//! reported as not checked if a whole area depends on it.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bfd::Hops;
-use doctor::machine::Facts;
-use doctor::machine::facts::{
-    Answer, Certificate, Folder, Interface, OF_INTERFACES, SETTINGS, Script,
+use doctor::machine::HostSnapshot;
+use doctor::machine::snapshot::{
+    AddressProbe, Certificate, Folder, Interface, OF_INTERFACES, SETTINGS, Script,
 };
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::{Bind, Endpoint};
@@ -26,13 +26,13 @@ use crate::machine::{self, ThisMachine};
 use crate::services;
 
 /// How long other machines may take to say that they have an address.
-const PATIENCE: Duration = Duration::from_millis(700);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(700);
 /// `IFF_MULTICAST`
 const MULTICAST: LinkFlags = LinkFlags::from_bits_retain(0x1000);
 
 /// Looks at everything that the files need.
-pub(super) fn gather(model: &Model, proxy: Option<&Config>) -> Facts {
-    let mut facts = Facts {
+pub(super) fn gather(model: &Model, proxy: Option<&Config>) -> HostSnapshot {
+    let mut facts = HostSnapshot {
         kernel: system::kernel(),
         cloud: system::cloud(),
         now: i64::try_from(sys::clock::unix_now().as_secs()).unwrap_or(i64::MAX),
@@ -49,10 +49,10 @@ pub(super) fn gather(model: &Model, proxy: Option<&Config>) -> Facts {
         tied: system::tied(),
         has_haproxy: machine::has_original("haproxy"),
         scripts: scripts(model),
-        ..Facts::default()
+        ..HostSnapshot::default()
     };
     if system::are_hidden() {
-        facts.unseen.push(("programs", needs_root("their processes are hidden")));
+        facts.unseen.push(("programs", needs_root("other users' processes are hidden")));
     }
     if !model.virtual_servers.is_empty() {
         facts.balancing = Some(system::modules());
@@ -69,7 +69,7 @@ pub(super) fn gather(model: &Model, proxy: Option<&Config>) -> Facts {
         let announced = addresses.iter().filter(|it| Some(it.ifindex) == announced);
         facts.routing = system::routing(announced.map(|it| it.ip));
         if facts.routing.is_none() && sys::users::own_ids().0 != 0 {
-            facts.unseen.push(("announcements", needs_root("FRR does not answer")));
+            facts.unseen.push(("announcements", needs_root("FRR does not respond")));
         }
     }
     facts.interfaces = links.iter().map(|link| interface(link, &addresses, model)).collect();
@@ -152,7 +152,7 @@ fn settings(links: &[Link]) -> BTreeMap<String, String> {
 }
 
 /// What becomes of adverts, BFD and clients.
-fn firewall(model: &Model, proxy: Option<&Config>, links: &[Link], facts: &mut Facts) {
+fn firewall(model: &Model, proxy: Option<&Config>, links: &[Link], facts: &mut HostSnapshot) {
     if model.vrrp.is_empty() && model.announcements.is_empty() {
         return;
     }
@@ -165,7 +165,7 @@ fn firewall(model: &Model, proxy: Option<&Config>, links: &[Link], facts: &mut F
     };
     // The older interface of iptables has rules of its own.
     if std::fs::read_to_string("/proc/net/ip_tables_names").is_ok_and(|it| !it.trim().is_empty()) {
-        let why = "there are rules of iptables-legacy; see iptables-legacy-save".to_owned();
+        let why = "iptables-legacy rules exist; see iptables-legacy-save".to_owned();
         facts.unseen.push(("firewall", why));
     }
     let index = |name: &str| links.iter().find(|it| it.name == name).map_or(0, |it| it.index);
@@ -191,7 +191,7 @@ fn firewall(model: &Model, proxy: Option<&Config>, links: &[Link], facts: &mut F
 }
 
 /// Ports of BFD that are closed on each interface by which the neighbour may come.
-fn closed_to_bfd(model: &Model, rules: &Ruleset, links: &[Link], facts: &mut Facts) {
+fn closed_to_bfd(model: &Model, rules: &Ruleset, links: &[Link], facts: &mut HostSnapshot) {
     let dropped = |only: Option<&str>, family: Family, port: u16| {
         let ways = links.iter().filter(|link| only.is_none_or(|name| link.name == name));
         Some((port, dropped_on_all(ways, |way| drops_datagrams(rules, way, family, port))?))
@@ -254,10 +254,15 @@ fn needs_root(error: &str) -> String {
 }
 
 /// Asks the network who has the virtual IPs, and the own addresses beside them.
-fn duplicates(model: &Model, links: &[Link], addresses: &[netlink::Address], facts: &mut Facts) {
+fn duplicates(
+    model: &Model,
+    links: &[Link],
+    addresses: &[netlink::Address],
+    facts: &mut HostSnapshot,
+) {
     let used: Vec<&str> = model.vrrp.iter().filter_map(|it| it.interface.as_deref()).collect();
     if model.vrrp.iter().flat_map(Instance::all_addresses).any(|it| it.ip().is_ipv6()) {
-        facts.unseen.push(("duplicate addresses", "those of IPv6".to_owned()));
+        facts.unseen.push(("duplicate addresses", "IPv6 addresses are not probed".to_owned()));
     }
     // Whether it can be seen which addresses are those of the daemon.
     let is_marked = facts.kernel >= Some(doctor::machine::MARKS)
@@ -277,7 +282,7 @@ fn duplicates(model: &Model, links: &[Link], addresses: &[netlink::Address], fac
         asked.sort_unstable();
         asked.dedup();
         let probes: Vec<_> = asked.iter().copied().map(sys::who_has::Question::probe).collect();
-        let answers = match sys::who_has::who_has(link.index, mac, &probes, PATIENCE) {
+        let answers = match sys::who_has::who_has(link.index, mac, &probes, PROBE_TIMEOUT) {
             Ok(answers) => answers,
             Err(error) => {
                 facts.unseen.push(("duplicate addresses", needs_root(&error.to_string())));
@@ -303,7 +308,13 @@ fn duplicates(model: &Model, links: &[Link], addresses: &[netlink::Address], fac
                     .filter(|it| is_only_virtual(model, it.ip))
                     .map(|it| Network::new(it.ip, it.prefix_len));
                 let (is_ours, interface) = (here.is_some(), link.name.clone());
-                facts.answers.push(Answer { address: ip, interface, is_ours, by_hand, others });
+                facts.answers.push(AddressProbe {
+                    address: ip,
+                    interface,
+                    is_ours,
+                    by_hand,
+                    others,
+                });
             }
         }
     }
@@ -386,11 +397,12 @@ fn folders(config: &Config) -> Vec<Folder> {
         });
         paths.collect::<Vec<PathBuf>>()
     };
-    let refused = "The socket cannot be made, and the proxy does not start.";
+    let refused = "The socket cannot be created, so the proxy will not start.";
     let api = config.global.api.iter().flat_map(socket).map(|it| (it, "stats socket", refused));
     let listens = binds(config).flat_map(socket).map(|it| (it, "bind", refused));
     let chroot = config.global.chroot.iter().cloned();
-    let chroot = chroot.map(|it| (it, "chroot", "The proxy cannot go there, and does not start."));
+    let chroot =
+        chroot.map(|it| (it, "chroot", "The proxy cannot chroot there, so it will not start."));
     let mut found: Vec<Folder> = Vec::new();
     for (path, keyword, without) in api.chain(listens).chain(chroot) {
         let is_missing = path.is_absolute() && !path.exists() && !services::makes(&path);

@@ -1,4 +1,4 @@
-//! What files in /proc, /sys and /etc tell of this machine.
+//! Reads the state of this machine from /proc, /sys and /etc.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use doctor::machine::facts::{Bond, Modules, Program, Routing};
+use doctor::machine::snapshot::{Bond, Modules, Program, Routing};
 
 use crate::cli::{haproxy, keepalived};
 use crate::machine::is_ours;

@@ -1,10 +1,10 @@
-//! Variables that were written for the proxy's service after its start. A reload does not bring them: the new file is
-//! read with the old ones, while `check` and the unit's own check have the new ones.
+//! Finds variables of the proxy's service that changed after it started. A reload reads the new file with the old
+//! values, while `check` and the unit's own check use the new ones.
 
 use std::collections::BTreeSet;
 use std::fs;
 
-use doctor::machine::facts::Program;
+use doctor::machine::snapshot::Program;
 use haproxy_cfg::model::Config;
 
 use super::system;

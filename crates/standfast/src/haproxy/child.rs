@@ -1,4 +1,4 @@
-//! The worker's process, as its master sees it.
+//! The master's handle to a worker process.
 
 use std::io;
 use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
@@ -8,7 +8,7 @@ use sys::event_loop::{EventLoop, Interest, Token};
 use sys::process::{Child, Command, Stdio};
 use sys::signals::Signal;
 
-use super::relief::Wait;
+use super::replacement::Wait;
 use super::watched::WatchSocket;
 use super::worker::{self, CHANNEL, WORKER_WORD};
 use crate::supervisor::ROLE_WORD;
@@ -98,7 +98,7 @@ impl Worker {
     /// certificate in the place of the new one.
     pub(super) fn confirm_file(&mut self) {
         if !self.is_loading && std::mem::take(&mut self.is_unanswered) {
-            super::keeper::confirm(&self.files);
+            super::certificate_writer::confirm(&self.files);
         }
     }
 

@@ -1,5 +1,5 @@
-//! What a worker gives up when it begins: `chroot`, `user`, `group` and what goes with them, and other threads and
-//! processors. It cannot have that back, so a reload that changes any of it needs a new worker.
+//! The restrictions that a worker applies at startup: `chroot`, `user`, `group` and related settings, threads and CPU
+//! affinity. They are irreversible, so a reload that changes any of them needs a new worker.
 
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt as _;
@@ -62,7 +62,7 @@ impl Confinement {
     /// Why a child of this process could not begin with it.
     pub(super) fn obstacle(&self) -> Option<String> {
         if let Some(root) = self.root.as_ref().filter(|it| !is_auto_root(it) && !it.is_dir()) {
-            return Some(format!("the folder {} of `chroot` does not exist", root.display()));
+            return Some(format!("the `chroot` directory {} does not exist", root.display()));
         }
         let (uid, gid) = sys::users::own_ids();
         // Who is not root stays what it is, where the file says root.
@@ -74,6 +74,6 @@ impl Confinement {
         ];
         let (keyword, ..) =
             needs.into_iter().find(|(_, is_needed, it)| *is_needed && !caps::has(*it))?;
-        Some(format!("this process lacks the privilege for `{keyword}`"))
+        Some(format!("this process lacks the capability needed for `{keyword}`"))
     }
 }

@@ -1,4 +1,4 @@
-//! Where the master's runtime API listens: `-S` takes what a line `stats socket` takes, with commas instead of blanks.
+//! Parses `-S`, the address of the master's runtime API: the arguments of `stats socket`, separated by commas.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -54,7 +54,9 @@ pub(super) fn read(text: &str, system: &dyn Environment) -> Result<Bind, String>
         return Err(format!("'-S {text}' : {}", wrong.message));
     }
     let bind = loaded.config.and_then(|mut config| config.global.api.pop());
-    bind.ok_or_else(|| format!("'-S {text}' : not an address with options"))
+    bind.ok_or_else(|| {
+        format!("'-S {text}' : expected an address, optionally followed by bind options")
+    })
 }
 
 /// The addresses that a program binds when it begins. In an upgrade our own sockets were closed by the `exec`: a file that

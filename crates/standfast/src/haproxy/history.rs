@@ -1,8 +1,9 @@
-//! The proxy's journal. The master writes it: it keeps its privileges and its root, and is there when the
-//! worker dies. With `-D` alone the child that writes files (`keeper`) does so. The disk is waited for by a thread (`role::journal`), never by the master or by traffic.
+//! The proxy's journal. The master writes it, because it keeps its privileges and root directory and outlives the
+//! worker. With `-D` and no master, the certificate writer process does. A separate thread (`role::journal`) waits for
+//! the disk, so neither the master nor traffic blocks on it.
 //!
 //! ```text
-//!  the worker's events ── the channel for files (`keeper`) ──► master ──► proxy.journal
+//!  worker events ── certificate writer's channel ──► master ──► proxy.journal
 //! ```
 
 use std::path::{Path, PathBuf};
@@ -59,11 +60,11 @@ impl History {
         let file = options.files.first().map(|file| file.display().to_string()).unwrap_or_default();
         match continues {
             true => {
-                let text = format!("the proxy goes on with Standfast {version}");
+                let text = format!("the proxy was upgraded to Standfast {version}");
                 history.tell(Severity::Info, "upgraded", text, None);
             }
             false => {
-                let text = format!("the proxy of Standfast {version} starts with {file}");
+                let text = format!("the proxy started with {file} (Standfast {version})");
                 history.tell(Severity::Info, "started", text, None);
             }
         }
@@ -116,7 +117,7 @@ impl History {
     /// The process that told us all has ended; without an order it has died.
     pub(super) fn ended(&mut self) {
         if !self.is_stopping {
-            self.died("nobody saw how");
+            self.died("cause unknown");
         }
     }
 
@@ -136,7 +137,7 @@ impl History {
     /// The worker died. `how`: its exit status or signal, in words.
     pub(super) fn died(&mut self, how: &str) {
         self.has_died = true;
-        let text = format!("the process that serves died: {how}");
+        let text = format!("the proxy worker died: {how}");
         self.tell(Severity::Error, DIED, text, None);
     }
 
@@ -153,7 +154,7 @@ impl History {
     /// The worker serves; `anew`: after a reload.
     pub(super) fn serves(&mut self, anew: bool) {
         if std::mem::take(&mut self.has_died) {
-            let text = "another process serves in its place".to_owned();
+            let text = "a new worker has replaced it".to_owned();
             self.tell(Severity::Info, "restarted", text, None);
         }
         if anew {
@@ -162,7 +163,7 @@ impl History {
     }
 
     fn reloaded(&mut self) {
-        let mut text = "the new configuration is in force".to_owned();
+        let mut text = "the proxy was reloaded".to_owned();
         let changes = std::mem::take(&mut self.changes);
         if !changes.is_empty() {
             text.push_str(": ");
@@ -174,7 +175,7 @@ impl History {
     /// The present configuration stays.
     pub(super) fn refused(&mut self, reason: String) {
         self.changes.clear();
-        let text = "a reload was refused: the running configuration stays".to_owned();
+        let text = "reload refused: the running configuration stays active".to_owned();
         self.tell(Severity::Warning, "reload-refused", text, Some(reason));
     }
 
@@ -202,7 +203,7 @@ impl Drop for History {
 pub(super) fn stop(signal: Signal) -> Option<Event> {
     let stops = matches!(signal, Signal::Terminate | Signal::Interrupt | Signal::DumpData);
     let now: Timestamp = role::timestamp(sys::clock::unix_now());
-    let text = "the proxy is told to stop".to_owned();
+    let text = "the proxy is stopping".to_owned();
     let cause = Some(format!("signal {}", signal.number()));
     stops.then(|| Event { cause, ..event(now, Severity::Info, STOPPING, text) })
 }

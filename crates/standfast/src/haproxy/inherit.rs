@@ -1,10 +1,10 @@
-//! `-x`: takes over the listening sockets of a running process, ours or HAProxy's, through its
-//! runtime API.
+//! `-x`: takes over the listening sockets of a running Standfast or HAProxy process through its runtime API.
 //!
 //! ```text
-//!  we: _getsocks\n    it: number of sockets (4 bytes)
-//!                     it: up to 252 sockets, and for each: length, namespace, length, interface, options (4)
-//!  we: so many have come (4 bytes), and again until all are there
+//!  new process: _getsocks\n
+//!  old process: number of sockets (4 bytes)
+//!  old process: up to 252 sockets, and for each: length, namespace, length, interface, options (4)
+//!  new process: number received (4 bytes); the last two steps repeat until all have arrived
 //! ```
 
 use std::io::{self, Read as _, Write as _};
@@ -18,7 +18,7 @@ use std::time::Duration;
 use haproxy_cfg::model::bind::{Endpoint, Network};
 use proxy::listen::{self, Listeners};
 
-const PATIENCE: Duration = Duration::from_secs(1);
+const IO_TIMEOUT: Duration = Duration::from_secs(1);
 /// A socket's metadata: two names of at most 255 bytes with their lengths, and options.
 const MOST_BYTES: usize = 2 * 256 + 4;
 /// Limit to detect invalid numbers.
@@ -37,7 +37,7 @@ pub(super) fn sockets(path: &Path) -> Listeners {
 /// they cannot be replaced.
 pub(super) fn abstract_sockets(pid: u32, listeners: &mut Listeners) {
     let sockets = sys::process::listening_sockets(pid).unwrap_or_else(|error| {
-        log::warn!("cannot take the sockets of abns@ from process {pid}, as -x would: {error}");
+        log::warn!("cannot take over the abns@ sockets of process {pid} (as with -x): {error}");
         Vec::new()
     });
     for socket in sockets {
@@ -49,14 +49,16 @@ pub(super) fn abstract_sockets(pid: u32, listeners: &mut Listeners) {
 
 fn ask(path: &Path) -> io::Result<Listeners> {
     let mut stream = UnixStream::connect(path)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.set_write_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(IO_TIMEOUT))?;
+    stream.set_write_timeout(Some(IO_TIMEOUT))?;
     stream.write_all(b"_getsocks\n")?;
     let mut number = [0; 4];
     stream.read_exact(&mut number)?;
     let number = usize::try_from(i32::from_ne_bytes(number)).unwrap_or(usize::MAX);
     if number > MOST_SOCKETS {
-        return Err(io::Error::other("it has no `expose-fd listeners`, or is no HAProxy"));
+        return Err(io::Error::other(
+            "the socket lacks `expose-fd listeners`, or is not an HAProxy runtime API",
+        ));
     }
     let (mut sockets, mut facts) = (Vec::new(), Vec::new());
     let mut buffer = vec![0; sys::channel::MOST_DESCRIPTORS * MOST_BYTES];

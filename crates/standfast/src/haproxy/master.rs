@@ -1,5 +1,5 @@
-//! The master (`-W`): it keeps the listening sockets, starts and restarts the worker, and sends it
-//! new configurations. It serves no clients and keeps the privileges for binding.
+//! The master (`-W`): holds the listening sockets, starts and restarts the worker, and sends it new configurations. It
+//! serves no clients and keeps the privileges needed for binding.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -17,17 +17,17 @@ use sys::daemon::Starting;
 use sys::event_loop::{EventLoop, Interest, Token};
 use sys::signals::{Signal, Signals};
 
+use super::certificate_writer::{WorkerMessage, WritablePaths};
 use super::child::{END, FILES, Worker};
 use super::confinement::Confinement;
 use super::history::History;
-use super::keeper::{Heard, Vault};
 use super::orders::{self, Shared};
 use super::passing::{self, Generation};
 use super::programs::{self, Programs};
 use super::record::Record;
-use super::relief::Relief;
 use super::reload::{Upgrading, tell_of_failure};
 use super::renewal::Renewal;
+use super::replacement::Replacement;
 use super::serve::{self, HANGING, REFUSED, SERVING, STOPPING};
 use super::start::{self, Paused};
 use super::upgrade::Predecessor;
@@ -47,9 +47,9 @@ const MOST_STARTS: u64 = 10;
 /// How often we look whether the socket for `track_proxy` is still there.
 const SOCKET_LOOK: u64 = 1_000_000_000;
 /// Time until a terminated worker is killed: it may wait for those who depend on it first.
-const PATIENCE: u64 = 1_500_000_000 + RELEASE_WITHIN.as_nanos() as u64;
+const KILL_TIMEOUT: u64 = 1_500_000_000 + RELEASE_WITHIN.as_nanos() as u64;
 /// What came of an upgrade whose worker has never served.
-const BEHIND: &str = "the new program cannot serve: the worker of the old one goes on";
+const BEHIND: &str = "the new version failed to start: the old worker keeps serving";
 
 /// What a configuration asks of the master itself.
 pub(super) struct Duties {
@@ -84,7 +84,7 @@ pub(super) struct Master {
     /// Workers before this one: the first may serve until ours does, the others end their last
     /// requests.
     pub(super) former: Vec<Worker>,
-    pub(super) relief: Option<Relief>,
+    pub(super) replacement: Option<Replacement>,
     /// `mworker-max-reloads`
     pub(super) max_reloads: Option<u32>,
     /// When to start a worker, if none is running.
@@ -126,7 +126,7 @@ pub(super) struct Master {
     /// `no-exit-on-failure`: nothing stops for a program, or for workers that cannot start.
     outlives_programs: bool,
     /// Files that the worker may have written: certificates by ACME.
-    pub(super) vault: Vault,
+    pub(super) writable_paths: WritablePaths,
     /// Where others watch the worker. It stays when a worker dies.
     pub(super) watched: Option<WatchSocket>,
     /// There was such a socket at the start, so others may depend on it. An ordinary user's proxy has none.
@@ -192,7 +192,7 @@ pub(super) fn run(
         history: History::start(&options, is_upgrade),
         directory,
         former,
-        relief: None,
+        replacement: None,
         max_reloads: None,
         generation: Generation::new(options.clone(), record, &listeners),
         start_at: events.now(),
@@ -221,7 +221,7 @@ pub(super) fn run(
         reading: 0,
         failed: None,
         outlives_programs: false,
-        vault: Vault::new(&config),
+        writable_paths: WritablePaths::new(&config),
         is_watchable: watched.is_some() || WatchSocket::is_shown(),
         watched,
         states,
@@ -313,7 +313,7 @@ impl Master {
                     let reason = "the worker died during the last reload";
                     orders::confirm(&self.overview, Err(reason));
                     self.undone = Some(reason.to_owned());
-                } else if worker.is_loading && self.has_served && self.relief.is_none() {
+                } else if worker.is_loading && self.has_served && self.replacement.is_none() {
                     self.failed_starts += 1;
                     crate::called::hide();
                 }
@@ -343,7 +343,7 @@ impl Master {
     /// Without its file, the next daemon would count the proxy as down.
     fn restore_watch_socket(&mut self) {
         // A worker of the program before may not know the message, and one that relieves another brings its own socket.
-        if self.is_behind || self.relief.is_some() || self.ending.is_some() {
+        if self.is_behind || self.replacement.is_some() || self.ending.is_some() {
             return;
         }
         if let Some(worker) = self.worker.as_ref().filter(|it| !it.is_loading)
@@ -351,19 +351,21 @@ impl Master {
             && let Err(error) = WatchSocket::restore(&mut self.watched, &worker.channel)
         {
             // With `User=` we may not make the folder. `standfast doctor` tells of the socket.
-            log::debug!("track_proxy: the socket cannot be made again: {error}");
+            log::debug!("track_proxy: cannot recreate the socket: {error}");
         }
     }
 
     fn start_worker(&mut self, now: u64) -> io::Result<()> {
-        let watched = self.relief.as_ref().map_or(&self.watched, |it| &it.watched);
+        let watched = self.replacement.as_ref().map_or(&self.watched, |it| &it.watched);
         // They are up to a second old: a server that was enabled just before a reload would be in maintenance again.
-        let mut states =
-            self.states.as_ref().filter(|_| self.relief.is_none() || self.generation.is_renewal);
+        let mut states = self
+            .states
+            .as_ref()
+            .filter(|_| self.replacement.is_none() || self.generation.is_renewal);
         // They may be the cause. Only for the last try: a short lack of memory must not end a maintenance.
         let is_last_try = self.failed_starts == MOST_STARTS - 1 && self.before.is_none();
         if is_last_try && states.take().is_some() {
-            log::warn!("no worker starts: the next one is tried without the states of servers");
+            log::warn!("workers keep failing to start: retrying without the saved server states");
         }
         let worker = Worker::start(watched.as_ref(), states, now)?;
         worker.watch(&self.events)?;
@@ -373,7 +375,8 @@ impl Master {
             self.generation.options.finish.clear();
         }
         // As with `-sf`: it is to learn the tables of `peers` from the one that serves, before its own counts hold.
-        let serving = self.former.first().filter(|_| self.relief.is_some() || !self.has_served);
+        let serving =
+            self.former.first().filter(|_| self.replacement.is_some() || !self.has_served);
         self.generation.options.finish.extend(serving.map(|it| it.child.id()));
         if let Err(error) = self.generation.send(&self.listeners, &Listeners::default(), ours) {
             log::warn!("worker {}: {error}", child.id());
@@ -406,7 +409,7 @@ impl Master {
         if self.ending.is_some() {
             return None;
         }
-        if self.cancel_relief() {
+        if self.cancel_replacement() {
             if let Some(reason) = self.undone.take() {
                 orders::lock(&self.overview).reloads.1 += 1;
                 self.stays(reason);
@@ -441,7 +444,7 @@ impl Master {
         self.is_behind = true;
         orders::confirm(&self.overview, Err(BEHIND));
         orders::lock(&self.overview).reloads.1 += 1;
-        self.tell_refusal(format!("{BEHIND}; the log says why"));
+        self.tell_refusal(format!("{BEHIND}; see the log for the cause"));
         crate::systemd::status(BEHIND);
         crate::systemd::ready();
     }
@@ -465,7 +468,7 @@ impl Master {
             return false;
         }
         let former = self.former.remove(0);
-        log::error!("the worker before ({}) goes on", former.child.id());
+        log::error!("the previous worker ({}) keeps serving", former.child.id());
         let _ = self.events.deregister(&former.child);
         let _ = self.events.deregister(&former.files);
         if let Err(error) = former.watch(&self.events) {
@@ -512,7 +515,7 @@ impl Master {
         if self.ending.is_none() && !self.outlives_programs {
             log::error!("exit-on-failure: killing every processes with SIGTERM");
             self.failed = Some(code);
-            self.ending = Some((Signal::Terminate, Some(self.events.now() + PATIENCE)));
+            self.ending = Some((Signal::Terminate, Some(self.events.now() + KILL_TIMEOUT)));
             self.pass_on(Signal::Terminate);
         }
     }
@@ -521,17 +524,17 @@ impl Master {
     pub(super) fn keep_files(&mut self) {
         let Some(worker) = &mut self.worker else { return };
         let mut heard = Vec::new();
-        if !self.vault.serve(&worker.files, &mut heard) {
+        if !self.writable_paths.serve(&worker.files, &mut heard) {
             let _ = self.events.deregister(&worker.files);
         }
-        let has_written = heard.iter().any(|it| matches!(it, Heard::Written { .. }));
+        let has_written = heard.iter().any(|it| matches!(it, WorkerMessage::Written { .. }));
         for it in heard {
             match it {
-                Heard::Event(event) => self.history.hear(&event),
-                Heard::States(file) => self.states = Some(file),
+                WorkerMessage::Event(event) => self.history.hear(&event),
+                WorkerMessage::States(file) => self.states = Some(file),
                 // The master tells them itself.
-                Heard::Predecessor(_) => {}
-                Heard::Written { file, text } => {
+                WorkerMessage::Predecessor(_) => {}
+                WorkerMessage::Written { file, text } => {
                     worker.is_unanswered = true;
                     worker.confirm_file();
                     let before = self.before.as_mut().map(|(generation, _)| generation);
@@ -560,14 +563,14 @@ impl Master {
                     worker.is_loading = false;
                     orders::lock(&self.overview).reloads.1 += 1;
                     self.return_to_before();
-                    let reason = self.refusal.insert("the log says why".to_owned());
+                    let reason = self.refusal.insert("see the log for the cause".to_owned());
                     self.history.refused(reason.clone());
                     tell_of_failure();
-                    orders::confirm(&self.overview, Err("the log says why"));
+                    orders::confirm(&self.overview, Err("see the log for the cause"));
                 }
                 Ok(Incoming::Message { bytes, .. }) if bytes == HANGING => {
                     worker.is_loading = false;
-                    self.relieve_hanging("has a thread that stands still");
+                    self.replace_hung_worker("has a hung thread");
                 }
                 // Somebody else has told it. We would end with it anyway, and our sockets take clients until then.
                 Ok(Incoming::Message { bytes, .. })
@@ -606,10 +609,10 @@ impl Master {
         }
         // Before the former worker hears that it is to stop.
         if let Some(watched) =
-            self.watched.as_mut().filter(|_| !self.is_behind && self.relief.is_none())
+            self.watched.as_mut().filter(|_| !self.is_behind && self.replacement.is_none())
             && let Err(error) = watched.show()
         {
-            log::error!("nobody can track this proxy: {error}");
+            log::error!("track_proxy cannot monitor this proxy: {error}");
             self.watched = None;
         }
         if !self.has_served {
@@ -627,7 +630,7 @@ impl Master {
             start::renew_pid(&self.options);
             self.end_overdue();
         }
-        self.complete_relief();
+        self.complete_replacement();
         if matches!(self.upgrading, Some(Upgrading::Decided(_))) {
             // The reload ends when the next program's worker serves.
             return Ok(());
@@ -641,7 +644,7 @@ impl Master {
         }
         if let Some(reason) = undone {
             orders::lock(&self.overview).reloads.1 += 1;
-            log::error!("{reason}; the configuration before it is in force: reload again");
+            log::error!("{reason}; the previous configuration is active: reload again");
             self.stays(reason);
         } else if let (Some(reason), Some(worker)) = (&self.refusal, &self.worker) {
             passing::tell_refusal(reason, &worker.channel);
@@ -660,7 +663,7 @@ impl Master {
             Signal::Terminate | Signal::Interrupt => {
                 log::warn!("Exiting Master process...");
                 crate::systemd::stopping();
-                self.ending = Some((signal, Some(self.events.now() + PATIENCE)));
+                self.ending = Some((signal, Some(self.events.now() + KILL_TIMEOUT)));
                 self.pass_on(signal);
             }
             Signal::DumpData => {

@@ -1,46 +1,46 @@
-//! The program under the name `haproxy`.
+//! The program when invoked as `haproxy`.
 //!
 //! ```text
-//!  haproxy -f …      one process: read ─► bind ─► give up privileges ─► serve
-//!  haproxy -W -f …   the master reads and binds; its worker gets what was read and the sockets,
-//!                    gives up privileges and serves. A reload goes the same way, into the same worker.
+//!  haproxy -f …      one process: read ─► bind ─► drop privileges ─► serve
+//!  haproxy -W -f …   the master reads and binds; the worker receives the configuration and sockets,
+//!                    drops privileges and serves. A reload is sent to the same worker in the same way.
 //! ```
 //!
-//! | part | module |
+//! | task | module |
 //! |---|---|
-//! | texts of `-v`, `-vv` and the usage | `texts` |
-//! | messages on standard error, in HAProxy's form | `say` |
+//! | output of `-v`, `-vv` and the usage | `texts` |
+//! | messages on standard error in HAProxy's format | `say` |
 //! | reading, binding, limits, user, group, chroot | `start` |
-//! | addresses that come later: virtual IPs | `virtual_ips` |
-//! | `-x`: sockets from a process that runs | `inherit` |
-//! | serving: signals, the soft stop, reloads | `serve` |
-//! | what it tells of its proxies when a signal comes | `notices` |
-//! | the socket by which `track_proxy` depends on it | `watched` |
-//! | the master and its worker | `master`, `child`, `worker` |
-//! | its reloads; another worker or version takes over | `reload`, `relief`, `upgrade` |
-//! | new certificates and maps for the successor of a dead worker | `renewal` |
-//! | what a worker gives up, and whether the next one could | `confinement` |
+//! | binding to virtual IPs that are not present yet | `virtual_ips` |
+//! | `-x`: taking over sockets from a running process | `inherit` |
+//! | serving: signals, soft stop, reloads | `serve` |
+//! | per-proxy log messages on signals | `notices` |
+//! | the socket that `track_proxy` connects to | `watched` |
+//! | master and worker | `master`, `child`, `worker` |
+//! | reloads, worker replacement, upgrades | `reload`, `replacement`, `upgrade` |
+//! | fresh certificates and maps for a restarted worker | `renewal` |
+//! | the worker's irreversible restrictions | `confinement` |
 //! | the journal | `history` |
-//! | files of certificates that authorities make | `keeper` |
-//! | sections `program`: what the master starts besides | `programs` |
-//! | the master's runtime API, and where that listens | `orders`, `entrance` |
-//! | what goes from one to the other | `passing`, `record` |
+//! | writing issued certificates | `certificate_writer` |
+//! | `program` sections | `programs` |
+//! | the master's runtime API and its address | `orders`, `entrance` |
+//! | messages from master to worker | `passing`, `record` |
 
+mod certificate_writer;
 mod child;
 mod confinement;
 mod entrance;
 mod history;
 mod inherit;
-mod keeper;
 mod master;
 mod notices;
 mod orders;
 mod passing;
 mod programs;
 mod record;
-mod relief;
 mod reload;
 mod renewal;
+mod replacement;
 mod say;
 mod serve;
 mod start;
@@ -56,7 +56,7 @@ use haproxy_cfg::{System, Verdict};
 
 use crate::cli::haproxy::{Action, Options, parse};
 
-pub(crate) use keeper::{KEEPER_WORD, run as keeper};
+pub(crate) use certificate_writer::{CERTIFICATE_WRITER_WORD, run as certificate_writer};
 pub(crate) use virtual_ips::VirtualIps;
 pub(crate) use worker::{WORKER_WORD, run as worker};
 
@@ -85,14 +85,14 @@ pub(crate) fn could_run(args: &[String]) -> u8 {
 
 fn try_options(args: &[String]) -> Result<(), String> {
     let Ok(Action::Run(options)) = parse(args) else {
-        return Err("it does not understand the command line".to_owned());
+        return Err("invalid command line".to_owned());
     };
     let options = Options { quiet: true, verbose: false, ..*options };
     let read = examine(&options)?;
     // The master would keep such a file for each later worker, though the one before goes on.
     let too_many = || start::connections(&options, &read.config).err();
     match confinement::Confinement::of(&read.config).obstacle().or_else(too_many) {
-        Some(obstacle) => Err(format!("no new worker could start: {obstacle}")),
+        Some(obstacle) => Err(format!("cannot start a new worker: {obstacle}")),
         None if read.verdict == Verdict::Good => Ok(()),
         None => Err("there is nothing to listen on".to_owned()),
     }
@@ -107,7 +107,7 @@ fn examine(options: &Options) -> Result<ManuallyDrop<start::Read>, String> {
     say::start(options.quiet && !options.verbose, false);
     say::wait_for_reader();
     if !start::enter_directory(options) {
-        return Err("the directory of -C cannot be entered".to_owned());
+        return Err("cannot change to the -C directory".to_owned());
     }
     // The process exits anyway: do not free memory piece by piece.
     start::read(options, &System).map(ManuallyDrop::new)

@@ -1,4 +1,4 @@
-//! What the process tells of its proxies when a signal comes: on standard error, and in the log of each proxy.
+//! Per-proxy messages that a signal triggers, written to standard error and to each proxy's log.
 
 use std::sync::atomic::Ordering::Relaxed;
 

@@ -31,29 +31,29 @@ pub(super) const CLIENT: &[u8] = b"a";
 /// So many clients are answered at a time, more wait.
 const CLIENTS: usize = 16;
 /// Timeout for clients and the worker.
-const PATIENCE: Duration = Duration::from_secs(60);
+const IO_TIMEOUT: Duration = Duration::from_secs(60);
 /// The longest line, which may have thousands of commands, and the longest payload.
 const LINE: u64 = 4 << 20;
 const LONGEST_PAYLOAD: usize = 64 << 20;
 
 const HELP: &str = "\
 The following commands are valid at this level:
-  @!<pid>                                 : talk to the worker with this process id
-  @<relative pid>                         : talk to the worker with this number
-  @@<relative pid>                        : send all commands of the line to that process
-  @master                                 : talk to the master
-  echo <text>                             : answer with this text
-  hard-reload                             : reload, and end all connections of old workers
-  operator                                : go on with the rights of level operator
-  reload                                  : read the configuration again
-  set severity-output [none|number|string]: have the worker mark its answers with their level
-  show cli level                          : the rights of this connection
-  show proc                               : master, workers and programs
-  show startup-logs                       : the messages of the start or the last reload
-  show version                            : the version that runs
-  user                                    : go on with the rights of level user
+  @!<pid>                                 : send a command to the worker with this pid
+  @<relative pid>                         : send a command to the worker with this number
+  @@<relative pid>                        : send all commands on the line to that process
+  @master                                 : send a command to the master
+  echo <text>                             : print this text
+  hard-reload                             : reload and close all connections of old workers
+  operator                                : lower this session's level to operator
+  reload                                  : reload the configuration
+  set severity-output [none|number|string]: prefix the worker's responses with their severity
+  show cli level                          : show this session's level
+  show proc                               : list the master, workers and programs
+  show startup-logs                       : show the messages of the start or last reload
+  show version                            : show the running version
+  user                                    : lower this session's level to user
   help                                    : list all commands
-  prompt                                  : keep the connection open and prompt, or stop that
+  prompt                                  : toggle interactive mode
   quit                                    : close this connection
 ";
 
@@ -64,13 +64,13 @@ pub(super) struct Overview {
     /// Numbers of reloads: of all, and of those that were refused since the last good one.
     pub(super) reloads: (u32, u32),
     /// Clients that have ordered a reload: each waits to hear what came of it.
-    pub(super) waiting: Vec<Asker>,
+    pub(super) waiting: Vec<Requester>,
     /// One of them has said `hard-reload`.
     pub(super) is_hard: bool,
     /// The messages of the start or the last reload.
     said: String,
     /// Those whose reload the master has passed on: the worker may still refuse it.
-    pub(super) unconfirmed: Vec<Asker>,
+    pub(super) unconfirmed: Vec<Requester>,
     /// The worker, if there is one.
     pub(super) worker: Option<Present>,
     /// Workers before it that have not ended yet, the latest first, each with the number of the reload that replaced it.
@@ -97,7 +97,7 @@ impl Overview {
     }
 
     /// The start or a reload is over: tells clients what came of it, as HAProxy does since 2.7.
-    pub(super) fn answer(&mut self, clients: Vec<Asker>, result: Result<(), &str>) {
+    pub(super) fn answer(&mut self, clients: Vec<Requester>, result: Result<(), &str>) {
         self.said.push_str(&say::so_far());
         let text = match result {
             Ok(()) => "Success=1\n--\n\n".to_owned(),
@@ -132,7 +132,7 @@ impl Overview {
 }
 
 /// A client that has ordered a reload.
-type Asker = Sender<String>;
+type Requester = Sender<String>;
 
 /// The worker has said what came of a reload.
 pub(super) fn confirm(shared: &Shared, result: Result<(), &str>) {
@@ -247,7 +247,7 @@ fn serve(
         let thread = std::thread::Builder::new().name("master-client".to_owned());
         let talk = move || {
             // The client may have disconnected.
-            let _ = client.quiet_after(PATIENCE).and_then(|()| talk(&client, level, &theirs));
+            let _ = client.quiet_after(IO_TIMEOUT).and_then(|()| talk(&client, level, &theirs));
             lock(&theirs).clients.fetch_sub(1, Ordering::Relaxed);
         };
         if thread.spawn(talk).is_err() {
@@ -494,7 +494,7 @@ fn reload(shared: &Shared, is_hard: bool) -> Result<String, String> {
     sys::process::signal(std::process::id(), Signal::DumpStats)
         .map_err(|error| error.to_string())?;
     // A master that stops does not reload.
-    done.recv_timeout(PATIENCE).map_err(|_| "the reload has not ended".to_owned())
+    done.recv_timeout(IO_TIMEOUT).map_err(|_| "timed out waiting for the reload".to_owned())
 }
 
 fn processes(overview: &Overview) -> String {
@@ -552,8 +552,8 @@ fn pass_on(to: &str, order: &str, shared: &Shared) -> io::Result<Option<UnixStre
         worker.channel.send(CLIENT, &[theirs.as_fd()])?;
         ours
     };
-    ours.set_read_timeout(Some(PATIENCE))?;
-    ours.set_write_timeout(Some(PATIENCE))?;
+    ours.set_read_timeout(Some(IO_TIMEOUT))?;
+    ours.set_write_timeout(Some(IO_TIMEOUT))?;
     (&ours).write_all(&sample::raw::show(order.as_bytes()))?;
     Ok(Some(ours))
 }

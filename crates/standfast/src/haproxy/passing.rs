@@ -1,12 +1,12 @@
-//! Messages from the master to its worker: a configuration (as a record of everything that was
-//! read) and its listening sockets.
+//! Messages from the master to its worker: a configuration (as a record of everything that was read) and its listening
+//! sockets.
 //!
 //! ```text
-//!  message 1       "c"   a sealed memfd: options, record, the address of each socket, and whether it comes
-//!  messages 2 …    "s"   up to eight sockets each, in that order: those that the worker does not have yet
-//!  at any time     "a"   a client of the runtime API, who came by the master's
-//!                  "w"   a new socket on which others watch the proxy
-//!                  "refused: …"   why a reload changes nothing
+//!  message 1       "c"   a sealed memfd: options, record, each socket's address and whether it follows
+//!  messages 2 …    "s"   up to eight sockets each, in that order; only those that the worker lacks
+//!  at any time     "a"   a runtime API client forwarded by the master
+//!                  "w"   a new socket for monitoring the proxy
+//!                  "refused: …"   the reason why a reload was refused
 //! ```
 
 use std::collections::HashSet;
@@ -31,7 +31,7 @@ use crate::cli::haproxy::Options;
 /// Maximum size of a configuration with all its files.
 const MOST_BYTES: u64 = 1 << 30;
 /// Timeout for the other side to read a message.
-const PATIENCE: u64 = 10_000_000_000;
+const SEND_TIMEOUT: u64 = 10_000_000_000;
 
 /// The message with a new socket on which others watch the proxy.
 pub(super) const WATCH_SOCKET: &[u8] = b"w";
@@ -45,7 +45,7 @@ const LONGEST_REASON: usize = 1000;
 pub(super) struct Generation {
     pub(super) options: Options,
     pub(super) record: Record,
-    sockets: Vec<(Place, Option<String>, Option<String>)>,
+    sockets: Vec<(SocketEndpoint, Option<String>, Option<String>)>,
     /// It is no reload: only the files that the configuration names were read again.
     pub(super) is_renewal: bool,
     /// For the master: what the worker that runs it has given up.
@@ -55,7 +55,7 @@ pub(super) struct Generation {
 
 /// A serialisable [`Endpoint`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) enum Place {
+pub(super) enum SocketEndpoint {
     Ip(SocketAddr),
     Datagram(SocketAddr),
     Unix(PathBuf),
@@ -63,7 +63,7 @@ pub(super) enum Place {
     Descriptor(i32),
 }
 
-impl From<&Endpoint> for Place {
+impl From<&Endpoint> for SocketEndpoint {
     fn from(endpoint: &Endpoint) -> Self {
         match endpoint {
             Endpoint::Ip(address) => Self::Ip(*address),
@@ -75,14 +75,14 @@ impl From<&Endpoint> for Place {
     }
 }
 
-impl From<Place> for Endpoint {
-    fn from(place: Place) -> Self {
+impl From<SocketEndpoint> for Endpoint {
+    fn from(place: SocketEndpoint) -> Self {
         match place {
-            Place::Ip(address) => Self::Ip(address),
-            Place::Datagram(address) => Self::Datagram(address),
-            Place::Unix(path) => Self::Unix(path),
-            Place::Abstract(name) => Self::Abstract(name),
-            Place::Descriptor(number) => Self::Descriptor(number),
+            SocketEndpoint::Ip(address) => Self::Ip(address),
+            SocketEndpoint::Datagram(address) => Self::Datagram(address),
+            SocketEndpoint::Unix(path) => Self::Unix(path),
+            SocketEndpoint::Abstract(name) => Self::Abstract(name),
+            SocketEndpoint::Descriptor(number) => Self::Descriptor(number),
         }
     }
 }
@@ -95,7 +95,7 @@ impl Generation {
         options.directory = entered.filter(|it| it.to_str().is_some());
         let place = |it: &proxy::listen::Listener| {
             let Network { interface, namespace } = it.network.clone();
-            (Place::from(&it.endpoint), interface, namespace)
+            (SocketEndpoint::from(&it.endpoint), interface, namespace)
         };
         let sockets = listeners.iter().map(place).collect();
         Self { options, record, sockets, is_renewal: false, confinement: Confinement::default() }
@@ -138,7 +138,7 @@ impl Generation {
             let came = came.take(&endpoint, &network);
             let found = came.or_else(|| own.take(&endpoint, &network));
             all.push(found.ok_or_else(|| {
-                io::Error::other(format!("no socket came for {}", listen::address(&endpoint)))
+                io::Error::other(format!("received no socket for {}", listen::address(&endpoint)))
             })?);
         }
         Ok(all)
@@ -146,7 +146,7 @@ impl Generation {
 }
 
 /// The address that a socket was bound to.
-fn standing(place: &(Place, Option<String>, Option<String>)) -> (Endpoint, Network) {
+fn standing(place: &(SocketEndpoint, Option<String>, Option<String>)) -> (Endpoint, Network) {
     let (place, interface, namespace) = place.clone();
     (place.into(), Network { interface, namespace })
 }
@@ -155,7 +155,7 @@ fn standing(place: &(Place, Option<String>, Option<String>)) -> (Endpoint, Netwo
 pub(super) fn tell_refusal(reason: &str, channel: &Channel) {
     let reason: String = reason.chars().take(LONGEST_REASON).collect();
     if let Err(error) = send(channel, format!("{REFUSAL}{reason}").as_bytes(), &[]) {
-        log::debug!("the worker does not hear why a reload was refused: {error}");
+        log::debug!("cannot send the reason for the refused reload to the worker: {error}");
     }
 }
 
@@ -179,7 +179,7 @@ pub(super) fn send(
                 none.insert(new)
             }
         };
-        if events.wait(Some(events.now() + PATIENCE), &mut Vec::new())?.late.is_some() {
+        if events.wait(Some(events.now() + SEND_TIMEOUT), &mut Vec::new())?.late.is_some() {
             return Err(io::Error::from(io::ErrorKind::TimedOut));
         }
     }
@@ -193,12 +193,12 @@ pub(super) struct Inbox {
     sockets: Vec<OwnedFd>,
 }
 
-/// See [`Heard::NoRoom`].
+/// See [`MasterMessage::NoRoom`].
 pub(super) const NO_ROOM: &str = "the worker has no file descriptors left for the configuration";
 
 /// What [`Inbox::read`] found.
 #[derive(Debug)]
-pub(super) enum Heard {
+pub(super) enum MasterMessage {
     /// Nothing whole yet.
     Nothing,
     /// A configuration and its received sockets: see [`Generation::listeners`].
@@ -220,15 +220,15 @@ impl Inbox {
     ///
     /// # Errors
     /// The messages are not from a master of this version.
-    pub(super) fn read(&mut self, channel: &Channel) -> io::Result<Heard> {
+    pub(super) fn read(&mut self, channel: &Channel) -> io::Result<MasterMessage> {
         loop {
             match channel.receive_at_limit()? {
-                Incoming::Empty => return Ok(Heard::Nothing),
-                Incoming::Closed => return Ok(Heard::Closed),
+                Incoming::Empty => return Ok(MasterMessage::Nothing),
+                Incoming::Closed => return Ok(MasterMessage::Closed),
                 Incoming::Message { bytes, descriptors } if bytes == b"c" => {
                     *self = Self::default();
                     let Some(file) = descriptors.into_iter().next() else {
-                        return Ok(Heard::NoRoom);
+                        return Ok(MasterMessage::NoRoom);
                     };
                     let bytes = sys::memfd::read_all(&file.into(), MOST_BYTES)?;
                     let generation = postcard::from_bytes(&bytes).map_err(io::Error::other)?;
@@ -237,23 +237,23 @@ impl Inbox {
                 Incoming::Message { bytes, descriptors } if bytes == CLIENT => {
                     // The system has closed the connection of one that found no room.
                     if let Some(client) = descriptors.into_iter().next() {
-                        return Ok(Heard::Client(client.into()));
+                        return Ok(MasterMessage::Client(client.into()));
                     }
                 }
                 Incoming::Message { bytes, descriptors } if bytes == WATCH_SOCKET => {
                     if let Some(listener) = descriptors.into_iter().next() {
-                        return Ok(Heard::WatchSocket(listener.into()));
+                        return Ok(MasterMessage::WatchSocket(listener.into()));
                     }
                 }
                 Incoming::Message { bytes, .. } if bytes.starts_with(REFUSAL.as_bytes()) => {
                     let reason = String::from_utf8_lossy(&bytes[REFUSAL.len()..]).into_owned();
-                    return Ok(Heard::Refusal(reason));
+                    return Ok(MasterMessage::Refusal(reason));
                 }
                 // Sockets of a configuration that found no room.
                 Incoming::Message { .. } if self.generation.is_none() => {}
                 Incoming::Message { descriptors, .. } if descriptors.is_empty() => {
                     *self = Self::default();
-                    return Ok(Heard::NoRoom);
+                    return Ok(MasterMessage::NoRoom);
                 }
                 Incoming::Message { descriptors, .. } => self.sockets.extend(descriptors),
             }
@@ -268,7 +268,7 @@ impl Inbox {
                     let (endpoint, network) = standing(place);
                     listeners.add(endpoint, network, socket);
                 }
-                return Ok(Heard::Generation(Box::new(generation), listeners));
+                return Ok(MasterMessage::Generation(Box::new(generation), listeners));
             }
         }
     }
@@ -291,7 +291,9 @@ mod tests {
         let generation = Generation::new(options.clone(), Record::default(), &listeners);
         generation.send(&listeners, &Listeners::default(), &master).unwrap();
         let mut inbox = Inbox::default();
-        let Heard::Generation(came, sockets) = inbox.read(&worker).unwrap() else { panic!("cut") };
+        let MasterMessage::Generation(came, sockets) = inbox.read(&worker).unwrap() else {
+            panic!("cut")
+        };
         let sockets = came.listeners(Listeners::default(), sockets).unwrap();
         assert_eq!(came.options, options);
         let address = |it: &proxy::listen::Listener| {
@@ -308,15 +310,19 @@ mod tests {
         listeners.add(Endpoint::Ip(last), Network::default(), socket.into());
         let generation = Generation::new(options, Record::default(), &listeners);
         generation.send(&listeners, &held, &master).unwrap();
-        let Heard::Generation(came, new) = inbox.read(&worker).unwrap() else { panic!("cut") };
+        let MasterMessage::Generation(came, new) = inbox.read(&worker).unwrap() else {
+            panic!("cut")
+        };
         assert_eq!(new.iter().map(|it| &it.endpoint).collect::<Vec<_>>(), [&Endpoint::Ip(last)]);
         assert!(came.listeners(Listeners::default(), new.clone()).is_err());
         assert_eq!(came.listeners(sockets, new).unwrap().iter().count(), 21);
-        assert!(matches!(inbox.read(&worker).unwrap(), Heard::Nothing));
+        assert!(matches!(inbox.read(&worker).unwrap(), MasterMessage::Nothing));
         tell_refusal("it is empty", &master);
-        assert!(matches!(inbox.read(&worker), Ok(Heard::Refusal(it)) if it == "it is empty"));
+        assert!(
+            matches!(inbox.read(&worker), Ok(MasterMessage::Refusal(it)) if it == "it is empty")
+        );
         drop(master);
-        assert!(matches!(inbox.read(&worker).unwrap(), Heard::Closed));
+        assert!(matches!(inbox.read(&worker).unwrap(), MasterMessage::Closed));
     }
 
     #[test]
@@ -332,7 +338,7 @@ mod tests {
         for (now, held) in [(&one, &Listeners::default()), (&two, &one), (&one, &two)] {
             let generation = Generation::new(Options::default(), Record::default(), now);
             generation.send(now, held, &master).unwrap();
-            let Ok(Heard::Generation(came, new)) = Inbox::default().read(&worker) else {
+            let Ok(MasterMessage::Generation(came, new)) = Inbox::default().read(&worker) else {
                 panic!("cut")
             };
             own = came.listeners(own, new).unwrap();

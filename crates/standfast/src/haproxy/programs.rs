@@ -1,5 +1,4 @@
-//! Sections `program`: processes that the master starts beside its worker, restarts on reload, and
-//! stops.
+//! `program` sections: processes that the master starts alongside the worker, restarts on reload and stops.
 
 use std::ffi::{OsStr, OsString};
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, RawFd};

@@ -1,5 +1,5 @@
-//! The master's reloads: it reads the files again and sends the worker what is new, or becomes the
-//! installed program, if that or a library is another one.
+//! Reloads in the master: it rereads the files and sends the new configuration to the worker, or executes the
+//! installed binary if that or a library has changed.
 
 use std::io;
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ use proxy::listen::{self, Listeners};
 use super::master::{Duties, Master, TRIED};
 use super::passing::{self, Generation};
 use super::record::{Record, Recorder};
-use super::relief::Wait;
+use super::replacement::Wait;
 use super::virtual_ips::VirtualIps;
 use super::{orders, start};
 use crate::cli::haproxy::Options;
@@ -47,7 +47,7 @@ impl Master {
         crate::systemd::reloading();
         if let Some(worker) = self.worker.as_ref().filter(|it| it.is_loading) {
             let pid = worker.child.id();
-            log::info!("the reload waits until worker {pid} has loaded its last configuration");
+            log::info!("the reload is waiting for worker {pid} to load the previous configuration");
         }
         self.is_reload_due = true;
     }
@@ -112,7 +112,7 @@ impl Master {
         let Some(Ok(prepared)) = can_load.then(|| self.read_again(Recorder::default())) else {
             return false;
         };
-        if self.needs_relief(&prepared.0.config) {
+        if self.needs_replacement(&prepared.0.config) {
             // The next program's worker is the relief, and begins as the file says. One in between would have to hand
             // on stick tables that it is still learning.
             return false;
@@ -121,7 +121,7 @@ impl Master {
     }
 
     fn is_loading(&self) -> bool {
-        let is_about_to = self.relief.is_some() && self.before.is_some();
+        let is_about_to = self.replacement.is_some() && self.before.is_some();
         self.worker.as_ref().map_or(is_about_to, |it| it.is_loading)
     }
 
@@ -137,7 +137,7 @@ impl Master {
         let renewed = self.renew();
         self.is_hard = false;
         if let Err(error) = &renewed {
-            log::error!("{error}; the running configuration stays");
+            log::error!("{error}; the running configuration stays active");
         }
         // Somebody may have removed the file of a socket.
         if let Err(error) = orders::listen(&self.options.master_api, &mut self.api, &self.overview)
@@ -179,7 +179,7 @@ impl Master {
         let prepared = self.read_again(Recorder::default())?;
         let confinement = self.generation.confinement.next(&prepared.0.config);
         if let Some(obstacle) = confinement.obstacle() {
-            let text = format!("no new worker could start: {obstacle}");
+            let text = format!("cannot start a new worker: {obstacle}");
             if confinement != self.generation.confinement {
                 prepared.2.restore_permissions(&self.listeners);
                 return Err(text);
@@ -218,8 +218,8 @@ impl Master {
         let mut generation = Generation::new(self.options.clone(), record, &listeners);
         generation.is_renewal = is_renewal;
         generation.confinement = self.generation.confinement.next(&read.config);
-        self.vault.add(&read.config);
-        self.begin_relief(&read.config);
+        self.writable_paths.add(&read.config);
+        self.begin_replacement(&read.config);
         if let Some(worker) = &mut self.worker {
             let now = self.events.now();
             // One whose channel stays full hangs, and is replaced like any that does not answer.
@@ -272,5 +272,5 @@ pub(super) fn tell_of_failure() {
 }
 
 fn stay(reason: &str) {
-    log::error!("{reason}; version {} goes on", env!("CARGO_PKG_VERSION"));
+    log::error!("{reason}; version {} keeps running", env!("CARGO_PKG_VERSION"));
 }

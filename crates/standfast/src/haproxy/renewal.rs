@@ -1,6 +1,6 @@
-//! A worker takes the place of one that died. Since the last reload certificates, maps and lists may have been
-//! renewed on the disk, and in the old worker by its runtime API: this one gets them too. A thread reads them, since
-//! their disk or file server may be dead.
+//! Refreshes the files for a worker that replaces a dead one. Since the last reload, certificates, maps and lists may
+//! have been updated on disk and through the old worker's runtime API. A thread reads them, because the disk or file
+//! server may hang.
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError, channel};
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ use super::master::Master;
 use super::record::{Record, Recorder, Renewed};
 
 /// How long the start of the worker waits for the files.
-const PATIENCE: Duration = Duration::from_secs(1);
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// After that we look so often whether they have come.
 const LOOK: u64 = 100_000_000;
 
@@ -20,13 +20,13 @@ impl Master {
     /// Clients are waiting, and must not meet an old certificate or list of revocations.
     pub(super) fn renew_before_start(&mut self) {
         self.begin_renewal();
-        match self.await_files(PATIENCE) {
+        match self.await_files(READ_TIMEOUT) {
             Some(record) if record.has_files_of(&self.generation.record) => {
                 self.is_replaced = false;
             }
             Some(record) => self.renew_files(&record),
             None => {
-                log::warn!("files cannot be read now: the new worker gets them later");
+                log::warn!("timed out reading the files: the new worker will receive them later");
             }
         }
     }
@@ -51,7 +51,7 @@ impl Master {
             }
             record.refresh(&given);
             // What was read before a file that hung may be hours old.
-            if began.elapsed() > PATIENCE {
+            if began.elapsed() > READ_TIMEOUT {
                 record.refresh(&given);
             }
             let _ = done.send(record);
@@ -82,8 +82,8 @@ impl Master {
     }
 
     /// What the thread has read.
-    fn await_files(&mut self, patience: Duration) -> Option<Record> {
-        let answer = self.renewal.as_ref()?.recv_timeout(patience);
+    fn await_files(&mut self, timeout: Duration) -> Option<Record> {
+        let answer = self.renewal.as_ref()?.recv_timeout(timeout);
         if !matches!(answer, Err(RecvTimeoutError::Timeout)) {
             self.renewal = None;
         }
@@ -91,11 +91,11 @@ impl Master {
     }
 
     fn renew_files(&mut self, record: &Record) {
-        log::info!("files have changed since the last reload: the new worker gets them");
+        log::info!("files have changed since the last reload: sending them to the new worker");
         let given = self.options.files.clone();
         let recorder = Recorder::new(Renewed { record, given: &given });
         if let Err(error) = self.read_again(recorder).and_then(|it| self.go_over(it, true)) {
-            log::error!("{error}; the worker has the files of the last reload");
+            log::error!("{error}; the worker keeps the files from the last reload");
         }
     }
 }

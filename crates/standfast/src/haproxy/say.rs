@@ -10,7 +10,7 @@ use log::{Level, LevelFilter, Log, Metadata, Record};
 /// What the names of the project's crates begin with.
 const OURS: &str = "standfast";
 /// A message waits so long for room in a pipe.
-const PATIENCE: Duration = Duration::from_millis(250);
+const WRITE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Log level error is shown as alert, info as notice. Details are shown with `-d`.
 struct Console;
@@ -47,13 +47,13 @@ pub(super) fn wait_for_reader() {
 /// Writes to standard error. A reader that has stopped loses the text, and does not stop checks, the
 /// runtime API or the master.
 pub(super) fn print(text: &str) {
-    let patience = match (PATIENT.load(Ordering::Relaxed), STALLED.load(Ordering::Relaxed)) {
+    let timeout = match (PATIENT.load(Ordering::Relaxed), STALLED.load(Ordering::Relaxed)) {
         (true, _) => Duration::MAX,
         (_, true) => Duration::ZERO,
-        _ => PATIENCE,
+        _ => WRITE_TIMEOUT,
     };
     let text = crate::terminal::harmless(text);
-    let written = sys::logging::write_within(std::io::stderr(), text.as_bytes(), patience);
+    let written = sys::logging::write_within(std::io::stderr(), text.as_bytes(), timeout);
     STALLED.store(!written, Ordering::Relaxed);
 }
 

@@ -14,10 +14,10 @@ use sys::clock::Clock;
 use sys::event_loop::{EventLoop, Interest, Token};
 use sys::signals::{ReceivedSignal, Signal, Signals};
 
-use super::keeper::{Clerk, STATES};
-use super::passing::{Generation, Heard, Inbox, send};
+use super::certificate_writer::{STATES, WriterClient};
+use super::passing::{Generation, Inbox, MasterMessage, send};
 use super::watched::WatchSocket;
-use super::{history, keeper, notices, say, start};
+use super::{certificate_writer, history, notices, say, start};
 use crate::cli::haproxy::Options;
 
 const SIGNALS: Token = Token(1);
@@ -96,7 +96,7 @@ impl Server {
         mut config: Config,
         listeners: Listeners,
         signals: Signals,
-        clerk: Option<Clerk>,
+        writer_client: Option<WriterClient>,
         states: Option<String>,
     ) -> Result<Self, String> {
         let events = EventLoop::new(Clock::Monotonic).map_err(|error| error.to_string())?;
@@ -107,15 +107,18 @@ impl Server {
             .map_err(|error| format!("[haproxy.main()] {error}"))?;
         // Before the root changes: a quota of processors is read from /proc and /sys.
         config.global.threads = Some(config.global.wanted_threads());
+        let option = options.memory.map(|megabytes| megabytes.saturating_mul(1 << 20));
+        let memory_limits = Some(Arc::new(sys::memory_limits::Limits::read(option)));
         let maxconn = start::settle(options, &config)?;
         let running = run::Options {
             maxconn,
             memory: options.memory,
+            memory_limits,
             quiet: options.quiet,
             states,
             succeeds: !options.finish.is_empty(),
             has_master: options.master,
-            keeper: clerk.map(|clerk| Arc::new(clerk) as _),
+            keeper: writer_client.map(|writer_client| Arc::new(writer_client) as _),
         };
         let proxy = Proxy::start(config, running, listeners)
             .map_err(|error| format!("[haproxy.main()] {error}"))?;
@@ -145,7 +148,7 @@ impl Server {
     /// Lets others depend on this proxy.
     pub(super) fn be_watched(&self, listener: UnixListener) {
         if let Err(error) = self.proxy.be_watched(listener) {
-            log::error!("nobody can track this proxy: {error}");
+            log::error!("track_proxy cannot monitor this proxy: {error}");
         }
     }
 
@@ -153,10 +156,10 @@ impl Server {
     pub(super) fn keep_events(&self, master: Channel) {
         let keep = move |event, lost| {
             // Without a master this process ends.
-            let _ = keeper::tell(&master, &history::message(&event, lost));
+            let _ = certificate_writer::tell(&master, &history::message(&event, lost));
         };
         if let Err(error) = self.proxy.keep_events(Box::new(keep)) {
-            log::warn!("what happens to servers is not in the journal: {error}");
+            log::warn!("server events will not be recorded in the journal: {error}");
         }
     }
 
@@ -164,7 +167,7 @@ impl Server {
     pub(super) fn keep_journal(&mut self, writer: Channel) {
         match writer.try_clone() {
             Ok(events) => self.keep_events(events),
-            Err(error) => log::warn!("what happens to servers is not in the journal: {error}"),
+            Err(error) => log::warn!("server events will not be recorded in the journal: {error}"),
         }
         self.journal = Some(writer);
     }
@@ -188,6 +191,7 @@ impl Server {
         // Reading a configuration takes much more memory than running it.
         sys::memory::give_back();
         sys::memory::join_freed_pieces();
+        self.proxy.measure_memory();
         let ended = self.serve();
         self.proxy.flush();
         drop(watched);
@@ -214,7 +218,7 @@ impl Server {
                 Phase::Ending { hard } => Some(hard.unwrap_or(u64::MAX).min(now + LOOK)),
             };
             if let Err(error) = self.events.wait(deadline, &mut ready) {
-                log::error!("waiting for signals: {error}");
+                log::error!("cannot wait for signals: {error}");
                 return Ended::With(1);
             }
             for received in waiting(&mut self.signals) {
@@ -245,12 +249,12 @@ impl Server {
         let ReceivedSignal { signal, pid, .. } = received;
         if self.means_former_worker(received) {
             log::warn!(
-                "SIGUSR1 from process {pid} is ignored: after a reload only the master takes it"
+                "ignoring SIGUSR1 from process {pid}: after a reload, send it to the master"
             );
             return None;
         }
         if let Some((journal, stop)) = self.journal.as_ref().zip(history::stop(signal)) {
-            let _ = keeper::tell(journal, &history::message(&stop, 0));
+            let _ = certificate_writer::tell(journal, &history::message(&stop, 0));
         }
         match signal {
             Signal::Terminate | Signal::Interrupt | Signal::DumpData
@@ -351,13 +355,15 @@ impl Server {
         loop {
             let Some((master, inbox)) = &mut self.master else { return true };
             match inbox.read(master) {
-                Ok(Heard::Nothing) => return true,
-                Ok(Heard::Generation(generation, listeners)) => self.reload(&generation, listeners),
-                Ok(Heard::Client(client)) => self.proxy.answer(client),
-                Ok(Heard::WatchSocket(listener)) => self.be_watched(listener),
-                Ok(Heard::Refusal(reason)) => self.proxy.remember_refusal(Some(reason)),
-                Ok(Heard::NoRoom) => self.report(Some(super::passing::NO_ROOM.to_owned())),
-                Ok(Heard::Closed) => return false,
+                Ok(MasterMessage::Nothing) => return true,
+                Ok(MasterMessage::Generation(generation, listeners)) => {
+                    self.reload(&generation, listeners)
+                }
+                Ok(MasterMessage::Client(client)) => self.proxy.answer(client),
+                Ok(MasterMessage::WatchSocket(listener)) => self.be_watched(listener),
+                Ok(MasterMessage::Refusal(reason)) => self.proxy.remember_refusal(Some(reason)),
+                Ok(MasterMessage::NoRoom) => self.report(Some(super::passing::NO_ROOM.to_owned())),
+                Ok(MasterMessage::Closed) => return false,
                 Err(error) => {
                     log::error!("invalid message from the master: {error}");
                     return false;
@@ -382,7 +388,7 @@ impl Server {
     /// Tells the master what came of a reload.
     fn report(&self, refusal: Option<String>) {
         if let Some(error) = &refusal {
-            log::error!("{error}; the running configuration stays");
+            log::error!("{error}; the running configuration stays active");
         }
         let said = if refusal.is_none() { SERVING } else { REFUSED };
         self.proxy.remember_refusal(refusal);
@@ -407,14 +413,14 @@ impl Server {
             (0..SPARE + sent.iter().count()).map(|_| self.signals.as_fd().try_clone_to_owned());
         spare.collect::<Result<Vec<_>, _>>().map_err(|_| super::passing::NO_ROOM)?;
         try_threads(SPARE_THREADS).map_err(|error| {
-            format!("the worker has no threads left (TasksMax=, pids.max): {error}")
+            format!("the worker cannot start more threads (see TasksMax=, pids.max): {error}")
         })?;
         let config = start::load_again(&generation.options, &generation.record)?;
         if config.administers_network
             && !self.proxy.world().config.administers_network
             && !start::may_administer_network()
         {
-            return Err(format!("{}; restart it", start::NO_PRIVILEGE));
+            return Err(format!("{}; restart the proxy", start::NO_PRIVILEGE));
         }
         proxy::listen::keep_namespaces(&config)?;
         let limits = |it: &Global| (it.maxconn, it.descriptors, it.most_descriptors);

@@ -18,7 +18,7 @@ use sys::daemon::Starting;
 use sys::memory::LargeSteps;
 use sys::signals::{Signal, Signals};
 
-use super::keeper::{self, Clerk, Vault};
+use super::certificate_writer::{self, WritablePaths, WriterClient};
 use super::record::{Record, Recorder};
 use super::serve::Server;
 use super::upgrade::Predecessor;
@@ -56,9 +56,7 @@ impl PidFile {
         let text = format!("{pid}\n");
         let emptied = self.file.set_len(0);
         if let Err(error) = emptied.and_then(|()| self.file.write_all_at(text.as_bytes(), 0)) {
-            log::warn!(
-                "[haproxy.main()] the pidfile does not name process {pid} any more : {error}"
-            );
+            log::warn!("[haproxy.main()] cannot restore pid {pid} in the pidfile : {error}");
         }
     }
 }
@@ -149,7 +147,7 @@ pub(super) fn load_again(options: &Options, record: &Record) -> Result<Config, S
     let mut loaded = load(options, record, record.size());
     loaded.config.take().ok_or_else(|| {
         let why = first_alert(&loaded.public_lines(std::process::id()));
-        format!("the worker cannot load what the master could: {why}")
+        format!("the master loaded the configuration, but the worker cannot: {why}")
     })
 }
 
@@ -269,7 +267,7 @@ pub(super) fn run(mut options: Options) -> u8 {
     let signals = match Signals::block(&Signal::HAPROXY) {
         Ok(signals) => signals,
         Err(error) => {
-            log::error!("signals: {error}");
+            log::error!("cannot set up signal handling: {error}");
             return 1;
         }
     };
@@ -322,23 +320,26 @@ fn alone(
     let is_root = sys::users::own_ids().0 == 0;
     // As `user` we may not stop a master, or a proxy of another user.
     let relieves = is_root && config.global.uid.is_some() && predecessors(options).next().is_some();
-    let shares = config.global.uid.is_some() && Vault::new(&config).has_listeners();
-    let clerk = (journal || relieves || shares || !config.managed.is_empty())
-        .then(|| Clerk::start(&config, options, journal))
+    let shares = config.global.uid.is_some() && WritablePaths::new(&config).has_listeners();
+    let writer_client = (journal || relieves || shares || !config.managed.is_empty())
+        .then(|| WriterClient::start(&config, options, journal))
         .transpose();
-    let clerk = match clerk {
+    let writer_client = match writer_client {
         // The proxy can serve without it.
         Err(error) if config.managed.is_empty() => {
-            let loss =
-                if journal { "there is no journal" } else { "there is no privileged helper" };
+            let loss = if journal {
+                "running without a journal"
+            } else {
+                "running without a privileged helper"
+            };
             log::warn!("{loss}: {error}");
             None
         }
         other => other.map_err(|error| format!("[haproxy.main()] Cannot fork: {error}"))?,
     };
-    let (clerk, events) = clerk.unzip();
+    let (writer_client, events) = writer_client.unzip();
     if let Some(channel) = events.as_ref().and_then(|it| it.try_clone().ok()) {
-        keeper::delegate_sockets(channel);
+        certificate_writer::delegate_sockets(channel);
     }
     // Write it before dropping the permission to do so.
     let pid_file = match write_pid(options) {
@@ -349,7 +350,7 @@ fn alone(
         }
         written => written.map_err(|error| format!("[haproxy.main()] {error}"))?,
     };
-    let mut server = Server::start(options, config, listeners, signals, clerk, None)
+    let mut server = Server::start(options, config, listeners, signals, writer_client, None)
         .inspect_err(|_| pid_file.into_iter().for_each(PidFile::restore))?;
     let privileged = events.as_ref().filter(|_| is_root).and_then(|it| it.try_clone().ok());
     if let Some(events) = events.filter(|_| journal) {
@@ -446,12 +447,12 @@ pub(super) fn predecessors(options: &Options) -> impl Iterator<Item = (u32, Sign
     finish.chain(options.terminate.iter().map(|pid| (*pid, Signal::Terminate)))
 }
 
-/// Tells them to stop, because we serve. `clerk`: the way to a child that is still root, for those that run as
+/// Tells them to stop, because we serve. `writer_client`: the way to a child that is still root, for those that run as
 /// another user than we do by now.
-pub(super) fn relieve(options: &Options, clerk: Option<&Channel>) {
+pub(super) fn relieve(options: &Options, writer_client: Option<&Channel>) {
     for (pid, signal) in predecessors(options) {
-        let told = match (sys::process::signal(pid, signal), clerk) {
-            (Err(_), Some(clerk)) => keeper::relieve(clerk, pid),
+        let told = match (sys::process::signal(pid, signal), writer_client) {
+            (Err(_), Some(writer_client)) => certificate_writer::relieve(writer_client, pid),
             (told, _) => told,
         };
         warn_untold(told, pid, signal);
@@ -564,8 +565,8 @@ fn become_user(config: &Config) -> io::Result<()> {
     let elsewhere = servers.filter_map(|server| server.namespace.as_deref()).next();
     if let Some(namespace) = elsewhere.filter(|_| !sys::caps::has(Capability::SysAdmin)) {
         log::warn!(
-            "only root can connect to servers from namespace {namespace}: remove `user` from `global`, or write \
-             `setcap cap_sys_admin` there"
+            "only root can connect to servers from namespace {namespace}: remove `user` from \
+             `global`, or add `setcap cap_sys_admin` there"
         );
     }
     Ok(())

@@ -1,5 +1,5 @@
-//! The output of `-v`, `-vv` and an invalid command line. Tools parse `HAProxy version N`,
-//! `TARGET  = …` and `Feature list : +X -Y`; the rest tells people what this program is.
+//! The output of `-v`, `-vv` and an invalid command line. Tools parse `HAProxy version N`, `TARGET  = …` and
+//! `Feature list : +X -Y`; the rest is for people.
 
 use std::fmt::Write as _;
 
@@ -7,30 +7,30 @@ use std::fmt::Write as _;
 pub(super) const USAGE: &str = "\
 Usage : haproxy [-f <cfgfile|cfgdir>]* [ -vdVD ] [ -n <maxconn> ] [ -p <pidfile> ]
         [ -C <dir> ] [-- <cfgfile>*]
-        -v prints the version ; -vv shows what it can do.
-        -d stays in the foreground and tells details ; -db only stays in the foreground.
-        -V says more, also despite -q
-        -D runs in the background ; -C reads the files from within <dir>.
-        -W runs a master-worker pair; SIGUSR2 reloads.
-        -Ws does the same, and tells systemd when it is ready.
-        -q says nothing
-        -c checks the files and starts nothing
-        -cc tells by the exit status whether a condition holds
-        -n limits the number of clients
-        -m limits it to what fits into so many megabytes
-        -N limits the clients of proxies without 'maxconn'
-        -4 asks name servers for IPv4 only
+        -v prints the version ; -vv also prints build options.
+        -d stays in the foreground with debug output ; -db only stays in the foreground.
+        -V is verbose, and overrides -q
+        -D runs in the background ; -C changes to <dir> before reading files.
+        -W runs in master-worker mode; SIGUSR2 reloads.
+        -Ws does the same, and notifies systemd when it is ready.
+        -q is quiet
+        -c checks the configuration and exits
+        -cc evaluates a condition and returns the result as exit status
+        -n limits the number of connections
+        -m limits it to what fits in this many megabytes
+        -N limits the connections of proxies without 'maxconn'
+        -4 resolves names to IPv4 addresses only
         -dR is 'noreuseport' ; -dG is 'nogetaddrinfo' ; -dV is 'ssl-server-verify none'
-        -L names this node among its peers, in place of the host's name
-        -p writes the pid of the process to this file
-        -dr starts although a server's name has no address
-        -dW takes warnings for errors
-        -sf/-st [pid ]* stops these processes: after their clients, or at once.
-        -x <unix_socket> takes over the listeners of the process behind it
-        -S <bind>[,<bind options>...] is where the master takes orders
-        --keepalived-conf <file> virtual IPs that can be bound before they are here
+        -L sets the local peer name (default: the host name)
+        -p writes the pid to this file
+        -dr starts even if a server's name does not resolve
+        -dW treats warnings as errors
+        -sf/-st [pid ]* stops these processes gracefully/immediately.
+        -x <unix_socket> takes over the listeners of the process at this socket
+        -S <bind>[,<bind options>...] listens for master CLI commands
+        --keepalived-conf <file> lists virtual IPs that may be bound while absent
                                  (default: /etc/keepalived/keepalived.conf)
-        -de -dp -dS -dL -dM -dD are accepted and change nothing.
+        -de -dp -dS -dL -dM -dD are accepted and have no effect.
 
 ";
 
@@ -40,8 +40,8 @@ const ABSENT: [&str; 7] = ["51DEGREES", "DEVICEATLAS", "LUA", "OT", "QUIC", "WUR
 /// `-v`, and with `long` `-vv`.
 pub(super) fn version(long: bool) -> String {
     let mut text = format!(
-        "HAProxy version {0}-standfast{1} 2026/12/17 - Standfast {1}, in HAProxy's place\n\
-         Status: this is not HAProxy; it reads haproxy.cfg and takes HAProxy's place.\n\
+        "HAProxy version {0}-standfast{1} 2026/12/17 - Standfast {1}, replacing HAProxy\n\
+         Status: this is not HAProxy; it is a replacement that reads haproxy.cfg.\n\
          Running on: {2}\n",
         haproxy_cfg::VERSION,
         env!("CARGO_PKG_VERSION"),

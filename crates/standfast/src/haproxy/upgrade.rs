@@ -1,16 +1,15 @@
-//! A reload after an upgrade: the master becomes the program that is installed now, as HAProxy's does
-//! at every reload.
+//! The first reload after an upgrade: the master executes the installed binary, as HAProxy's does at every reload.
 //!
 //! ```text
-//!  running master    asks the installed program whether the configuration is valid; if not, goes on
-//!        │           its worker reloads, and tells the states of its servers
-//!        │ exec: same process id; listening sockets, worker and programs are inherited
-//!        ▼
-//!  installed master  starts a worker of its own; once that serves, the old one ends its last requests
+//!  old master   asks the installed binary to validate the configuration; keeps running if that fails
+//!      │        its worker reloads and reports the server states
+//!      │ exec: same pid; listening sockets, worker and programs are inherited
+//!      ▼
+//!  new master   starts its own worker; once that serves, the old one finishes its requests and exits
 //! ```
 //!
-//! If the files cannot be read or an address cannot be bound, the installed master runs the configuration that was in
-//! force, and refuses the reload.
+//! If the files cannot be read or an address cannot be bound, the new master runs the previously active configuration
+//! and refuses the reload.
 
 use std::io;
 use std::os::fd::{AsFd as _, AsRawFd, BorrowedFd, OwnedFd, RawFd};
@@ -27,10 +26,10 @@ use sys::signals::Signal;
 use super::child::Worker;
 use super::master::Master;
 use super::orders;
-use super::passing::Place;
+use super::passing::SocketEndpoint;
 use super::record::{Record, Recorder};
-use super::relief::Wait;
 use super::reload;
+use super::replacement::Wait;
 use super::start::{self, Read};
 use crate::cli::haproxy::Options;
 use crate::successor;
@@ -45,7 +44,7 @@ const MOST_BYTES: u64 = 1 << 28;
 pub(super) struct Predecessor {
     /// The directory that it was started in: relative paths of the command line begin there.
     pub(super) directory: PathBuf,
-    sockets: Vec<(Place, Option<String>, Option<String>, RawFd)>,
+    sockets: Vec<(SocketEndpoint, Option<String>, Option<String>, RawFd)>,
     /// The worker that serves, and older ones. Of each: pid, and the descriptors of process, channel and
     /// the channel for files.
     workers: Vec<(u32, RawFd, RawFd, RawFd)>,
@@ -93,7 +92,7 @@ impl Predecessor {
             false => {
                 // Unix sockets, pid file and `chroot` of the configuration in force are there.
                 let _ = self.entered.as_ref().map(std::env::set_current_dir);
-                Err("the directory of -C cannot be entered".to_owned())
+                Err("cannot change to the -C directory".to_owned())
             }
         };
         of_files.or_else(|reason| {
@@ -140,7 +139,8 @@ impl Predecessor {
                 is_reloaded: true,
             })
         };
-        let complain = |error: &io::Error| log::error!("a worker before: {error}");
+        let complain =
+            |error: &io::Error| log::error!("cannot take over a previous worker: {error}");
         self.workers.iter().filter_map(|it| worker(it).inspect_err(complain).ok()).collect()
     }
 
@@ -164,7 +164,7 @@ impl Master {
     pub(super) fn become_program(&mut self, program: &Path, has_old_states: bool) -> String {
         let socket = |it: &Listener| {
             let Network { interface, namespace } = it.network.clone();
-            (Place::from(&it.endpoint), interface, namespace, it.as_fd().as_raw_fd())
+            (SocketEndpoint::from(&it.endpoint), interface, namespace, it.as_fd().as_raw_fd())
         };
         let worker = |worker: &Worker| {
             let [process, channel, files] = worker.descriptors().map(|it| it.as_raw_fd());
@@ -200,7 +200,7 @@ impl Master {
         kept.extend(self.programs.descriptors());
         kept.extend(self.states.as_ref().map(|it| it.as_fd()));
         kept.push(record.as_fd());
-        log::info!("The program was replaced: {} takes over", program.display());
+        log::info!("The binary was replaced: upgrading to {}", program.display());
         log::logger().flush();
         self.history.pause();
         let error = process::replace(&successor::again(program), file.as_fd(), &kept).to_string();

@@ -1,6 +1,6 @@
-//! Allows binding to a virtual IP on the node that does not have it, without the sysctl
-//! `ip_nonlocal_bind`: the keepalived.conf of this machine shows that the address may be added. It also names the
-//! webhooks, which hear of the proxy too.
+//! Allows binding to a virtual IP on a node that does not currently hold it, without the `ip_nonlocal_bind` sysctl:
+//! the local keepalived.conf shows that the address may be added. That file also lists the webhooks, which receive the
+//! proxy's events too.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeSet;
@@ -42,8 +42,7 @@ impl VirtualIps {
         let is_ours = self.all.get_or_init(all).contains(&address);
         if is_ours && self.told.borrow_mut().insert(address) {
             log::info!(
-                "{address} is not on this machine now; it is a virtual IP of {}: listening on it \
-                 already",
+                "{address} is not on this machine, but is a virtual IP in {}: binding to it anyway",
                 self.path.display()
             );
         }
@@ -57,7 +56,7 @@ impl VirtualIps {
         }
         format!(
             "{error}: no interface has this address. If it is a virtual IP, {} must list it (or \
-             name the file that does: --keepalived-conf FILE)",
+             name another file with --keepalived-conf FILE)",
             self.path.display()
         )
     }
@@ -68,7 +67,7 @@ fn read(path: &Path) -> BTreeSet<IpAddr> {
         Ok(model) => model,
         Err(ReadError::Missing) => return BTreeSet::new(),
         Err(error) => {
-            log::warn!("virtual IPs are unknown: {}: {error}", path.display());
+            log::warn!("cannot read the virtual IPs: {}: {error}", path.display());
             return BTreeSet::new();
         }
     };

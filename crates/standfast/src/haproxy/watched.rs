@@ -1,5 +1,5 @@
-//! The socket by which others depend on this proxy (`status::proxy`). It is made before privileges are
-//! given up, so that the process that serves needs neither the directory nor a right to it.
+//! The socket through which other processes monitor this proxy (`status::proxy`). It is created before privileges are
+//! dropped, so the serving process needs no access to its directory.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -50,7 +50,7 @@ impl WatchSocket {
         worker.send(WATCH_SOCKET, &[new.listener.as_fd()])?;
         let old = current.take();
         let shown = current.insert(new.succeed(old)?);
-        log::warn!("{} was missing, and is made again", shown.path.display());
+        log::warn!("{} was missing and has been recreated", shown.path.display());
         Ok(())
     }
 

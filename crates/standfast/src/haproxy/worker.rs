@@ -8,8 +8,8 @@ use sys::daemon::DevNull;
 use sys::event_loop::{EventLoop, Interest, Token};
 use sys::signals::{Signal, Signals};
 
-use super::keeper::{self, Clerk};
-use super::passing::{Heard, Inbox};
+use super::certificate_writer::{self, WriterClient};
+use super::passing::{Inbox, MasterMessage};
 use super::serve::Server;
 use super::{say, start};
 
@@ -50,7 +50,7 @@ fn begin() -> Result<Server, String> {
     let files = sys::inherited::take(FILES).and_then(Channel::from_fd).map_err(failed)?;
     let events_to = files.try_clone().map_err(failed)?;
     let states_to = files.try_clone().map_err(failed)?;
-    keeper::delegate_sockets(files.try_clone().map_err(failed)?);
+    certificate_writer::delegate_sockets(files.try_clone().map_err(failed)?);
     let watched = sys::inherited::take(WATCHED).ok();
     let states = sys::inherited::take(STATES).ok().and_then(|file| {
         let bytes = sys::memfd::read_all(&file.into(), MOST_STATES).ok()?;
@@ -61,12 +61,14 @@ fn begin() -> Result<Server, String> {
     let mut inbox = Inbox::default();
     let (generation, listeners) = loop {
         match inbox.read(&channel).map_err(failed)? {
-            Heard::Generation(generation, listeners) => break (generation, listeners),
+            MasterMessage::Generation(generation, listeners) => break (generation, listeners),
             // Clients, and what came of reloads, are for somebody who serves.
-            Heard::Client(_) | Heard::WatchSocket(_) | Heard::Refusal(_) => continue,
-            Heard::NoRoom => return Err(super::passing::NO_ROOM.to_owned()),
-            Heard::Closed => return Err("the master has ended".to_owned()),
-            Heard::Nothing => events.wait(None, &mut Vec::new()).map_err(failed)?,
+            MasterMessage::Client(_)
+            | MasterMessage::WatchSocket(_)
+            | MasterMessage::Refusal(_) => continue,
+            MasterMessage::NoRoom => return Err(super::passing::NO_ROOM.to_owned()),
+            MasterMessage::Closed => return Err("the master has exited".to_owned()),
+            MasterMessage::Nothing => events.wait(None, &mut Vec::new()).map_err(failed)?,
         };
     };
     drop(events);
@@ -75,8 +77,9 @@ fn begin() -> Result<Server, String> {
     say::start(options.quiet && !options.verbose, options.debug);
     let config = start::load_again(&options, &generation.record)?;
     let silence = DevNull::prepare().map_err(failed)?;
-    let clerk = Some(Clerk::new(files));
-    let mut server = Server::start(&options, config, listeners.clone(), signals, clerk, states)?;
+    let writer_client = Some(WriterClient::new(files));
+    let mut server =
+        Server::start(&options, config, listeners.clone(), signals, writer_client, states)?;
     if let Some(watched) = watched {
         server.be_watched(watched.into());
     }

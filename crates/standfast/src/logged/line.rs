@@ -40,7 +40,10 @@ impl<'a> Beginning<'a> {
 pub(super) fn explain(text: &str) -> Option<Explained> {
     let line = Beginning::parse(text)?;
     if let Some(entrance) = line.frontend.strip_suffix(':') {
-        let mut out = Explained::new(format!("{} got no session at {entrance}", line.client));
+        let mut out = Explained::new(format!(
+            "{}: connection to {entrance} ended before a session started",
+            line.client
+        ));
         out.row("because", line.rest.join(" "));
         out.row("time", line.date);
         return Some(out);
@@ -55,14 +58,14 @@ pub(super) fn explain(text: &str) -> Option<Explained> {
             let [status, bytes, _, _, code, load, queues, ..] = rest else { return None };
             let asked = text.rsplit_once("\" ").map_or(text, |(asked, _)| asked);
             let asked = asked.trim_end_matches('"').rsplit_once(" \"").map_or("", |(_, it)| it);
-            let asked = if asked == "<BADREQ>" { "what was no request" } else { asked };
+            let asked = if asked == "<BADREQ>" { "invalid request" } else { asked };
             let mut out = Explained::new(format!("{}: {asked}: {status}", line.client));
             // The time of the request is noted when it has passed a backend: here it has come.
             if request < 0 && code.starts_with("SC") && way.ends_with("/<NOSRV>") {
                 out.row("because", format!("{code}: {NO_BACKEND}"));
                 out.row(
                     "look at",
-                    "`use_backend` and `default_backend`: `standfast try` plays them",
+                    "`use_backend` and `default_backend`: test them with `standfast try`",
                 );
                 out.row("way", format!("frontend {}", line.frontend.trim_end_matches('~')));
                 out.row("at", line.date);
@@ -71,12 +74,20 @@ pub(super) fn explain(text: &str) -> Option<Explained> {
             let phases = [
                 (
                     request,
-                    "until the request had come (TR)",
-                    "the request never came completely (TR)",
+                    "to receive the request (TR)",
+                    "the request was never fully received (TR)",
                 ),
-                (queue, "in queues (Tw)", "it came to no queue (Tw)"),
-                (connect, "to connect to the server (Tc)", "no connection to a server stood (Tc)"),
-                (response, "until the server answered (Tr)", "no server answered (Tr)"),
+                (queue, "in queues (Tw)", "never reached a queue (Tw)"),
+                (
+                    connect,
+                    "to connect to the server (Tc)",
+                    "no server connection was established (Tc)",
+                ),
+                (
+                    response,
+                    "waiting for the server's response (Tr)",
+                    "no response from a server (Tr)",
+                ),
             ];
             ended(&mut out, code, way)?;
             way_of(&mut out, &line, way);
@@ -88,8 +99,12 @@ pub(super) fn explain(text: &str) -> Option<Explained> {
             let [bytes, code, load, queues, ..] = rest else { return None };
             let mut out = Explained::new(format!("{}: a TCP session", line.client));
             let phases = [
-                (queue, "in queues (Tw)", "it came to no queue (Tw)"),
-                (connect, "to connect to the server (Tc)", "no connection to a server stood (Tc)"),
+                (queue, "in queues (Tw)", "never reached a queue (Tw)"),
+                (
+                    connect,
+                    "to connect to the server (Tc)",
+                    "no server connection was established (Tc)",
+                ),
             ];
             ended(&mut out, code, way)?;
             way_of(&mut out, &line, way);
@@ -106,7 +121,7 @@ fn ended(out: &mut Explained, code: &str, way: &str) -> Option<()> {
     let letters = letters(code)?;
     if code.starts_with("SC") && way.ends_with("/<NOSRV>") {
         out.row("because", format!("{code}: {NO_SERVER}"));
-        out.row("look at", "the log before this line: `Server … is DOWN, reason: …`");
+        out.row("look at", "earlier log lines: `Server … is DOWN, reason: …`");
         return Some(());
     }
     out.row("because", letters.summary);
@@ -117,8 +132,8 @@ fn ended(out: &mut Explained, code: &str, way: &str) -> Option<()> {
 fn way_of(out: &mut Explained, line: &Beginning<'_>, way: &str) {
     let (backend, server) = way.split_once('/').unwrap_or((way, ""));
     let server = match server {
-        "<NOSRV>" | "" => "no server was chosen".to_owned(),
-        "<STATS>" | "<PROMEX>" | "<CACHE>" => "a service of the proxy".to_owned(),
+        "<NOSRV>" | "" => "no server selected".to_owned(),
+        "<STATS>" | "<PROMEX>" | "<CACHE>" => "built-in service".to_owned(),
         name => format!("server {name}"),
     };
     let (frontend, tls) = match line.frontend.strip_suffix('~') {
@@ -134,17 +149,20 @@ fn took(out: &mut Explained, phases: &[(Millis, &str, &str)], total: Millis, ear
     let known: Millis = phases.iter().map(|(time, ..)| (*time).max(0)).sum();
     out.row(
         "time",
-        format!("{total} ms in all{}", if early { ", until this line was written" } else { "" }),
+        format!("{total} ms total{}", if early { ", up to when this line was logged" } else { "" }),
     );
     for (time, spent, never) in phases {
         out.row("time", if *time < 0 { (*never).to_owned() } else { format!("{time} ms {spent}") });
     }
     if !early && phases.iter().all(|(time, ..)| *time >= 0) {
-        out.row("time", format!("{} ms for the data (Td)", (total - known).max(0)));
+        out.row("time", format!("{} ms to transfer the data (Td)", (total - known).max(0)));
     }
     let connect = phases.iter().find(|(_, text, _)| text.ends_with("(Tc)")).map_or(0, |it| it.0);
     if RESENT.iter().any(|after| (*after..after + after / 10).contains(&connect)) {
-        out.row("look at", "Tc is just the time after which a lost packet is sent again: the way to the server loses packets");
+        out.row(
+            "look at",
+            "Tc matches a TCP retransmission timeout: the path to the server is losing packets",
+        );
     }
 }
 
@@ -153,11 +171,14 @@ fn loaded(out: &mut Explained, bytes: &str, load: &str, queues: &str) {
     out.row("sent", format!("{} bytes to the client", bytes.trim_start_matches('+')));
     if let [process, frontend, backend, server, retries] = load.split('/').collect::<Vec<_>>()[..] {
         let text = format!(
-            "{process} connections of the process, {frontend} of the frontend, {backend} of the backend, {server} at the server"
+            "connections: {process} in the process, {frontend} on the frontend, {backend} on the \
+             backend, {server} on the server"
         );
         out.row("load", text);
         match retries.strip_prefix('+') {
-            Some(many) => out.row("retries", format!("{many}, and then another server")),
+            Some(many) => {
+                out.row("retries", format!("{many}, then redispatched to another server"))
+            }
             None if retries != "0" => out.row("retries", retries),
             None => {}
         }
@@ -165,7 +186,7 @@ fn loaded(out: &mut Explained, bytes: &str, load: &str, queues: &str) {
     if let Some((server, backend)) = queues.split_once('/').filter(|it| *it != ("0", "0")) {
         out.row(
             "queue",
-            format!("{server} were before it at the server, {backend} in the backend"),
+            format!("{server} ahead in the server queue, {backend} in the backend queue"),
         );
     }
 }
@@ -183,13 +204,13 @@ mod tests {
             "198.51.100.7: GET /x?a=\\\"b HTTP/1.1: 504\n",
             "  because      sHVN: the server did not respond in time; the client got 504\n",
             "  limit        timeout server\n",
-            "  way          frontend web (TLS), backend api, server a1\n",
-            "  time         6005 ms in all\n",
+            "  route        frontend web (TLS), backend api, server a1\n",
+            "  time         6005 ms total\n",
             "               1002 ms to connect to the server (Tc)\n",
-            "               no server answered (Tr)\n",
-            "loses packets\n",
-            "  retries      2, and then another server\n",
-            "  queue        0 were before it at the server, 4 in the backend\n",
+            "               no response from a server (Tr)\n",
+            "is losing packets\n",
+            "  retries      2, then redispatched to another server\n",
+            "  queue        0 ahead in the server queue, 4 in the backend queue\n",
         ] {
             assert!(text.contains(part), "{part}\n{text}");
         }
@@ -200,7 +221,7 @@ mod tests {
         let line = "192.0.2.7:40804 [24/Dec/2026:06:16:07.358] web servers/<NOSRV> 0/-1/-1/-1/0 503 217 - - SC-- \
                     1/1/0/0/0 0/0 \"GET / HTTP/1.1\"";
         let text = explain(line).unwrap().text();
-        assert!(text.contains("SC--: the backend had no server that can be used\n"), "{text}");
+        assert!(text.contains("SC--: the backend had no available server\n"), "{text}");
         assert!(!text.contains("refused"), "{text}");
     }
 
@@ -210,7 +231,7 @@ mod tests {
                     1/1/0/0/0 0/0 \"GET / HTTP/1.1\"";
         let text = explain(line).unwrap().text();
         assert!(text.contains("SC--: the frontend selected no backend\n"), "{text}");
-        assert!(!text.contains("server") && !text.contains("never came"), "{text}");
+        assert!(!text.contains("server") && !text.contains("never fully received"), "{text}");
     }
 
     #[test]
@@ -224,12 +245,12 @@ mod tests {
             ),
             "{text}"
         );
-        assert!(text.contains("5007 ms for the data (Td)"), "{text}");
+        assert!(text.contains("5007 ms to transfer the data (Td)"), "{text}");
         let line = "10.0.1.2:33313 [06/Feb/2026:12:12:51.443] fnt/1: SSL handshake failure";
         let text = explain(line).unwrap().text();
         assert!(
             text.starts_with(
-                "10.0.1.2 got no session at fnt/1\n  because      SSL handshake failure"
+                "10.0.1.2: connection to fnt/1 ended before a session started\n  because      SSL handshake failure"
             ),
             "{text}"
         );

@@ -35,7 +35,12 @@ impl Explained {
         let mut out = format!("{}\n", self.summary);
         let mut before = "";
         for Row { label, text } in &self.rows {
-            let shown = if *label == before { "" } else { label };
+            let shown = match *label {
+                _ if *label == before => "",
+                // JSON keeps the label that scripts know.
+                "way" => "route",
+                other => other,
+            };
             // Writing to a String cannot fail.
             let _ = writeln!(out, "  {shown:<12} {text}");
             before = label;
@@ -55,7 +60,7 @@ pub(crate) fn explain(text: &str) -> Option<Explained> {
 }
 
 /// What `SC` means where no server was chosen: nobody refused anything.
-pub(crate) const NO_SERVER: &str = "the backend had no server that can be used";
+pub(crate) const NO_SERVER: &str = "the backend had no available server";
 
 /// What `SC` means where not even a backend was chosen.
 pub(crate) const NO_BACKEND: &str = "the frontend selected no backend";
@@ -81,12 +86,17 @@ pub(crate) fn explain_letters(text: &str) -> Option<Explained> {
 pub(crate) fn hint(text: &str) -> Option<String> {
     if matches!(text.parse::<u16>(), Ok(400..=599)) {
         return Some(format!(
-            "the HTTP status {text} has several causes: `standfast tail --status {text}` shows such requests \
-             as they come, each with its reason.\nFor an earlier one give `standfast explain` its whole line of the log, in quotes"
+            "HTTP status {text} has several possible causes: `standfast tail --status {text}` \
+             shows such requests live, each with its cause.\n\
+             For an earlier request, pass its whole log line to `standfast explain`, in quotes"
         ));
     }
     if text.contains(" is DOWN") || text.contains(" has no server available") {
-        return Some("give the name alone, as in `standfast explain BACKEND` or `standfast explain BACKEND/SERVER`".to_owned());
+        return Some(
+            "pass only the name, as in `standfast explain BACKEND` or `standfast explain \
+             BACKEND/SERVER`"
+                .to_owned(),
+        );
     }
     is_line(text).then(|| OTHER_FORMAT.to_owned())
 }
@@ -97,8 +107,8 @@ fn is_line(text: &str) -> bool {
 }
 
 /// What to do with a line that nothing here can read.
-const OTHER_FORMAT: &str = "this is no whole line of `option httplog` or `option tcplog`: give its \
-     termination state alone, as in `standfast explain sC--` (`%tsc` or `%ts` of a `log-format`)";
+const OTHER_FORMAT: &str = "not a complete `option httplog` or `option tcplog` line: pass only its termination state, \
+     as in `standfast explain sC--` (`%tsc` or `%ts` in a `log-format`)";
 
 /// Explains two or four letters.
 fn letters(text: &str) -> Option<Explained> {

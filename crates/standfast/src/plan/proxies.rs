@@ -1,5 +1,5 @@
-//! What a new haproxy.cfg does to the proxy that runs. Sections are compared by the lines that count: what they mean
-//! together, `standfast check` has read already.
+//! The effects of a new haproxy.cfg on the running proxy. Sections are compared by their effective lines; validating
+//! them is the job of `standfast check`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddrV4;
@@ -195,8 +195,10 @@ pub(super) fn compare(
                 let binds = before.called("bind").into_keys();
                 let binds: Vec<&str> = binds.filter(|it| !is_bound(it, &bound)).collect();
                 let what = match binds.is_empty() {
-                    true => "goes".to_owned(),
-                    false => format!("goes: nobody can connect to {} any more", binds.join(", ")),
+                    true => "removed".to_owned(),
+                    false => {
+                        format!("removed: clients can no longer connect to {}", binds.join(", "))
+                    }
                 };
                 // What takes its place is not compared with it.
                 changes.push(Change::removed(head, what).interrupts_if(!binds.is_empty()));
@@ -216,7 +218,8 @@ pub(super) fn compare(
         return changes;
     }
     if renews_worker {
-        let what = "a new worker takes over: counters are reset, and so is the health of servers without a state file";
+        let what = "the worker is replaced: counters are reset, and so is server health unless there is \
+             a state file";
         changes.push(Change::changed("the proxy", what));
     }
     changes
@@ -245,7 +248,9 @@ pub(super) fn missing_root(old: &Reading, new: &Config) -> Option<Change> {
     let root = named.filter(|it| matches!(it.try_exists(), Ok(false)))?;
     let line = format!("chroot {}", root.display());
     let is_new = !confining(&old.sections).contains(&line);
-    let what = format!("{line}: the folder does not exist; a reload is refused, and a start fails");
+    let what = format!(
+        "{line}: the directory does not exist; a reload would be refused, and a start would fail"
+    );
     is_new.then(|| Change::changed("global", what).interrupts_if(true))
 }
 
@@ -257,8 +262,9 @@ pub(super) fn in_use(old: &Reading, new: &Config) -> Vec<Change> {
     };
     let foreign = proxy::listen::taken(new).into_iter().filter(|it| !is_own(&it.address));
     let change = |BindError { owner, address, .. }| {
-        let what =
-            format!("{address} is in use: it cannot be bound, or its clients are shared out");
+        let what = format!(
+            "{address} is in use: binding fails, or its connections are split between processes"
+        );
         Change::added(owner, what).interrupts_if(true)
     };
     foreign.map(change).collect()
@@ -297,14 +303,14 @@ fn differences(
     };
     let ending = |server: &str| match sessions(server) {
         0 => String::new(),
-        1 => ": its session ends on its own".to_owned(),
-        many => format!(": its {many} sessions end on their own"),
+        1 => ": its session may finish".to_owned(),
+        many => format!(": its {many} sessions may finish"),
     };
     let (old, new) = (before.called("server"), after.called("server"));
     for (server, settings) in &old {
         match new.get(server) {
             None => {
-                let what = format!("server {server} goes{}", ending(server));
+                let what = format!("server {server} is removed{}", ending(server));
                 changes.push(
                     Change::removed(head, what).harmless_if(backend.is_some() && !counts_servers),
                 );
@@ -328,7 +334,7 @@ fn differences(
     if is_farm(before) && !is_farm(after) {
         changes.push(Change::removed(head, "no server is left").interrupts_if(true));
     } else if backend.is_some_and(|backend| loses_all(backend, &old, &new, config)) {
-        let what = "none of the servers that take clients now is left";
+        let what = "all servers that are currently serving are removed";
         changes.push(Change::removed(head, what).interrupts_if(true));
     }
     for server in new.keys().filter(|it| !old.contains_key(*it)) {
@@ -371,7 +377,7 @@ pub(super) fn dropped(changes: &[RuntimeChange], now: &ProxyStatus) -> Vec<Chang
     let line = |RuntimeChange { subject, setting, .. }: &RuntimeChange| match setting.as_str() {
         RuntimeChange::ADDED => Change::removed(subject, "added at run time; the reload drops it"),
         RuntimeChange::DELETED => {
-            Change::added(subject, "deleted at run time; the reload brings it back")
+            Change::added(subject, "deleted at run time; the reload restores it")
         }
         _ => Change::changed(subject, format!("the reload resets a runtime change: {setting}")),
     };
@@ -385,7 +391,8 @@ pub(super) fn dropped(changes: &[RuntimeChange], now: &ProxyStatus) -> Vec<Chang
         usable(backend).next().is_some() && usable(backend).all(is_lost)
     };
     let emptied = now.backends.iter().filter(is_emptied).map(|backend| {
-        let what = "all servers that take clients now were added, moved or enabled at run time";
+        let what =
+            "all servers that are currently serving were added, moved or enabled at run time";
         Change::removed(format!("backend {}", backend.name), what).interrupts_if(true)
     });
     changes.iter().map(line).chain(emptied).collect()
@@ -442,7 +449,7 @@ fn rivals(old: &BTreeMap<String, Section>, new: &BTreeMap<String, Section>) -> V
     let change = |(address, is_udp, head): (&str, bool, &String)| {
         let other =
             [address, wildcard(address)].into_iter().find_map(|it| kept.get(&(it, is_udp)))?;
-        let what = format!("bind {address} takes clients away from {other}");
+        let what = format!("bind {address} takes connections away from {other}");
         (*other != head).then(|| Change::added(head, what).interrupts_if(true))
     };
     added.into_iter().filter_map(change).collect()
@@ -461,10 +468,11 @@ fn binds(
         match new.get(address) {
             None if is_bound(address, bound) => {
                 changes
-                    .push(Change::changed(head, format!("bind {address} is in another line now")));
+                    .push(Change::changed(head, format!("bind {address} moves to another line")));
             }
             None => {
-                let what = format!("bind {address} goes: nobody can connect there any more");
+                let what =
+                    format!("bind {address} is removed: clients can no longer connect to it");
                 changes.push(Change::removed(head, what).interrupts_if(true));
             }
             Some(next) if next != settings => {

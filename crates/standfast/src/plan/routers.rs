@@ -1,4 +1,4 @@
-//! What a new configuration does to virtual routers and their addresses.
+//! The effects of a new configuration on virtual routers and their addresses.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -39,7 +39,7 @@ pub(super) fn no_longer_announced(old: &Model, new: &Model, now: Option<&Snapsho
         for ip in before.addresses.iter().map(Address::ip).filter(|ip| !staying.contains(ip)) {
             let what = match serves {
                 true => format!("{ip} is withdrawn without draining"),
-                false => format!("{ip} goes"),
+                false => format!("{ip} is removed"),
             };
             let subject = format!("announce_instance {}", before.name);
             changes.push(
@@ -87,11 +87,12 @@ fn gone(before: &Instance, new: &Model, live: Option<&Live>) -> Change {
     let is_master = live.is_some_and(|live| live.state == State::Master);
     let addresses = list(before.all_addresses().map(Address::ip));
     let what = match new.instance(&before.name) {
-        Some(_) => "begins anew, as its interface, id or source changes".to_owned(),
-        None => "goes".to_owned(),
+        Some(_) => "restarts, because its interface, virtual_router_id or source address changes"
+            .to_owned(),
+        None => "removed".to_owned(),
     };
     let what = match is_master {
-        true => format!("{what}: {addresses} leave this node"),
+        true => format!("{what}: this node releases {addresses}"),
         false => what,
     };
     // The other nodes hold these addresses under the old id.
@@ -116,7 +117,7 @@ fn differences(
     let subject = || subject(after);
     let is_master = live.is_some_and(|live| live.state == State::Master);
     if before.name != after.name {
-        let what = format!("was called {}", before.name);
+        let what = format!("renamed from {}", before.name);
         changes.push(Change::changed(subject(), what).harmless_if(true));
     }
     let has = |instance: &Instance, ip| instance.all_addresses().any(|it| it.ip() == ip);
@@ -124,7 +125,7 @@ fn differences(
         let other = new.vrrp.iter().find(|it| has(it, ip));
         let what = match other {
             Some(other) => format!("{ip} moves to {}", other.name),
-            None => format!("{ip} goes"),
+            None => format!("{ip} is removed"),
         };
         let change = Change::removed(subject(), what).interrupts_if(is_master);
         changes.push(change.harmless_if(is_idle(live) && other.is_none()));
@@ -136,8 +137,8 @@ fn differences(
     let advertised =
         |it: &Instance| (it.advertised().count(), it.advertised().collect::<BTreeSet<_>>());
     if advertised(before) != advertised(after) {
-        let what = "its adverts list other addresses: a node with Keepalived may reject them and be \
-                    MASTER too, until it has the same";
+        let what = "its adverts list different addresses: a Keepalived node may reject them and also \
+             become MASTER until it has the same change";
         changes.push(Change::changed(subject(), what));
     }
     let staying = before.all_addresses().map(Address::ip).filter(|ip| has(after, *ip));
@@ -156,8 +157,8 @@ fn differences(
     let incompatible = [
         ("the VRRP version", before.version != after.version),
         ("authentication", before.auth != after.auth),
-        ("the way of its adverts", before.transport != after.transport),
-        ("the interval", before.advert_interval != after.advert_interval),
+        ("the advert transport", before.transport != after.transport),
+        ("the advert interval", before.advert_interval != after.advert_interval),
     ];
     let incompatible: Vec<&str> =
         incompatible.iter().filter(|(_, changed)| *changed).map(|(what, _)| *what).collect();
@@ -206,24 +207,25 @@ fn elections(before: &Instance, after: &Instance, live: Option<&Live>, changes: 
             && !outdoes(master, effective, before)
         {
             let reason = if what.is_empty() { "it may preempt" } else { &what };
-            what = format!("{reason}: it takes the addresses from {address} (a short failover)");
+            what =
+                format!("{reason}: it takes over the addresses from {address} (a short failover)");
             interrupts = true;
         } else if live.state == State::Master && new < old {
             match strongest {
                 Some((other, address)) if i32::from(other) > then => {
-                    what += &format!(": {address} takes the addresses over (a short failover)");
+                    what += &format!(": {address} takes over the addresses (a short failover)");
                     interrupts = true;
                 }
                 // A check may have failed there at that time.
                 Some((other, address)) => {
                     what += &format!(
-                        ": {address} had {other} when it was last heard, and may have more now"
+                        ": {address} last advertised priority {other}, which may be higher now"
                     );
                     judged = false;
                 }
                 // Nobody but the master sends adverts.
                 None => {
-                    what += ": a node with a higher one takes the addresses over";
+                    what += ": a node with a higher priority takes over the addresses";
                     interrupts = true;
                 }
             }

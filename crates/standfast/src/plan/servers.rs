@@ -1,4 +1,4 @@
-//! What a new configuration does to virtual servers, and to the connections that the kernel has there.
+//! The effects of a new configuration on virtual servers and their IPVS connections.
 
 use keepalived_conf::model::balancer::{RealServer, Service, VirtualServer};
 use keepalived_conf::model::{Family, Model};
@@ -19,7 +19,8 @@ pub(super) fn compare(old: &Model, new: &Model, now: Option<&Balancing>) -> Vec<
             Some(after) => differences(before, after, now, &mut changes),
             None => {
                 let open: u64 = before.real_servers.iter().map(|it| open(now, before, it)).sum();
-                changes.push(Change::removed(subject, with_open("goes", open)).interrupts_if(true));
+                changes
+                    .push(Change::removed(subject, with_open("removed", open)).interrupts_if(true));
             }
         }
     }
@@ -130,11 +131,14 @@ fn differences(
         let name = real_name(server);
         let Some(next) = after.real_servers.iter().find(|it| same(it, server)) else {
             let open = open(now, before, server);
-            let mut what = with_open(&format!("real_server {name} goes"), open);
+            let mut what = with_open(&format!("real_server {name} is removed"), open);
             if open > 0
                 && let Some(service) = service(now, before)
             {
-                what += &format!("; first: standfast server drain '{}' '{name}'", service.name);
+                what += &format!(
+                    "; drain it first: standfast server drain '{}' '{name}'",
+                    service.name
+                );
             }
             let change = Change::removed(subject, what).interrupts_if(open > 0);
             changes.push(change.harmless_if(is_idle(now, before, server)));
@@ -163,7 +167,7 @@ fn differences(
     let serves =
         |it: &VirtualServer| it.real_servers.iter().any(|it| it.weight != Some(0) && !is_out(it));
     if serves(before) && !serves(after) {
-        let what = "no real server is left that takes new connections";
+        let what = "no real server is left to accept new connections";
         changes.push(Change::changed(subject(after), what).interrupts_if(true));
     } else if keeps_quorum(now, before) && !keeps_quorum(now, after) {
         let what = match after.sorry_server {
@@ -246,8 +250,8 @@ mod tests {
         let changes = compare(&model("", &[1, 1]), &model("", &[1]), Some(&now));
         assert_eq!(
             changes[0].what,
-            "real_server [2001:db8::2]:53 goes: 7 open connections break; \
-             first: standfast server drain '[2001:db8::100]:tcp:53' '[2001:db8::2]:53'"
+            "real_server [2001:db8::2]:53 is removed: 7 open connections break; \
+             drain it first: standfast server drain '[2001:db8::100]:tcp:53' '[2001:db8::2]:53'"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Sections that `track_proxy` names and the proxy would not have. They fail on each node that gets the files.
+//! Finds sections that `track_proxy` names but the proxy would lack. Tracking fails on every node that gets such files.
 
 use std::collections::BTreeSet;
 
@@ -25,13 +25,13 @@ pub(super) fn compare(
         all.insert(&tracked.name);
     }
     let change = |name: &str, why: &str| {
-        let what = format!("{why}, which counts as a failure: FAULT, or a lower priority");
+        let what = format!("{why}, which counts as a failure (FAULT or a lower priority)");
         Change::changed(format!("track_proxy {name}"), what).interrupts_if(true)
     };
     let Some(proxy) = proxy else {
         return all
             .difference(&old)
-            .map(|name| change(name, "no proxy of Standfast answers"))
+            .map(|name| change(name, "no Standfast proxy responds"))
             .collect();
     };
     let is_lost = |name: &&str| {

@@ -1,4 +1,4 @@
-//! `--core-dump-pattern`: where the kernel writes core dumps, as long as we run.
+//! `--core-dump-pattern`: sets `kernel.core_pattern` while the daemon runs.
 
 use sys::sysctl;
 
@@ -30,7 +30,7 @@ impl Drop for CorePattern {
         // Somebody else's change stays.
         let is_ours = sysctl::read(KEY).is_ok_and(|now| now == self.ours);
         if is_ours && let Err(error) = sysctl::swap(KEY, &self.before) {
-            log::warn!("the pattern of core dumps stays {}: {error}", self.ours);
+            log::warn!("cannot restore kernel.core_pattern, which is still {}: {error}", self.ours);
         }
     }
 }

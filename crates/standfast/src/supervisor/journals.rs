@@ -1,4 +1,4 @@
-//! Where the journals of the roles are, and who reads them for the console.
+//! Locates the roles' journals and starts the journal reader for the console.
 
 use std::io;
 use std::os::unix::net::UnixStream;
@@ -11,7 +11,7 @@ use sys::process::Command;
 use super::settings::{Settings, moved_for};
 use super::{ROLE_WORD, Supervisor};
 use crate::cli::keepalived::Options;
-use crate::historian::HISTORIAN_WORD;
+use crate::journal_reader::JOURNAL_READER_WORD;
 
 const SIGKILL: i32 = 9;
 
@@ -53,7 +53,7 @@ impl Supervisor {
         let (ours, theirs) = UnixStream::pair()?;
         let journals = ["failover", "balancer"].map(|it| path(&self.options, &self.settings, it));
         let child = Command::itself()
-            .args([ROLE_WORD, HISTORIAN_WORD])
+            .args([ROLE_WORD, JOURNAL_READER_WORD])
             .args(journals)
             .descriptor(theirs.into(), fd::CHANNEL)
             .die_with_parent(SIGKILL)

@@ -1,5 +1,4 @@
-//! The table of roles, with everything that the program knows about each. To add a role, add a line
-//! here.
+//! The table of roles and their properties. To add a role, add an entry here.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -11,7 +10,7 @@ use keepalived_conf::model::global::ProcessNames;
 use keepalived_conf::model::{Model, Outside};
 use keepalived_conf::passing::{self, Share};
 use role::Inherited;
-use status::control::{Address, Question};
+use status::control::{Address, SupervisorRequest};
 use sys::event_loop::Token;
 
 use super::settings::Paths;
@@ -56,7 +55,7 @@ pub(crate) struct Descriptor {
     pub(crate) listens: fn(&Model, &Paths) -> Vec<Address>,
     /// Whether it may ask the supervisor this. One that reaches other roles is a way to them for
     /// whoever breaks into it.
-    pub(crate) may_ask: fn(&Question) -> bool,
+    pub(crate) may_ask: fn(&SupervisorRequest) -> bool,
     /// Runs the role.
     pub(crate) run: fn(Inherited) -> Result<(), String>,
     /// Takes away from the kernel what a dead process has left and other nodes need, if no other process
@@ -180,7 +179,9 @@ static ROLES: [Descriptor; 5] = [
         share: |model, to| passing::encode(model, Share::Shown, to),
         renew_share: |bytes, known, to| passing::encode_anew(bytes, known, Share::Shown, to),
         listens: |_, _| Vec::new(),
-        may_ask: |question| matches!(question, Question::Role { .. } | Question::SnmpMaster),
+        may_ask: |question| {
+            matches!(question, SupervisorRequest::Role { .. } | SupervisorRequest::SnmpMaster)
+        },
         run: |inherited| snmp::run(inherited).map_err(|error| error.to_string()),
         take_away: |_, _, _| Ok(()),
     },
@@ -202,7 +203,10 @@ static ROLES: [Descriptor; 5] = [
         renew_share: |bytes, _, to| to.write_all(bytes),
         listens: |_, _| Vec::new(),
         may_ask: |question| {
-            matches!(question, Question::Role { .. } | Question::Reload { dry_run: false, .. })
+            matches!(
+                question,
+                SupervisorRequest::Role { .. } | SupervisorRequest::Reload { dry_run: false, .. }
+            )
         },
         run: |inherited| dbus::run(inherited).map_err(|error| error.to_string()),
         take_away: |_, _, _| Ok(()),

@@ -1,27 +1,26 @@
-//! The supervisor: reads the configuration, starts the roles, restarts crashed ones with their
-//! saved state, and forwards reloads and signals. It has no other tasks, and no threads once the
-//! startup script has ended.
+//! The supervisor: reads the configuration, starts the roles, restarts crashed ones with their saved state, and
+//! forwards reloads and signals. It has no other tasks, and no threads once the startup script has finished.
 //!
 //! ```text
-//!   signals ──────────────┐                 ┌──channel──► a role (the same program, started again)
-//!   roles' messages ──────┼─► Supervisor ───┤  memfds: launch (options), its share of the model
-//!   roles' ends (pidfds) ─┘                 └─ memfd: state store, kept over the role's lives
+//!   signals ──────────────┐                 ┌──channel──► a role (the same binary, executed again)
+//!   roles' messages ──────┼─► Supervisor ───┤  memfds: launch options, the role's part of the model
+//!   role exits (pidfds) ──┘                 └─ memfd: state store, kept across restarts of the role
 //! ```
 //!
-//! | what happens | where |
+//! | task | module |
 //! |---|---|
-//! | start, loop, signals, end | here |
-//! | roles are started, heard, started again, stopped | `roles` |
-//! | one of them: its process, store, pid file | `role`, `process` |
-//! | how they differ | `kind` |
-//! | the sockets that they listen on | `sockets` |
-//! | a reload at a written time | `schedule` |
-//! | when one that died is started again | `respawn` |
-//! | a new configuration | `reload`, `settings` |
-//! | what it needs to know of the machine: users, scripts, keys | `queries` |
-//! | what the API asks and orders | `orders` |
-//! | another version takes over: `standfast upgrade` | `upgrade` |
-//! | where the roles write what happens | `journals` |
+//! | startup, event loop, signals, shutdown | this one |
+//! | starting, restarting and stopping roles; their messages | `roles` |
+//! | one role's process, state store and pid file | `role`, `process` |
+//! | the properties of each role | `kind` |
+//! | the roles' listening sockets | `sockets` |
+//! | scheduled reloads | `schedule` |
+//! | restart backoff | `respawn` |
+//! | reloads | `reload`, `settings` |
+//! | looking up users, scripts and keys | `queries` |
+//! | requests and commands from the API | `orders` |
+//! | `standfast upgrade` | `upgrade` |
+//! | the roles' journals | `journals` |
 
 mod core_pattern;
 mod journals;
@@ -64,7 +63,7 @@ use queries::{ANSWERED, Known};
 use role::{PID_FILE_AGAIN, Role};
 use schedule::{RELOAD_TIME, Schedule};
 use settings::{Paths, PidFiles, Settings};
-use startup::Heard;
+use startup::PendingSignal;
 use upgrade::{Predecessor, Upgrading};
 
 const SIGNALS: Token = Token(1);
@@ -202,7 +201,7 @@ pub(crate) fn run(mut options: Options) -> u8 {
     start_logging(&options, "Keepalived");
     announce(&options);
     if let Some(predecessor) = &predecessor {
-        log::info!("Takes over from version {}; the roles keep their state", predecessor.version);
+        log::info!("Upgrading from version {}; the roles keep their state", predecessor.version);
     }
     let code = match Supervisor::new(options, &mut read, directory, predecessor.as_ref()) {
         Ok(mut supervisor) => {
@@ -243,7 +242,7 @@ fn farewell(code: u8) -> u8 {
 }
 
 fn announce(options: &Options) {
-    log::info!("Starting Standfast v{} (in place of Keepalived)", env!("CARGO_PKG_VERSION"));
+    log::info!("Starting Standfast v{} (replacing Keepalived)", env!("CARGO_PKG_VERSION"));
     let words: Vec<String> = std::env::args().map(|word| format!("'{word}'")).collect();
     log::info!("Command line: {}", words.join(" "));
     log::info!("Configuration file {}", options.config.display());
@@ -289,7 +288,7 @@ impl Supervisor {
             if read.fatal_error().is_none() {
                 log::error!("{reason}");
             }
-            log::error!("the configuration cannot be run; for details run `standfast check`");
+            log::error!("invalid configuration; run `standfast check` for details");
             return Err(if read.lacks_a_file() { exit::NO_CONFIG } else { exit::CONFIG });
         }
         let settings = Settings::of(&read.model);
@@ -325,7 +324,7 @@ impl Supervisor {
             }
             // It is no reason to end a daemon that runs.
             Err(error) if error.is_of_disk() || predecessor.is_some() => {
-                log::error!("there is no pid file {}: {error}", paths.pid.display());
+                log::error!("running without pid file {}: {error}", paths.pid.display());
                 None
             }
             Err(error) => {
@@ -340,7 +339,7 @@ impl Supervisor {
         if predecessor.is_none()
             && let Some(file) = of_wanted.find(|file| sys::pidfile::is_held(file))
         {
-            log::info!("daemon is already running (it holds {})", file.display());
+            log::info!("daemon is already running (it has locked {})", file.display());
             return Err(exit::OK);
         }
         // Scripts search for the process by this name, whatever the name of the program's file.
@@ -348,7 +347,7 @@ impl Supervisor {
         if options.core_dump
             && let Err(error) = sys::limits::allow_core_dumps()
         {
-            log::warn!("core dumps: {error}");
+            log::warn!("cannot enable core dumps: {error}");
         }
         let earlier = predecessor.and_then(|it| it.core_pattern.clone());
         let core_pattern =
@@ -362,10 +361,10 @@ impl Supervisor {
         }
         let ignore = options.ignore_sigint;
         let (mut known, mut reload_again) = (Known::default(), false);
-        let mut heed = |what: &str, heard: io::Result<Heard>| {
+        let mut heed = |what: &str, heard: io::Result<PendingSignal>| {
             let heard = heard.map_err(|error| fatal(what, &error))?;
-            reload_again |= heard == Heard::Reload;
-            if heard == Heard::Stop { Err(exit::OK) } else { Ok(()) }
+            reload_again |= heard == PendingSignal::Reload;
+            if heard == PendingSignal::Stop { Err(exit::OK) } else { Ok(()) }
         };
         heed("event loop", known.look_up(&mut read.model, ignore, &mut events, &mut signals))?;
         let mut settings = Settings::of(&read.model);
@@ -387,7 +386,8 @@ impl Supervisor {
         }
         let roles: io::Result<Vec<_>> =
             Kind::all().into_iter().map(|kind| Role::new(kind, &read.model, &paths)).collect();
-        let roles = roles.map_err(|error| fatal("descriptors for the roles", &error))?;
+        let roles =
+            roles.map_err(|error| fatal("cannot create file descriptors for the roles", &error))?;
         let ready_at = events.now() + OTHERS_READY.as_nanos() as u64;
         let mut accepted_errors = reload::first_errors(read);
         accepted_errors.extend(predecessor.iter().flat_map(|it| it.accepted_errors.clone()));
@@ -453,8 +453,8 @@ impl Supervisor {
         let works = |role: &Role| role.start_at.is_some() || role.runs();
         if !self.roles.iter().any(|role| works(role) && !role.kind.is_on_demand) {
             log::warn!(
-                "Warning - keepalived has no configuration to run: no vrrp_instance, nothing \
-                 static and no virtual_server, or not wanted by the command line"
+                "Warning - keepalived has no configuration to run: no vrrp_instance, static \
+                 entry or virtual_server is configured, or the command line disables them"
             );
         }
         let mut started = self.start_due();
@@ -575,7 +575,7 @@ impl Supervisor {
         if self.signals_wait && !self.roles.iter().any(is_awaited) {
             match self.events.register(&self.signals, SIGNALS, Interest::Readable) {
                 Ok(()) => self.signals_wait = false,
-                Err(error) => log::error!("signals: {error}"),
+                Err(error) => log::error!("cannot set up signal handling: {error}"),
             }
         }
     }
@@ -594,7 +594,7 @@ impl Supervisor {
                 Signal::DumpStats => self.dump(Dump::Stats),
                 Signal::ClearStats => self.dump(Dump::StatsAndClear),
                 Signal::DumpJson => self.dump(Dump::Json),
-                Signal::CpuLimit => log::warn!("a real-time limit was reached (SIGXCPU)"),
+                Signal::CpuLimit => log::warn!("the real-time CPU limit was reached (SIGXCPU)"),
                 // The pidfds report the ends of roles.
                 Signal::Child => self.known.reap(),
                 Signal::Pause

@@ -1,5 +1,5 @@
-//! What roles ask for their clients, the console for those of the API: connections to other roles, the
-//! state of the daemon, its configuration, reloads.
+//! Handles requests that roles make for their clients, such as the console for API clients: connections to other
+//! roles, the daemon's state, its configuration, and reloads.
 //!
 //! ```text
 //!  a role ─ Ask { id, question } ─► supervisor ─ Client + socket ─► another role
@@ -14,7 +14,7 @@ use findings::render::whole;
 use findings::source::SourceMap;
 use keepalived_conf::diagnostic::Keepalived;
 use serde::Serialize;
-use status::control::{Question, ToRole};
+use status::control::{SupervisorRequest, ToRole};
 use status::daemon::{Configuration, ConfigurationFile, Daemon, Role, RoleState, Verdict};
 use status::journal::PROXY;
 use status::proxy::{DIRECTORY, is_socket_name};
@@ -30,7 +30,7 @@ const COMPARED: usize = 1 << 20;
 
 /// Who waits for an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Asker {
+pub(super) struct Requester {
     role: Kind,
     /// The number of its question.
     id: u64,
@@ -40,9 +40,9 @@ pub(super) struct Asker {
 #[derive(Default)]
 pub(super) struct Orders {
     /// They wait for the next reload.
-    waiting: Vec<Asker>,
+    waiting: Vec<Requester>,
     /// They wait for the end of this reload.
-    served: Vec<Asker>,
+    served: Vec<Requester>,
     /// The text of the current configuration.
     running: Text,
     difference: Difference,
@@ -104,7 +104,7 @@ impl Orders {
     }
 
     /// The reload has ended: who waits for it, and the answer.
-    pub(super) fn end(&mut self, generation: u64) -> (Vec<Asker>, Verdict) {
+    pub(super) fn end(&mut self, generation: u64) -> (Vec<Requester>, Verdict) {
         let Difference { text, changes } = std::mem::take(&mut self.difference);
         let verdict = Verdict {
             difference: text,
@@ -153,44 +153,47 @@ fn connect_proxy(number: usize) -> Option<OwnedFd> {
 
 impl Supervisor {
     /// A question of a role's.
-    pub(super) fn hear_question(&mut self, role: Kind, id: u64, question: Question) {
+    pub(super) fn hear_question(&mut self, role: Kind, id: u64, question: SupervisorRequest) {
         if !(role.may_ask)(&question) {
-            log::warn!("the {} role asks what it may not ask: {question:?}", role.word);
+            log::warn!(
+                "the {} role sent a request that it is not allowed to make: {question:?}",
+                role.word
+            );
             return;
         }
-        let asker = Asker { role, id };
+        let asker = Requester { role, id };
         match question {
-            Question::Role { name } => self.connect(asker, &name),
-            Question::Proxy { number } => {
+            SupervisorRequest::Role { name } => self.connect(asker, &name),
+            SupervisorRequest::Proxy { number } => {
                 let stream = connect_proxy(number);
                 self.hand_over(asker, stream.as_ref().map(AsFd::as_fd));
             }
-            Question::SnmpMaster => {
+            SupervisorRequest::SnmpMaster => {
                 let socket = self.settings.snmp_master.as_deref();
                 let stream = socket.and_then(|path| sys::channel::connect(path).ok());
                 self.hand_over(asker, stream.as_ref().map(AsFd::as_fd));
             }
-            Question::Daemon => self.answer(asker, &self.state()),
-            Question::Configuration => {
+            SupervisorRequest::Daemon => self.answer(asker, &self.state()),
+            SupervisorRequest::Configuration => {
                 let mut files = self.orders.running.files.clone();
                 files.iter_mut().for_each(|it| it.text = whole::<Keepalived>(&it.text));
                 let (generation, text) = (self.generation, text(&files));
                 let (config_id, proxies) = (self.options.config_id.clone(), Vec::new());
                 self.answer(asker, &Configuration { generation, text, files, config_id, proxies });
             }
-            Question::Reload { .. } if self.stopping => {
+            SupervisorRequest::Reload { .. } if self.stopping => {
                 let refused = Some("the daemon is stopping".to_owned());
                 let generation = self.generation;
                 self.answer(asker, &Verdict { refused, generation, ..Verdict::default() });
             }
-            Question::Reload { dry_run: true, .. } => self.answer_dry_run(asker),
-            Question::Reload { dry_run: false, by } => {
+            SupervisorRequest::Reload { dry_run: true, .. } => self.answer_dry_run(asker),
+            SupervisorRequest::Reload { dry_run: false, by } => {
                 self.orders.waiting.push(asker);
                 self.asked_by = Some(by);
                 self.reload();
             }
-            Question::Upgrade => self.upgrade(asker),
-            Question::Detail { detail } => {
+            SupervisorRequest::Upgrade => self.upgrade(asker),
+            SupervisorRequest::Detail { detail } => {
                 self.options.detail = detail;
                 sys::logging::set_detail(detail);
                 for role in &self.roles {
@@ -202,10 +205,11 @@ impl Supervisor {
     }
 
     /// Connects who asks with a role, if it runs.
-    fn connect(&mut self, asker: Asker, name: &str) {
+    fn connect(&mut self, asker: Requester, name: &str) {
         if name == PROXY {
             let reader = self.read_journals();
-            let reader = reader.inspect_err(|error| log::warn!("journals cannot be read: {error}"));
+            let reader =
+                reader.inspect_err(|error| log::warn!("cannot read the journals: {error}"));
             return self.hand_over(asker, reader.ok().flatten().as_ref().map(AsFd::as_fd));
         }
         let role = Kind::called(name).map(|kind| self.role(kind));
@@ -218,7 +222,7 @@ impl Supervisor {
         match connected {
             Some(Ok(stream)) => self.hand_over(asker, Some(stream.as_fd())),
             Some(Err(error)) => {
-                log::warn!("the {name} role takes no clients: {error}");
+                log::warn!("cannot connect a client to the {name} role: {error}");
                 self.hand_over(asker, None);
             }
             None => self.hand_over(asker, None),
@@ -226,17 +230,19 @@ impl Supervisor {
     }
 
     /// Answers a question with a value.
-    pub(super) fn answer(&self, asker: Asker, value: &impl Serialize) {
+    pub(super) fn answer(&self, asker: Requester, value: &impl Serialize) {
         let written = sys::memfd::sealed_by("standfast-answer", |to| {
             serde_json::to_writer(to, value).map_err(io::Error::from)
         });
         match written {
             Ok(file) => self.hand_over(asker, Some(file.as_fd())),
-            Err(error) => log::warn!("an answer to the {} role: {error}", asker.role.word),
+            Err(error) => {
+                log::warn!("cannot write a response for the {} role: {error}", asker.role.word);
+            }
         }
     }
 
-    fn hand_over(&self, asker: Asker, descriptor: Option<std::os::fd::BorrowedFd<'_>>) {
+    fn hand_over(&self, asker: Requester, descriptor: Option<std::os::fd::BorrowedFd<'_>>) {
         let Some(process) = &self.role(asker.role).process else { return };
         let what = ToRole::Answer { id: asker.id };
         let sent = match descriptor {
@@ -244,7 +250,7 @@ impl Supervisor {
             None => process.tell(&what),
         };
         if let Err(error) = sent {
-            log::debug!("the {} role does not listen: {error}", asker.role.word);
+            log::debug!("cannot send a message to the {} role: {error}", asker.role.word);
         }
     }
 
@@ -276,7 +282,7 @@ impl Supervisor {
     }
 
     /// Answers a dry run.
-    fn answer_dry_run(&mut self, asker: Asker) {
+    fn answer_dry_run(&mut self, asker: Requester) {
         let mut verdict = Verdict { generation: self.generation, ..Verdict::default() };
         match sys::panics::contained(|| self.dry_run_on_text(&mut verdict)) {
             Err(error) | Ok(Err(error)) => verdict.refused = Some(error),

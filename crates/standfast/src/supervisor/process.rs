@@ -15,7 +15,7 @@ use sys::signals::Signal;
 use super::kind::{Kind, Sign};
 use super::process_name;
 use super::queries::Known;
-use super::sessions::Untold;
+use super::sessions::PendingStates;
 use super::sockets::Sockets;
 
 /// SIGKILL's number.
@@ -49,7 +49,7 @@ pub(super) struct Process {
     kind: Kind,
     child: Child,
     channel: Channel,
-    untold: Untold,
+    untold: PendingStates,
     /// It is dying: from this time on it counts as ended.
     given_up_at: Option<u64>,
 }
@@ -84,7 +84,7 @@ impl Process {
             kind: birth.kind,
             child,
             channel: ours,
-            untold: Untold::default(),
+            untold: PendingStates::default(),
             given_up_at: None,
         };
         if let Err(error) = process.watch(events) {
@@ -109,7 +109,8 @@ impl Process {
     ) -> io::Result<Self> {
         let channel = Channel::from_fd(sys::inherited::take(channel)?)?;
         let child = Child::inherited(pid, sys::inherited::take(process)?);
-        let process = Self { kind, child, channel, untold: Untold::default(), given_up_at: None };
+        let process =
+            Self { kind, child, channel, untold: PendingStates::default(), given_up_at: None };
         process.watch(events)?;
         Ok(process)
     }
@@ -241,7 +242,8 @@ impl Process {
         if status.is_none() {
             let (role, pid) = (self.kind.word, self.id());
             log::error!(
-                "process {pid} of the {role} role hangs in the kernel; nobody waits for it"
+                "process {pid} of the {role} role hangs in the kernel; continuing without \
+                 waiting for it"
             );
             known.reap_later(self.child);
         }

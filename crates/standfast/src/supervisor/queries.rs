@@ -1,8 +1,7 @@
-//! Reads what a configuration needs to know of this machine (users, groups, scripts, keys) in a
-//! separate process: a hanging directory service delays a reload, but neither adverts nor signals
-//! nor the restart of a role.
+//! Looks up the users, groups, scripts and keys of a configuration in a separate process. A hung directory service then
+//! delays a reload, but not adverts, signals or the restart of a role.
 //!
-//! A failed query keeps its last good value, and is repeated with a backoff of up to a minute.
+//! A failed query keeps its last good value and is retried with a backoff of up to a minute.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -19,8 +18,8 @@ use sys::memfd::{self, Mapped};
 use sys::process::{Child, Command};
 use sys::signals::Signals;
 
-use super::orders::Asker;
-use super::startup::{self, Heard};
+use super::orders::Requester;
+use super::startup::{self, PendingSignal};
 use super::{ROLE_WORD, Supervisor};
 use crate::reading::Read;
 
@@ -55,7 +54,7 @@ pub(super) struct Query {
     /// The new configuration that waits for it.
     reload: Option<Box<Read>>,
     /// Who waits for a dry run, and the result so far.
-    rehearsal: Option<(Asker, Verdict)>,
+    rehearsal: Option<(Requester, Verdict)>,
 }
 
 impl Query {
@@ -167,19 +166,19 @@ impl Known {
         ignore_interrupt: bool,
         events: &mut EventLoop,
         signals: &mut Signals,
-    ) -> io::Result<Heard> {
+    ) -> io::Result<PendingSignal> {
         let questions = Queries::of(model);
         if questions.is_empty() {
-            return Ok(Heard::Nothing);
+            return Ok(PendingSignal::Nothing);
         }
-        let (mut now, mut heard) = (Outside::default(), Heard::Nothing);
+        let (mut now, mut heard) = (Outside::default(), PendingSignal::Nothing);
         match Query::start(questions.clone(), TIMEOUT, events, self) {
             Ok(queries) => {
                 let until = Some(queries.until);
                 heard = startup::wait(ANSWERED, until, ignore_interrupt, events, signals)?;
                 now = self.end(queries, events);
             }
-            Err(error) => log::error!("scripts, users and keys cannot be looked up: {error}"),
+            Err(error) => log::error!("cannot look up scripts, users and keys: {error}"),
         }
         let settled = questions.settle(&now, &self.outside);
         model.outside = settled.outside.clone();
@@ -201,7 +200,8 @@ impl Known {
         };
         for script in settled.outside.files.keys().filter(is_new) {
             log::warn!(
-                "{} does not begin with `#!`: /bin/sh runs it here, but Debian's Keepalived does not run it. It may never have run: try it",
+                "{} does not start with `#!`: Standfast runs it with /bin/sh, but Debian's \
+                 Keepalived does not run it. It may never have run: test it",
                 script.display()
             );
         }
@@ -286,7 +286,7 @@ impl Supervisor {
                 self.known.queries = Some(Query { reload, ..queries });
                 None
             }
-            Err(error) => Some(format!("scripts, users and keys cannot be looked up: {error}")),
+            Err(error) => Some(format!("cannot look up scripts, users and keys: {error}")),
         }
     }
 
@@ -302,7 +302,12 @@ impl Supervisor {
 
     /// Queries the machine for a configuration that is valid as text, for a dry run, and tells the
     /// result.
-    pub(super) fn dry_run_on_machine(&mut self, model: &Model, asker: Asker, mut verdict: Verdict) {
+    pub(super) fn dry_run_on_machine(
+        &mut self,
+        model: &Model,
+        asker: Requester,
+        mut verdict: Verdict,
+    ) {
         let questions = Queries::of(model);
         if questions.is_empty() {
             return self.answer(asker, &verdict);
@@ -318,8 +323,7 @@ impl Supervisor {
                 self.known.queries = Some(Query { rehearsal, ..queries });
             }
             Err(error) => {
-                verdict.refused =
-                    Some(format!("scripts, users and keys cannot be looked up: {error}"));
+                verdict.refused = Some(format!("cannot look up scripts, users and keys: {error}"));
                 self.answer(asker, &verdict);
             }
         }
@@ -362,7 +366,7 @@ impl Supervisor {
             let changed = settled.outside != self.known.outside;
             // A new user, owner or key counts from the next reload on, as it does where nothing is missing.
             if changed && self.known.lacks.is_subset(&settled.lacks) {
-                log::debug!("changes of scripts, users or keys wait for the next reload");
+                log::debug!("changes to scripts, users or keys take effect at the next reload");
                 self.known.again = Some(self.known.next_query(pause, now));
                 return;
             }
@@ -408,7 +412,7 @@ impl Supervisor {
             &mut self.known,
         ) {
             Ok(queries) => self.known.queries = Some(queries),
-            Err(error) => log::warn!("scripts, users and keys cannot be looked up: {error}"),
+            Err(error) => log::warn!("cannot look up scripts, users and keys: {error}"),
         }
     }
 

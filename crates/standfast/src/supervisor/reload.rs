@@ -1,8 +1,8 @@
-//! Reload: the new text is read and checked here; only a valid model is sent to the roles.
+//! Reloads: the supervisor reads and checks the new configuration, and sends only a valid model to the roles.
 //!
-//! A configuration is refused if it cannot be read, is empty, cannot be run, or has an error that
-//! the current one does not have: a typing error must not remove an address. Errors that were
-//! accepted at the start may stay, and come back: the way back to a file that has run must be open.
+//! A configuration is refused if it is unreadable, empty or cannot be run, or if it has an error that the active one
+//! lacks: a typo must not remove an address. Errors that were accepted at startup stay acceptable, so that a rollback
+//! to a file that ran before always works.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -56,7 +56,7 @@ impl fmt::Display for Need<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Interface(name) => {
-                write!(f, "there is no interface {name}; `dynamic_interfaces` permits that")
+                write!(f, "there is no interface {name}; set `dynamic_interfaces` to allow this")
             }
             Self::Source(keyword, address) => {
                 write!(f, "no interface has the {keyword} {address}")
@@ -99,7 +99,7 @@ fn sections(model: &Model) -> impl Iterator<Item = (Part, String)> {
     model.tracks().flat_map(|it| &it.proxies).filter_map(|tracked| {
         let part = tracked.name.parse::<Part>().ok().filter(|part| *part != Part::Proxy)?;
         let error =
-            format!("track_proxy: the proxy has no {part}; if that is new, reload the proxy first");
+            format!("track_proxy: the proxy has no {part}; if it is new, reload the proxy first");
         Some((part, error))
     })
 }
@@ -142,7 +142,7 @@ impl Supervisor {
     pub(super) fn refuse(&mut self, reason: &str) {
         self.orders.trouble = Some(reason.to_owned());
         if !self.roles.iter().any(Role::runs) {
-            log::error!("Reload refused, the running configuration stays: {reason}");
+            log::error!("Reload refused, the running configuration stays active: {reason}");
         }
         // The roles log it and store it for `standfast status`.
         for role in &mut self.roles {
@@ -338,7 +338,8 @@ impl Supervisor {
         self.reloading = None;
         for kind in Kind::all() {
             if self.role(kind).taking_over {
-                let reason = format!("the {} role did not apply it in time", kind.word);
+                let reason =
+                    format!("the {} role did not apply the configuration in time", kind.word);
                 log::error!("{reason}");
                 self.orders.trouble = Some(reason);
                 self.taken_over(kind);
@@ -386,7 +387,10 @@ impl Supervisor {
     /// The proxies of this machine call the same webhooks.
     pub(super) fn publish_webhooks(&self) {
         if let Err(error) = Published::of(&self.options.config).set(&self.settings.webhooks) {
-            log::warn!("a proxy keeps its webhooks until it is reloaded: {error}");
+            log::warn!(
+                "cannot pass the webhooks to the proxy, which keeps its current ones until it is \
+                 reloaded: {error}"
+            );
         }
     }
 

@@ -185,7 +185,7 @@ impl Role {
         let token = self.kind.token(Sign::Client);
         for socket in self.sockets.iter() {
             if let Err(error) = events.register(socket, token, Interest::Readable) {
-                log::error!("the {} role cannot be started on demand: {error}", self.kind.word);
+                log::error!("cannot start the {} role on demand: {error}", self.kind.word);
                 has_failed = true;
             }
         }
@@ -284,7 +284,7 @@ impl Role {
             let has_ended =
                 matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset);
             let level = if has_ended { log::Level::Debug } else { log::Level::Warn };
-            log::log!(level, "the {} role does not listen: {error}", self.kind.word);
+            log::log!(level, "cannot send a message to the {} role: {error}", self.kind.word);
         }
     }
 
@@ -337,7 +337,7 @@ impl Role {
         }
         self.kill_at = None;
         if let Some(process) = &mut self.process {
-            log::error!("the {} role does not stop; it is killed", self.kind.word);
+            log::error!("the {} role did not stop in time; killing it", self.kind.word);
             process.kill(now);
         }
     }
@@ -357,7 +357,7 @@ impl Role {
     /// Its next process does not go on with the state of the last one.
     pub(super) fn forget_state(&mut self) {
         if let Err(error) = self.store.set_len(0) {
-            log::warn!("state store of the {} role: {error}", self.kind.word);
+            log::warn!("cannot clear the state store of the {} role: {error}", self.kind.word);
         }
         self.is_up_to_date();
     }

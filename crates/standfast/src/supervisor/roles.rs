@@ -75,7 +75,7 @@ impl Supervisor {
         let Some(pid) = sys::pidfile::running(file) else { return false };
         if role.waits_until.is_none() {
             let (role, file) = (kind.word, file.display());
-            log::info!("the {role} role waits for the end of process {pid}, which {file} names");
+            log::info!("the {role} role is waiting for process {pid} (from {file}) to exit");
         }
         let until = *role.waits_until.get_or_insert(now + PREDECESSOR.as_nanos() as u64);
         if now >= until {
@@ -122,7 +122,7 @@ impl Supervisor {
                 }
             }
             Err(error) => {
-                log::error!("the {} role cannot be started: {error}", kind.word);
+                log::error!("cannot start the {} role: {error}", kind.word);
                 self.presume_no_ipvs(kind);
                 if !release {
                     let now = Duration::from_nanos(self.events.now());
@@ -152,7 +152,7 @@ impl Supervisor {
         let Err(error) = (kind.take_away)(role.first_configuration(), &role.store, keep) else {
             return true;
         };
-        log::error!("what the {} role has left stays: {error}", kind.word);
+        log::error!("cannot clean up after the {} role: {error}", kind.word);
         if kind.is_essential {
             self.exit = exit::FATAL;
             self.stop_roles();
@@ -235,7 +235,10 @@ impl Supervisor {
                     self.taken_over(kind);
                 }
                 FromRole::ReloadFailed { reason, .. } => {
-                    let reason = format!("the {} role could not apply it: {reason}", kind.word);
+                    let reason = format!(
+                        "the {} role could not apply the configuration: {reason}",
+                        kind.word
+                    );
                     log::error!("{reason}");
                     self.orders.trouble = Some(reason);
                     self.taken_over(kind);
@@ -287,7 +290,7 @@ impl Supervisor {
 
     /// A role reported that it cannot work here; it exits.
     fn cannot_work(&mut self, kind: Kind, reason: &str) {
-        log::error!("the {} role cannot work here: {reason}", kind.word);
+        log::error!("the {} role cannot run on this machine: {reason}", kind.word);
         let needed = [Capability::NetAdmin, Capability::NetRaw];
         let permitted = needed.into_iter().all(caps::has);
         let role = self.role_mut(kind);
@@ -334,7 +337,10 @@ impl Supervisor {
         if std::mem::take(&mut role.cleaning) {
             if !ended.is_some_and(|status| status.success()) {
                 // On a machine that is short of time or memory another process would fail as well.
-                log::error!("the clean-up after the {} role failed; it is done here", kind.word);
+                log::error!(
+                    "the cleanup process for the {} role failed; cleaning up in the supervisor",
+                    kind.word
+                );
                 self.remove_leftovers(kind);
             }
             if self.stopping && self.role_mut(kind).applied.take().is_some() {
@@ -368,12 +374,13 @@ impl Supervisor {
             return;
         }
         role.died = !kind.is_on_demand;
-        let how = ended.map_or_else(|| "it is gone".to_owned(), |status| status.to_string());
+        let how =
+            ended.map_or_else(|| "exit status unknown".to_owned(), |status| status.to_string());
         log::error!("the {} role died: {how}", kind.word);
         role.death = Some(Death { at: role::timestamp(sys::clock::unix_now()), how });
         self.presume_no_ipvs(kind);
         if self.options.no_respawn && !kind.is_on_demand {
-            log::error!("it is not restarted (--dont-respawn)");
+            log::error!("not restarting it (--dont-respawn)");
             let works = |role: &Role| role.runs() && !role.kind.is_on_demand;
             if kind.is_essential || !self.roles.iter().any(works) {
                 self.exit = exit::FATAL;
@@ -407,7 +414,8 @@ impl Supervisor {
             if role.hopeless { role.respawn.died_hopelessly(at) } else { role.respawn.died(at) };
         if role.catches_up && verdict != Verdict::GiveUp {
             log::error!(
-                "the {} role dies between two configurations; it begins anew with the latest",
+                "the {} role died while switching configurations; restarting it with the latest \
+                 one and no saved state",
                 kind.word
             );
             return self.clean_up(kind);
@@ -423,7 +431,7 @@ impl Supervisor {
                 role.start_at = Some(now + pause.as_nanos() as u64);
                 if pause >= Duration::from_secs(1) {
                     log::warn!(
-                        "the {} role is started again in {} s, or at a reload",
+                        "restarting the {} role in {} s, or at the next reload",
                         kind.word,
                         pause.as_secs()
                     );
@@ -431,8 +439,8 @@ impl Supervisor {
             }
             Verdict::GiveUp => {
                 log::error!(
-                    "the {} role crashes repeatedly; its addresses are released so that another \
-                     node takes over",
+                    "the {} role keeps crashing; releasing its addresses so that another node \
+                     takes over",
                     kind.word
                 );
                 self.exit = exit::FATAL;
@@ -479,7 +487,7 @@ impl Supervisor {
 
     /// Stops a role that is no longer needed.
     pub(super) fn retire(&mut self, kind: Kind) {
-        log::info!("nothing is left for the {} role; it stops", kind.word);
+        log::info!("the {} role is no longer needed; stopping it", kind.word);
         let timeout = self.settings.child_wait;
         let role = &mut self.roles[kind.place()];
         role.retiring = true;

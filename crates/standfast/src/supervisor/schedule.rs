@@ -1,7 +1,6 @@
-//! `reload_time_file`: a file that holds the time of the next reload, so that several nodes can take up a
-//! new configuration in the same moment.
+//! `reload_time_file`: a file that holds the time of the next reload, so that several nodes can reload simultaneously.
 
-use std::io::{self, Read as _};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -60,7 +59,10 @@ impl Supervisor {
                     Ok(watch)
                 });
                 let watch = watch.map_err(|error| {
-                    log::warn!("reload_time_file: changes are seen by reloads only: {error}");
+                    log::warn!(
+                        "reload_time_file: cannot watch the file, so changes are noticed only at \
+                         a reload: {error}"
+                    );
                 });
                 (wanted, watch.ok())
             });
@@ -86,8 +88,8 @@ impl Supervisor {
                 let at = next(&line, sys::clock::unix_now().as_secs());
                 if at.is_none() {
                     log::warn!(
-                        "{}: `{}` is no time to come: HH:MM:SS or YYYY-MM-DD HH:MM:SS, with a Z \
-                         behind it for UTC",
+                        "{}: `{}` is not a future time: expected HH:MM:SS or YYYY-MM-DD \
+                         HH:MM:SS, with a trailing Z for UTC",
                         file.display(),
                         line.escape_debug(),
                     );
@@ -105,7 +107,7 @@ impl Supervisor {
         }
         match at {
             Some(at) => log::info!("Reload scheduled for {}", local_time(at)),
-            None => log::info!("The scheduled reload is cancelled"),
+            None => log::info!("Scheduled reload cancelled"),
         }
         self.schedule.at = at;
     }
@@ -120,7 +122,7 @@ impl Supervisor {
         let Some((ReloadTime { file, repeat }, _)) = &self.schedule.watched else { return };
         self.asked_by = Some(format!("reload_time_file {}", file.display()));
         if !repeat && let Err(error) = std::fs::remove_file(file) {
-            log::warn!("reload_time_file: {} is not removed: {error}", file.display());
+            log::warn!("reload_time_file: cannot remove {}: {error}", file.display());
         }
         self.reload();
         self.read_reload_time();
@@ -128,11 +130,10 @@ impl Supervisor {
 }
 
 fn first_line(file: &Path) -> io::Result<String> {
-    const LONGEST: u64 = 64;
-    let mut bytes = Vec::new();
-    sys::fsafe::open(file)?.take(LONGEST).read_to_end(&mut bytes)?;
-    let line = bytes.split(|byte| *byte == b'\n').next().unwrap_or_default();
-    Ok(String::from_utf8_lossy(line).into_owned())
+    const LONGEST: usize = 64;
+    let text = sys::fsafe::read_text(file)?;
+    let start = String::from_utf8_lossy(&text[..text.len().min(LONGEST)]);
+    Ok(start.lines().next().unwrap_or_default().to_owned())
 }
 
 /// The first moment after `now` that a text names, in seconds since 1970.

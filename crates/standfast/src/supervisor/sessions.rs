@@ -1,5 +1,5 @@
-//! States of BFD sessions on their way to a role. Only changes are told, so the last one must not get lost while the
-//! role does not read.
+//! Queues BFD session states for a role. Only changes are sent, so the latest state must be kept while the role is not
+//! reading.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,9 +13,9 @@ const AGAIN: Duration = Duration::from_millis(100);
 
 /// The latest state of each session that a process has not been told.
 #[derive(Default)]
-pub(super) struct Untold(BTreeMap<String, bool>);
+pub(super) struct PendingStates(BTreeMap<String, bool>);
 
-impl Untold {
+impl PendingStates {
     /// Sends a state, or keeps it for [`Self::flush`].
     pub(super) fn tell(&mut self, name: &str, up: bool, channel: &Channel) {
         self.0.insert(name.to_owned(), up);
@@ -49,7 +49,7 @@ mod tests {
     #[test]
     fn a_role_that_stood_still_learns_the_last_state() {
         let (ours, theirs) = Channel::pair().unwrap();
-        let mut untold = Untold::default();
+        let mut untold = PendingStates::default();
         for _ in 0..10_000 {
             untold.tell("path", false, &ours);
         }

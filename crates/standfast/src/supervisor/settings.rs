@@ -72,7 +72,7 @@ impl Settings {
             let resolved =
                 security::resolve(&command.words, user.as_ref(), &policy, &model.outside);
             if let Some(finding) = resolved.refusal().map(security::Finding::public) {
-                notices.push(format!("{what}: {finding}. Remedy: {}", finding.remedy()));
+                notices.push(format!("{what}: {finding}. Fix: {}", finding.remedy()));
             }
             resolved.command.map(|command| (command, timeout))
         };
@@ -86,7 +86,8 @@ impl Settings {
         let api_group = global.api.group.clone();
         let api_group_id = api_group.as_ref().and_then(|name| group_id(name, &model.outside));
         if let (Some(name), None) = (&api_group, api_group_id) {
-            notices.push(format!("api_group: there is no group {name}; only root may ask the API"));
+            notices
+                .push(format!("api_group: group {name} does not exist; only root can use the API"));
         }
         let fifos = [&global.notify_fifo, &global.vrrp_notify_fifo, &global.lvs_notify_fifo];
         Self {

@@ -1,5 +1,5 @@
-//! Listening sockets that the supervisor binds for a role: they exist before the role, stay open
-//! when it ends, and need no privilege there.
+//! Listening sockets that the supervisor binds for a role. They exist before the role starts and stay open when it
+//! exits, and the role needs no privileges for them.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -117,7 +117,7 @@ impl Listener {
                 match fs::symlink_metadata(path) {
                     Ok(found) if found.file_type().is_socket() => fs::remove_file(path)?,
                     Ok(_) => {
-                        return Err(io::Error::other("a file that is no socket is in the way"));
+                        return Err(io::Error::other("the path exists and is not a socket"));
                     }
                     Err(_) => {}
                 }
@@ -153,7 +153,9 @@ impl Listener {
             match sys::fsafe::set_socket_access(path, None, None, group) {
                 Ok(()) => sys::fsafe::set_socket_access(path, Some(0o660), None, None)?,
                 // Its owner still needs it, as for `systemctl reload`.
-                Err(error) => log::error!("{}: not open to api_group: {error}", path.display()),
+                Err(error) => {
+                    log::error!("{}: cannot give api_group access: {error}", path.display());
+                }
             }
         }
         Ok(())
@@ -187,7 +189,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt as _;
     use std::os::unix::net::UnixStream;
 
-    use role::{Frame, Order};
+    use role::{Frame, RoleCommand};
     use status::control::Launch;
 
     use super::*;
@@ -238,7 +240,7 @@ mod tests {
         let reload = serde_json::to_vec(&ToRole::Reload { generation: 2 }).unwrap();
         let share = sys::memfd::sealed("test", b"").unwrap();
         ours.send(&reload, &[share.as_fd()]).unwrap();
-        assert!(matches!(frame.next_order(), Some(Order::Reload { generation: 2, .. })));
+        assert!(matches!(frame.next_command(), Some(RoleCommand::Reload { generation: 2, .. })));
         let addresses_now: Vec<_> = frame.sockets.iter().map(|(address, _)| address).collect();
         assert_eq!(addresses_now, [&addresses[0], &addresses[9]]);
         assert!(is_served(&frame, kept));

@@ -20,7 +20,7 @@ const LOOK: Duration = Duration::from_millis(20);
 
 /// The signal received while waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Heard {
+pub(super) enum PendingSignal {
     /// No relevant signal.
     Nothing,
     /// SIGHUP: reload after the start.
@@ -33,7 +33,10 @@ pub(super) enum Heard {
 /// mail and the wait for a successor can make our stop longer than Keepalived's.
 pub(super) fn await_stopping_daemon(pid_file: &Path) {
     if sys::pidfile::is_ending(pid_file) {
-        log::info!("the daemon that holds {} is stopping; waiting for its end", pid_file.display());
+        log::info!(
+            "the daemon that has locked {} is stopping; waiting for it to exit",
+            pid_file.display()
+        );
     }
     let begun = Instant::now();
     while sys::pidfile::is_ending(pid_file) && begun.elapsed() < STOPPING {
@@ -51,7 +54,7 @@ pub(super) fn run(
     ignore_interrupt: bool,
     events: &mut EventLoop,
     signals: &mut Signals,
-) -> io::Result<Heard> {
+) -> io::Result<PendingSignal> {
     // The thread's end of the pair is closed when the script has ended.
     let (ended, running) = UnixStream::pair()?;
     events.register(&ended, SCRIPT_END, Interest::Readable)?;
@@ -61,7 +64,7 @@ pub(super) fn run(
         outcome
     })?;
     let heard = wait(SCRIPT_END, None, ignore_interrupt, events, signals)?;
-    if heard == Heard::Stop {
+    if heard == PendingSignal::Stop {
         return Ok(heard);
     }
     events.deregister(&ended)?;
@@ -82,8 +85,8 @@ pub(super) fn wait(
     ignore_interrupt: bool,
     events: &mut EventLoop,
     signals: &mut Signals,
-) -> io::Result<Heard> {
-    let mut heard = Heard::Nothing;
+) -> io::Result<PendingSignal> {
+    let mut heard = PendingSignal::Nothing;
     let mut ready = Vec::new();
     loop {
         events.wait(until, &mut ready)?;
@@ -92,8 +95,8 @@ pub(super) fn wait(
         {
             match received.signal {
                 Signal::Interrupt if ignore_interrupt => {}
-                Signal::Terminate | Signal::Interrupt => return Ok(Heard::Stop),
-                Signal::Reload => heard = Heard::Reload,
+                Signal::Terminate | Signal::Interrupt => return Ok(PendingSignal::Stop),
+                Signal::Reload => heard = PendingSignal::Reload,
                 _ => {}
             }
         }

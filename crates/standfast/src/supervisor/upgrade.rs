@@ -1,14 +1,14 @@
-//! `standfast upgrade`: the daemon becomes the program that is installed now, without a failover.
+//! `standfast upgrade`: the daemon executes the installed binary, without a failover.
 //!
 //! ```text
-//!  running program    asks the installed one whether it could run this configuration; if not, goes on
-//!        │ exec: same process id; processes, channels and state stores of the roles are inherited
-//!        ▼
-//!  installed program  reads the inherited text of the configuration that is in force, then replaces
-//!                     each role by one of its own, which goes on with the saved state as after a crash
+//!  old version   asks the installed binary whether it can run this configuration; keeps running if not
+//!       │ exec: same pid; the roles' processes, channels and state stores are inherited
+//!       ▼
+//!  new version   parses the inherited text of the active configuration, then replaces each role with a
+//!                new process, which resumes from the saved state as after a crash
 //! ```
 //!
-//! Signals stay blocked through the `exec`, and are read again when the roles are replaced.
+//! Signals stay blocked across the `exec`, and are read again once the roles are replaced.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -26,7 +26,7 @@ use sys::process::{self, Child};
 use sys::script::CHECK_ENDS_WITHIN;
 
 use super::kind::Kind;
-use super::orders::Asker;
+use super::orders::Requester;
 use super::process::Process;
 use super::reload::missing;
 use super::{ORIGINAL, Supervisor, queries};
@@ -54,10 +54,10 @@ const TRIED: Token = Token(6);
 /// How far an upgrade is. A reload waits for its end.
 pub(super) enum Upgrading {
     /// The installed program is asked whether it could run. A client waits for what comes of it.
-    Asked { trial: Trial, asker: Asker },
+    Asked { trial: Trial, asker: Requester },
     /// It could. The check scripts of these roles have got SIGTERM, and may have a lock to remove. The end of their
     /// role would send them another one, which breaks that off.
-    EndingChecks { roles: Vec<Kind>, until: u64, program: PathBuf, asker: Asker },
+    EndingChecks { roles: Vec<Kind>, until: u64, program: PathBuf, asker: Requester },
     /// The client has its answer: at this time the program takes over.
     Decided { at: u64, program: PathBuf },
 }
@@ -117,7 +117,9 @@ impl Predecessor {
     pub(super) fn configuration(&self) -> Option<Text> {
         sys::inherited::take(self.configuration)
             .and_then(|file| successor::unseal(&file.into(), Format::Handover))
-            .inspect_err(|error| log::error!("the configuration is read anew: {error}"))
+            .inspect_err(|error| {
+                log::error!("cannot inherit the configuration, reading the file instead: {error}");
+            })
             .ok()
     }
 
@@ -160,12 +162,15 @@ impl Supervisor {
         match predecessor.role(kind, &self.events) {
             Ok(Some((store, process))) => self.role_mut(kind).take_over(store, process, now),
             Ok(None) => {}
-            Err(error) => log::error!("the {} role begins anew: {error}", kind.word),
+            Err(error) => log::error!(
+                "cannot take over the {} role, restarting it without its state: {error}",
+                kind.word
+            ),
         }
     }
 
     /// Asks the installed program whether it can take over.
-    pub(super) fn upgrade(&mut self, asker: Asker) {
+    pub(super) fn upgrade(&mut self, asker: Requester) {
         let begun = self.can_be_replaced().and_then(|read| {
             let mut missing = missing(&read.model);
             missing.extend(self.known.missed().cloned());
@@ -177,15 +182,15 @@ impl Supervisor {
         }
     }
 
-    fn answer_upgrade(&self, asker: Asker, refused: Option<String>) {
+    fn answer_upgrade(&self, asker: Requester, refused: Option<String>) {
         if let Some(reason) = &refused {
-            log::error!("no upgrade: {reason}");
+            log::error!("upgrade refused: {reason}");
         }
         self.answer(asker, &Upgrade { version: env!("CARGO_PKG_VERSION").to_owned(), refused });
     }
 
     /// Has the roles with checks end their scripts.
-    fn end_checks(&mut self, program: PathBuf, asker: Asker, now: u64) {
+    fn end_checks(&mut self, program: PathBuf, asker: Requester, now: u64) {
         let mut roles = Vec::new();
         for role in self.roles.iter().filter(|role| role.kind.alone.is_some() && role.runs()) {
             role.tell(&ToRole::EndChecks);
@@ -237,7 +242,10 @@ impl Supervisor {
                 if !self.stopping {
                     let reason = obstacle.unwrap_or_else(|| self.become_program(&program));
                     self.failed_upgrades += 1;
-                    log::error!("{}: {reason}; this program goes on", program.display());
+                    log::error!(
+                        "{}: {reason}; the current version keeps running",
+                        program.display()
+                    );
                 }
             }
             other => {
@@ -258,7 +266,7 @@ impl Supervisor {
             return Err("the daemon is stopping or reloading; try again".to_owned());
         }
         if self.upgrading.is_some() {
-            return Err("another upgrade is under way".to_owned());
+            return Err("another upgrade is in progress".to_owned());
         }
         // The installed program is tried with the text of the files, and will run the one in force.
         let read = sys::panics::contained(|| reading::read(&self.options.config, &self.options))??;
@@ -272,7 +280,7 @@ impl Supervisor {
 
     /// Returns only on failure.
     fn become_program(&mut self, program: &Path) -> String {
-        log::info!("becomes {}", program.display());
+        log::info!("Upgrading to {}", program.display());
         self.interrupt();
         let abandoned = self.known.abandoned();
         let left = |kind: Kind| {

@@ -1,7 +1,7 @@
-//! Files with requests and their expected results:
+//! Test case files for `standfast try`: requests and their expected results.
 //!
 //! ```text
-//! # The request and its options, as on the command line; below it, further in, what is expected.
+//! # The request and its options, as on the command line. Expectations are indented below it.
 //! GET https://www.example.com/api/x --from 203.0.113.7
 //!     backend api
 //!     header x-forwarded-proto: https
@@ -72,8 +72,14 @@ const KNOWN: &[&str] = &[
 /// The file cannot be read, or a line is invalid.
 pub(super) fn run(subject: &Subject, path: &Path, client: &Client) -> Result<Outcome, String> {
     let file = path.display().to_string();
-    let text = std::fs::read_to_string(path).map_err(|error| format!("{file}: {error}"))?;
+    let text = read(path).map_err(|error| format!("{file}: {error}"))?;
     check(subject, file, &text, client)
+}
+
+/// The file may be a pipe.
+fn read(path: &Path) -> Result<String, Box<dyn std::error::Error>> {
+    let bytes = textfile::read_file(&std::fs::File::open(path)?)?;
+    Ok(String::from_utf8(textfile::decode(&bytes)?)?)
 }
 
 fn check(subject: &Subject, file: String, text: &str, client: &Client) -> Result<Outcome, String> {
@@ -86,7 +92,7 @@ fn check(subject: &Subject, file: String, text: &str, client: &Client) -> Result
             continue;
         }
         if !line.starts_with([' ', '\t']) {
-            let split = shlex::split(words).ok_or_else(|| wrong("a quote is not closed"))?;
+            let split = shlex::split(words).ok_or_else(|| wrong("unterminated quote"))?;
             let asked = CaseLine::try_parse_from(std::iter::once("case".to_owned()).chain(split));
             let asked = asked
                 .map_err(|error| wrong(error.to_string().lines().next().unwrap_or_default()))?;
@@ -172,7 +178,7 @@ impl Outcome {
         for case in wrong.clone() {
             let _ = writeln!(out, "{}:{}: {}", self.file, case.line, case.request);
             for it in &case.differences {
-                let found = it.found.as_deref().unwrap_or("there is none");
+                let found = it.found.as_deref().unwrap_or("(not present)");
                 let _ = writeln!(out, "  - {}\n  + {found}", it.expected);
             }
             let _ = writeln!(out, "  because {}\n", case.because);
@@ -330,7 +336,7 @@ tcp://db:5432 --data hello
         );
         for (url, is_told) in [("http://a/admin", true), ("http://a/", false)] {
             let text = subject.ask(&[url.to_owned()], &Client::default()).unwrap().text(true);
-            assert_eq!(text.contains("was not asked"), is_told, "{text}");
+            assert_eq!(text.contains("was not queried"), is_told, "{text}");
         }
     }
 
@@ -369,7 +375,7 @@ tcp://db:5432 --data hello
              \x20 - status 200\n\
              \x20 + status 403\n\
              \x20 - header location /\n\
-             \x20 + there is none\n\
+             \x20 + (not present)\n\
              \x20 because `http-request deny if { path_beg /admin } !{ src 10.0.0.0/8 }` (/h.cfg:9)\n\n\
              cases: 1 of 1 not as expected (- expected, + found)\n"
         );

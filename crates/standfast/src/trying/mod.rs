@@ -1,11 +1,10 @@
-//! `standfast try`: shows how a haproxy.cfg would handle a request, and compares it with the
-//! expected result.
+//! `standfast try`: shows how a haproxy.cfg would handle a request, and compares that with the expected result.
 //!
-//! | part | module |
+//! | task | module |
 //! |---|---|
-//! | words become a request, and a frontend gets it | `question` |
-//! | what came of it, for people and for programs | `report` |
-//! | files of cases with what is expected | `cases` |
+//! | building the request and selecting the frontend | `question` |
+//! | the result as text and JSON | `report` |
+//! | test case files | `cases` |
 
 mod cases;
 mod question;
@@ -19,7 +18,7 @@ use haproxy_cfg::{Environment, HaproxyLevel};
 use proxy::trial::Trial;
 
 use self::report::Report;
-use crate::check::{Texts, World};
+use crate::check::{CheckEnvironment, Texts};
 use crate::cli::standfast::{Client, Trying};
 use crate::{services, terminal};
 
@@ -70,7 +69,8 @@ fn attempt(asked: Trying) -> Result<u8, String> {
                 .to_owned(),
         );
     }
-    let subject = Subject::read(&files, &World { texts: &Texts::default(), elsewhere: false })?;
+    let subject =
+        Subject::read(&files, &CheckEnvironment { texts: &Texts::default(), elsewhere: false })?;
     let mut status = 0;
     if !request.is_empty() {
         let report = subject.ask(request, &client)?;

@@ -42,13 +42,17 @@ impl<'a> Url<'a> {
             "http" => (Scheme::Http, Some(80)),
             "https" => (Scheme::Https, Some(443)),
             "tcp" => (Scheme::Tcp, None),
-            _ => return Err(format!("'{text}': begin with http://, https:// or tcp://")),
+            _ => {
+                return Err(format!(
+                    "'{text}': the URL must start with http://, https:// or tcp://"
+                ));
+            }
         };
         // No client sends the fragment.
         let rest = rest.split_once('#').map_or(rest, |(sent, _)| sent);
         let (authority, target) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
         if authority.contains('@') {
-            return Err("give a user and password as -H 'Authorization: Basic …'".to_owned());
+            return Err("pass the user and password as -H 'Authorization: Basic …'".to_owned());
         }
         let (host, port) = match authority.rsplit_once(':') {
             // The last colon of an IPv6 address does not precede a port.
@@ -57,9 +61,8 @@ impl<'a> Url<'a> {
         };
         let port = match port {
             Some(port) => port.parse().map_err(|_| format!("'{text}': '{port}' is not a port"))?,
-            None => {
-                usual.ok_or_else(|| format!("'{text}': a port is missing, as in tcp://db:5432"))?
-            }
+            None => usual
+                .ok_or_else(|| format!("'{text}': the URL needs a port, as in tcp://db:5432"))?,
         };
         let host = host.trim_start_matches('[').trim_end_matches(']');
         Ok(Self { scheme, authority, host, port, target })
@@ -85,7 +88,7 @@ pub(super) fn question(
     let (method, url) = match request {
         [url] => (None, url),
         [method, url] => (Some(method.as_str()), url),
-        _ => return Err("a request is [METHOD] URL, and options".to_owned()),
+        _ => return Err("expected [METHOD] URL, followed by options".to_owned()),
     };
     let url = Url::parse(url)?;
     let source = client.from.as_deref().map(|from| address(from, CLIENT_PORT)).transpose()?;
@@ -119,7 +122,8 @@ pub(super) fn question(
         message(method, &url, client)
     };
     let down = client.down.iter().map(|text| {
-        let parts = text.split_once('/').ok_or_else(|| format!("--down {text}: BACKEND/SERVER"));
+        let parts =
+            text.split_once('/').ok_or_else(|| format!("--down {text}: expected BACKEND/SERVER"));
         parts.map(|(backend, server)| (backend.to_owned(), server.to_owned()))
     });
     Ok(Question {
@@ -233,12 +237,13 @@ fn listener(
             Some(name) => format!("frontend '{name}' does not accept this kind of client"),
             None => format!("no frontend accepts this kind of client on port {port}"),
         };
-        return Err(format!("{what}; there are: {}", others.join(", ")));
+        return Err(format!("{what}; available: {}", others.join(", ")));
     };
     let exact = |it: &&((usize, usize), Option<IpAddr>)| it.1.is_some() == first.1.is_some();
     if let Some(second) = found.iter().filter(exact).find(|it| it.0.0 != first.0.0) {
         return Err(format!(
-            "the frontends '{}' and '{}' both listen on port {port}: say which with --frontend NAME or --to ADDRESS",
+            "frontends '{}' and '{}' both listen on port {port}: select one with --frontend NAME \
+             or --to ADDRESS",
             config.proxies[first.0.0].name, config.proxies[second.0.0].name
         ));
     }

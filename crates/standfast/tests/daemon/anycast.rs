@@ -1,4 +1,4 @@
-//! `announce_instance`, as far as it needs no routing daemon.
+//! The parts of `announce_instance` that need no routing daemon.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
@@ -119,7 +119,7 @@ fn planned(stage: &mut Stage) {
     assert!(told.contains("clients may notice 1 change"), "{told}");
     assert!(stage.run("standfast", &["handover", "web"]).status.success());
     let told = plan();
-    assert!(told.starts_with("- announce_instance web: 203.0.113.80 goes"), "{told}");
+    assert!(told.starts_with("- announce_instance web: 203.0.113.80 is removed"), "{told}");
 }
 
 fn refused(stage: &mut Stage) {

@@ -1,4 +1,4 @@
-//! The API over its unix socket and over TCP: what it answers, to whom, and what it bears.
+//! The API over its unix socket and TCP: responses, access control and behaviour under load.
 
 use std::fs::Permissions;
 use std::io::{BufRead as _, BufReader, Read, Write};
@@ -532,14 +532,14 @@ fn late_socket(stage: &mut Stage) {
     let obstacle = stage.lab.node(1).outside(SOCKET);
     std::fs::create_dir_all(&obstacle).expect("a directory");
     stage.start(CONFIG);
-    stage.wait_line("is in the way");
+    stage.wait_line("is not a socket");
     std::fs::remove_dir(&obstacle).expect("it is empty");
     wait_until(LIMIT, || UnixStream::connect(&obstacle).ok()).expect("a socket");
 
     let first = console(stage);
     let shortage = deny(stage.wait_pid("/run/keepalived.pid"), "epoll_ctl");
     send(first, Signal::SIGTERM);
-    stage.wait_line("cannot be started on demand");
+    stage.wait_line("cannot start the console role on demand");
     drop(shortage);
     assert_ne!(console(stage), first);
 }
@@ -615,9 +615,9 @@ fn planned_conditions(stage: &mut Stage) {
                  defaults\n disabled\nlisten off\n bind :81\n";
     let _proxy = start_proxy_with(stage, "web", 80, lines);
     let before = stage.lab.read(1, "/run/web.cfg");
-    let closed = "! listen web: bind :80 goes";
-    let idle = "! listen web: none of the servers that take clients now is left";
-    let uncertain = "~ the proxy: lines with conditions, variables or secrets change\nwhether";
+    let closed = "! listen web: bind :80 is removed";
+    let idle = "! listen web: all servers that are currently serving are removed";
+    let uncertain = "~ the proxy: lines with conditions, variables or secrets change\nthe effect";
     for (from, to, expected) in [
         (" bind :80\n", " bind ':80'#web\n", "nothing would change"),
         (" bind :80\n", " bind :82\n.if 0\n bind :80\n.endif\n", closed),
@@ -648,7 +648,8 @@ fn planned_same(stage: &mut Stage) {
                  .if !streq(\"$HAPROXY_LOCALPEER\",lb1)\n disabled\n.endif\n";
     stage.write("/run/web.cfg", lines);
     let _proxy = spawn_proxy(stage, "web", &["-L", "lb1", "-f", "/run/web.cfg"]);
-    for (address, expected) in [(":81", "nothing would change"), (":82", "connect to :81 any more")]
+    for (address, expected) in
+        [(":81", "nothing would change"), (":82", "no longer connect to :81")]
     {
         stage.write("/run/web.cfg", &lines.replace(":81", address));
         let output = stage.run("standfast", &["plan", "/run/web.cfg"]);
@@ -666,5 +667,5 @@ fn two_proxies(stage: &mut Stage) {
     }
     stage.write("/run/web.cfg", "global\n nbthread 1\n chroot /run/none\nlisten web\n bind :80\n");
     let told = text(&stage.run("standfast", &["plan", "/run/web.cfg"]).stdout);
-    assert!(told.starts_with("! global: chroot /run/none: the folder does not exist"), "{told}");
+    assert!(told.starts_with("! global: chroot /run/none: the directory does not exist"), "{told}");
 }

@@ -1,5 +1,5 @@
-//! The balancer beside the failover role: neither needs the other, and neither takes the other
-//! along. Whether this kernel has IPVS does not matter here.
+//! The balancer and failover roles are independent: each runs without the other and survives its crash. These tests do
+//! not need IPVS in the kernel.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
@@ -175,12 +175,12 @@ fn often(stage: &mut Stage) {
         send(balancer, Signal::SIGKILL);
         balancer = wait_answer(stage, Some(balancer));
     }
-    stage.wait_line("the balancer role is started again in 2 s");
+    stage.wait_line("restarting the balancer role in 2 s");
     assert_eq!(stage.wait_pid("/run/vrrp.pid"), failover);
     assert_eq!(stage.removals(), 0);
     // In the longer pause that begins now, a stop does not wait, and cleans up.
     send(balancer, Signal::SIGKILL);
-    stage.wait_line("the balancer role is started again in 4 s");
+    stage.wait_line("restarting the balancer role in 4 s");
     assert_eq!(stage.stop(), 0);
     assert!(!stage.exists(PID_FILE));
 }
@@ -202,7 +202,7 @@ fn no_respawn(stage: &mut Stage) {
     stage.wait_vip();
     let balancer = wait_answer(stage, None);
     send(balancer, Signal::SIGKILL);
-    stage.wait_line("it is not restarted");
+    stage.wait_line("not restarting it");
     stage.wait_advert();
     assert!(stage.daemon().running());
     assert_eq!(stage.stop(), 0);
@@ -216,7 +216,7 @@ fn hanging(stage: &mut Stage) {
     stage.start(&format!("child_wait_time 1\n{}", both()));
     send(wait_answer(stage, None), Signal::SIGSTOP);
     assert_eq!(stage.stop(), 0);
-    stage.wait_line("the balancer role does not stop; it is killed");
+    stage.wait_line("the balancer role did not stop in time; killing it");
     stage.wait_no_vip();
     assert!(!stage.exists(PID_FILE));
 }
@@ -334,7 +334,7 @@ fn reload(stage: &mut Stage) {
     assert!(wait_until(LIMIT, new).is_some(), "{}", stage.ask(&["server", "list"]));
     assert_eq!(stage.wait_pid(PID_FILE), balancer);
     let since = stage.reload(CONFIG);
-    stage.wait_line_since("nothing is left for the balancer role", since);
+    stage.wait_line_since("the balancer role is no longer needed", since);
     wait_gone(balancer);
     let gone = || (!stage.exists(PID_FILE)).then_some(());
     assert!(wait_until(LIMIT, gone).is_some());
@@ -388,8 +388,8 @@ fn restart_without(stage: &Stage, call: &str, line: &str) {
 
 fn short(stage: &mut Stage) {
     let (_, balancer) = start_both(stage);
-    restart_without(stage, "signalfd4", "the balancer role cannot work here");
-    stage.wait_line("the balancer role is started again in 1 s");
+    restart_without(stage, "signalfd4", "the balancer role cannot run on this machine");
+    stage.wait_line("restarting the balancer role in 1 s");
     wait_answer(stage, Some(balancer));
 }
 
@@ -512,7 +512,10 @@ fn dropped_orders(stage: &mut Stage) {
     for (port, is_told) in [("3 8081", true), ("3 8082", false)] {
         stage.write(CONFIG_PATH, &both().replace("3 8080", port));
         let told = text(&stage.run("standfast", &["reload"]).stdout);
-        assert!(told.ends_with("is in force\n"), "{told}");
+        assert!(
+            told.lines().last().is_some_and(|it| it.starts_with("reloaded (generation ")),
+            "{told}"
+        );
         assert_eq!(told.contains(&format!("! service {UNCHECKED} of")), is_told, "{told}");
     }
 }

@@ -246,7 +246,7 @@ fn often(stage: &mut Stage) {
         before = Some(role);
     }
     assert_eq!(stage.exit_status(), 1);
-    stage.wait_line("crashes repeatedly");
+    stage.wait_line("keeps crashing");
     stage.wait_no_vip();
     assert!(stage.exists("/run/stopped"), "scripts believe that this node is MASTER");
     assert!(!stage.exists("/run/keepalived.pid") && !stage.exists("/run/vrrp.pid"));
@@ -260,7 +260,7 @@ fn no_room(stage: &mut Stage) {
     let open = std::fs::read_dir(format!("/proc/{supervisor}/fd")).unwrap().count();
     limit_files(supervisor, open + 1);
     send(role, Signal::SIGKILL);
-    stage.wait_line("the failover role cannot be started");
+    stage.wait_line("cannot start the failover role");
     stage.wait_no_vip();
     let since = stage.lab.now();
     limit_files(supervisor, 1024);
@@ -275,7 +275,7 @@ fn no_room_for_the_api(stage: &mut Stage) {
     let supervisor = stage.wait_pid("/run/keepalived.pid");
     limit_files(supervisor, 3);
     let _client = crate::api::connect(stage);
-    stage.wait_line("the console role is started again in 1 s");
+    stage.wait_line("restarting the console role in 1 s");
     limit_files(supervisor, 1024);
     assert_eq!(crate::api::ask(stage, "GET", "/v1/node", "").0, 200);
     assert_eq!(stage.stop(), 0);
@@ -363,7 +363,7 @@ fn hanging(stage: &mut Stage) {
     stage.start(&format!("child_wait_time 1\n{CONFIG}"));
     send(stage.wait_role(None), Signal::SIGSTOP);
     assert_eq!(stage.stop(), 0);
-    stage.wait_line("it is killed");
+    stage.wait_line("killing it");
     stage.wait_no_vip();
 }
 
@@ -381,7 +381,7 @@ fn undying_stop(stage: &mut Stage) {
     let _held = hold(stage.wait_role(None));
     assert_eq!(stage.stop(), 0);
     stage.wait_line("hangs in the kernel");
-    assert_eq!(stage.lines("does not stop"), 0, "it had stopped in time");
+    assert_eq!(stage.lines("did not stop in time"), 0, "it had stopped in time");
     stage.wait_no_vip();
 }
 
@@ -463,7 +463,7 @@ fn stop_without_a_cleaner(stage: &Stage) {
     stage.lab.node(1).feed(&["mount", "--bind", "/run/empty", library], "").expect("mount");
     send(role, Signal::SIGSTOP);
     assert_eq!(stage.stop(), 0);
-    stage.wait_line("it is done here");
+    stage.wait_line("cleaning up in the supervisor");
     stage.lab.node(1).feed(&["umount", library], "").expect("umount");
 }
 

@@ -1,4 +1,4 @@
-//! Classic incidents, made for real: `standfast doctor` names the cause first, with a command.
+//! Reproduces common incidents and checks that `standfast doctor` reports the cause first, with a command to fix it.
 
 use std::process::Command;
 
@@ -241,9 +241,9 @@ fn hanging(stage: &mut Stage) {
     for words in [&["doctor", "/run/h.cfg"][..], &["top"], &["explain", "web"], &["tail"]] {
         let output = stage.run("standfast", words);
         let said = text(&output.stdout) + &text(&output.stderr);
-        assert!(said.contains("does not answer"), "{words:?}: {said}");
+        assert!(said.contains("does not respond"), "{words:?}: {said}");
         assert!(
-            said.split_once("fine: ").is_none_or(|(_, fine)| !fine.contains("proxy")),
+            said.split_once("passed: ").is_none_or(|(_, fine)| !fine.contains("proxy")),
             "{said}"
         );
     }
@@ -273,7 +273,8 @@ fn missing(stage: &mut Stage) {
     let says = |words| wait_until(LIMIT, || status().contains(words).then_some(())).is_some();
     stage.write("/run/h.cfg", "listen web\n bind :80\n");
     let proxy = Reaped(stage.spawn("haproxy", &["-W", "-f", "/run/h.cfg"], &[]));
-    let is_written = || text(&stage.run("standfast", &["events"]).stdout).contains("the proxy of");
+    let is_written =
+        || text(&stage.run("standfast", &["events"]).stdout).contains("the proxy started");
     wait_until(LIMIT, || is_written().then_some(())).expect("its journal");
     assert!(!status().contains("! haproxy"), "{}", status());
     drop(proxy);
@@ -283,7 +284,7 @@ fn missing(stage: &mut Stage) {
     let _original = Reaped(stage.spawn("../haproxy", &["60"], &[]));
     assert!(wait_until(LIMIT, || errors(stage).is_empty().then_some(())).is_some());
     let plan = text(&stage.run("standfast", &["plan", "/run/h.cfg"]).stdout);
-    assert!(plan.contains("HAProxy itself runs") && !plan.contains("nothing is"), "{plan}");
+    assert!(plan.contains("original HAProxy is running") && !plan.contains("nothing is"), "{plan}");
     assert!(!status().contains("! haproxy"), "{}", status());
 }
 
@@ -294,10 +295,10 @@ fn original(stage: &mut Stage) {
     stage.lab.node(1).command("cp /bin/sleep /run/keepalived").expect("a program");
     let _original = Reaped(stage.spawn("../keepalived", &["60"], &[]));
     let plan = || text(&stage.run("standfast", &["plan", PATH]).stdout);
-    let is_told = || plan().contains("Keepalived itself runs").then_some(());
+    let is_told = || plan().contains("original Keepalived is running").then_some(());
     assert!(wait_until(LIMIT, is_told).is_some(), "{}", plan());
     let status = text(&stage.run("standfast", &["status"]).stderr);
-    assert!(status.contains("Keepalived itself runs"), "{status}");
+    assert!(status.contains("original Keepalived is running"), "{status}");
 }
 
 fn original_proxy(stage: &mut Stage) {
@@ -305,7 +306,7 @@ fn original_proxy(stage: &mut Stage) {
     stage.lab.node(1).command("cp /bin/sleep /run/haproxy").expect("a program");
     let _original = Reaped(stage.spawn("../haproxy", &["60"], &[]));
     let plan = || text(&stage.run("standfast", &["plan", "/run/h.cfg"]).stderr);
-    let is_told = || plan().contains("HAProxy itself runs").then_some(());
+    let is_told = || plan().contains("original HAProxy is running").then_some(());
     assert!(wait_until(LIMIT, is_told).is_some(), "{}", plan());
 }
 
@@ -346,7 +347,7 @@ fn owner(stage: &mut Stage) {
 fn twins(stage: &mut Stage) {
     stage.write(PATH, &CONFIG.replace("198.51.100.100/24", "2001:db8::100/64"));
     let said = text(&stage.run("standfast", &["doctor", PATH]).stdout);
-    assert!(said.contains("not examined: duplicate addresses"), "{said}");
+    assert!(said.contains("not checked: duplicate addresses"), "{said}");
     stage.start(&CONFIG.replace("version 3", "version 3\n use_vmac"));
     assert!(errors(stage).is_empty());
     for line in [
@@ -564,9 +565,9 @@ fn healthy(stage: &mut Stage) {
     assert!(errors(stage).is_empty());
     let output = stage.run("standfast", &["doctor", PATH]);
     let said = crate::stage::text(&output.stdout);
-    assert!(said.contains("fine: ") && said.contains("firewall"), "{said}");
+    assert!(said.contains("passed: ") && said.contains("firewall"), "{said}");
     // What could not be looked at is not fine.
     stage.write("/run/h.cfg", "global\n nonsense\n");
     let said = crate::stage::text(&stage.run("standfast", &["doctor", "/run/h.cfg"]).stdout);
-    assert!(said.contains("not examined: certificates"), "{said}");
+    assert!(said.contains("not checked: certificates"), "{said}");
 }

@@ -172,13 +172,13 @@ fn check(stage: &mut Stage) {
         (&["--explain", "SH0405"], 0, "max_connect_errors"),
         (&["a.conf"], 0, "a.conf"),
         (&["a.conf", "d.conf"], 2, "999"),
-        (&["--pair", "a.conf", "b.conf"], 0, "together: they agree"),
+        (&["--pair", "a.conf", "b.conf"], 0, "together: no conflicts"),
         (&["--pair", "a.conf", "c.conf"], 2, "SF1001"),
         (&["--pair", "a.conf", "b.conf", "c.conf"], 2, "SF1001"),
         (&["--pair", "-i", "lb1", "b.conf", "-i", "lb2", "f.conf"], 2, "SF1001"),
-        (&["--pair", "-i", "lb2", "b.conf", "-i", "lb1", "f.conf"], 0, "they agree"),
-        (&["--pair", "-i", "lb1", "b.conf", "f.conf"], 0, "give -i for each"),
-        (&["--pair", "h.cfg", "i.cfg"], 2, "is not compared"),
+        (&["--pair", "-i", "lb2", "b.conf", "-i", "lb1", "f.conf"], 0, "no conflicts"),
+        (&["--pair", "-i", "lb1", "b.conf", "f.conf"], 0, "give -i once per node"),
+        (&["--pair", "h.cfg", "i.cfg"], 2, "not compared, because"),
         (&["e.conf"], 0, "e.conf"),
         (&["--strict", "e.conf"], 1, "e.conf"),
         (&["--explain", "SF0301"], 0, "unknown-keyword"),
@@ -225,15 +225,15 @@ fn interpreter(stage: &mut Stage) {
     assert!(said("#! /usr/bin/nothing -e\n").contains("SF0710"));
     assert!(!said("#! /bin/sh -e\n").contains("SF0710"));
     let late = said("# a check\n#!/bin/bash\n[[ -d /etc ]]\n");
-    assert!(late.contains("warning[SF0710]: /run/chk does not begin with `#!`"), "{late}");
+    assert!(late.contains("warning[SF0710]: /run/chk does not start with `#!`"), "{late}");
     let program = shell(stage, "cp /bin/true chk; standfast check a.conf || true", "");
     assert!(!program.contains("SF0710"), "{program}");
     // Who swaps the program without `check` reads it in the log, once for each file.
     shell(stage, "echo true > told; chmod +x told", "");
     let notify = "{\n notify /run/told root\n notify_stop /run/told root\n";
     stage.start(&format!("{script}{}", tracking.replacen("{\n", notify, 1)));
-    stage.wait_line("/run/told does not begin with `#!`");
-    assert_eq!(stage.lines("does not begin with"), 1);
+    stage.wait_line("/run/told does not start with `#!`");
+    assert_eq!(stage.lines("does not start with"), 1);
 }
 
 fn pipes(stage: &mut Stage) {
@@ -244,7 +244,7 @@ fn pipes(stage: &mut Stage) {
     let said = shell(stage, "standfast check - || echo $?", &bad);
     assert!(said.contains("--> <stdin>:") && said.ends_with("2\n"), "{said}");
     let said = shell(stage, "standfast check --pair a.conf <(sed s/200/150/ a.conf)", "");
-    assert!(said.contains("together: they agree"), "{said}");
+    assert!(said.contains("together: no conflicts"), "{said}");
 }
 
 fn both_files(stage: &mut Stage) {
@@ -274,7 +274,7 @@ fn fix(stage: &mut Stage) {
     let output = run(&["--dry-run"]);
     assert_eq!(output.status.code(), Some(1));
     assert!(text(&output.stdout).contains("priority 200"), "{}", text(&output.stdout));
-    assert_eq!(run(&[]).status.code(), Some(1), "nobody can be asked");
+    assert_eq!(run(&[]).status.code(), Some(1), "no terminal for confirmation");
     assert_eq!(stage.lab.read(1, "/run/f.conf"), bad);
     assert_eq!(run(&["--yes"]).status.code(), Some(0));
     assert!(stage.lab.read(1, "/run/f.conf").contains("priority 200"));
@@ -507,11 +507,11 @@ fn other_format(stage: &mut Stage) {
     {
         let output = stage.run("standfast", &["explain", line]);
         assert_eq!(output.status.code(), Some(1), "{line}");
-        assert!(text(&output.stderr).contains("give its termination state alone"), "{line}");
+        assert!(text(&output.stderr).contains("pass only its termination state"), "{line}");
     }
     for (asked, hint) in [
         ("503", "standfast tail --status 503"),
-        ("Server app/web1 is DOWN, reason: Layer4 timeout", "give the name alone"),
+        ("Server app/web1 is DOWN, reason: Layer4 timeout", "pass only the name"),
     ] {
         let told = text(&stage.run("standfast", &["explain", asked]).stderr);
         assert!(told.contains(hint), "{asked}: {told}");

@@ -1,4 +1,4 @@
-//! What happened is known afterwards: over crashes, stops and nodes, to people, programs and webhooks.
+//! The journal survives crashes and stops, merges across nodes, and is available as text, JSON and webhooks.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;
@@ -91,7 +91,7 @@ fn life(stage: &mut Stage) {
     let again = told(stage, &["replay"]);
     in_order(
         &again,
-        &["A BACKUP → MASTER\n    because no master was heard", "all as in the journal"],
+        &["A BACKUP → MASTER\n    because no master was heard", "all matching the journal"],
     );
 }
 

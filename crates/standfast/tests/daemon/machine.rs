@@ -1,5 +1,4 @@
-//! What a configuration needs to know of the machine (scripts, users, keys) may be missing for a
-//! moment, or take its time: nothing is lost by that.
+//! Nothing is lost when scripts, users or keys are temporarily missing or slow to look up.
 
 use std::path::{Path, PathBuf};
 
@@ -146,7 +145,7 @@ fn search_in_vain(stage: &mut Stage) {
     let tracks = "track_script {\n check\n }\n notify /run/absent.sh\n priority";
     stage.launch(&(head.to_owned() + &CONFIG.replace("priority", tracks)), &["-D"]);
     stage.wait_line("Entering FAULT STATE");
-    stage.wait_line("users or keys wait for the next reload");
+    stage.wait_line("users or keys take effect at the next reload");
     assert!(state(stage).contains("fault"), "{}", state(stage));
     // The search goes on.
     stage.write("/run/absent.sh", "#!/bin/sh\n");
@@ -231,7 +230,7 @@ fn key(stage: &mut Stage) {
     assert!(state(stage).contains("master"), "{}", state(stage));
     // Another program would not have it.
     let told = text(&stage.run("standfast", &["upgrade"]).stderr);
-    assert!(told.contains("could not run: key /run/key"), "{told}");
+    assert!(told.contains("would fail to start: key /run/key"), "{told}");
     // Also for the next life.
     let role = stage.wait_role(None);
     send(role, Signal::SIGKILL);

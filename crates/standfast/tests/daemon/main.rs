@@ -1,7 +1,7 @@
-//! The built program with real processes, addresses and packets, in namespaces of its own: start,
-//! stop, reload, crashes, signals, both faces of the command line.
+//! Runs the built binary with real processes, addresses and packets in private namespaces: start, stop, reload,
+//! crashes, signals and both command lines.
 //!
-//! `cargo test -p standfast --test daemon -- reload` runs those with the word in their name.
+//! `cargo test -p standfast --test daemon -- reload` runs the tests whose name contains `reload`.
 
 mod anycast;
 mod api;

@@ -1,4 +1,4 @@
-//! Compares answers with docs/openapi.json. What the description does not name is an error as well.
+//! Validates responses against docs/openapi.json. An undocumented field is an error too.
 
 use std::collections::BTreeSet;
 

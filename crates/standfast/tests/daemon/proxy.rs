@@ -1,5 +1,5 @@
-//! The VRRP role and the proxy on one machine: the address follows what the proxy can serve, and a client
-//! counts what it loses by that.
+//! The VRRP role and the proxy on one machine: the virtual IP follows the proxy's health, and a client counts the
+//! requests that fail.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::Ipv4Addr;
@@ -393,7 +393,7 @@ fn a_deleted_socket_is_made_again(play: &Play) {
     lab.node(3).command("mv /run/standfast /run/gone").expect("it is there");
     for number in [1, 3] {
         let proxy = play.cluster.program(number, "haproxy").expect("it runs");
-        assert!(proxy.wait_line("is made again", since, LIMIT).is_some(), "n{number}");
+        assert!(proxy.wait_line("has been recreated", since, LIMIT).is_some(), "n{number}");
     }
     parts_are_explained(play);
     assert!(!play.has_moved(since), "{}", play.cluster.late("the address stays"));
@@ -453,7 +453,7 @@ fn failing_requests_are_a_problem_and_move_nothing(play: &Play) {
     let broken = "    http-request return status 500 if HTTP_1.1\n    http-request return";
     for (text, expected) in [
         (WEB.replace("    http-request return", broken), "CRITICAL: servers: most requests fail: "),
-        (WEB.to_owned(), "OK: this node can do its work"),
+        (WEB.to_owned(), "OK: this node is healthy"),
     ] {
         play.cluster.lab().write(3, &web.subject().config, &text).expect("a file");
         web.reload();

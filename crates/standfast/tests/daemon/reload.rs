@@ -1,4 +1,4 @@
-//! SIGHUP: a good file is taken over, a bad one changes nothing, whatever is wrong with it.
+//! SIGHUP: a valid file is applied, and an invalid one changes nothing.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::fs::PermissionsExt as _;
@@ -66,7 +66,7 @@ fn unwatched_query(stage: &mut Stage) {
     let supervisor = stage.wait_pid("/run/keepalived.pid");
     let shortage = deny(supervisor, "epoll_ctl");
     stage.reload(&CONFIG.replace("version 3", "version 3\n notify /bin/true"));
-    stage.wait_line("cannot be looked up");
+    stage.wait_line("cannot look up scripts");
     drop(shortage);
 
     let role = stage.wait_pid("/run/vrrp.pid").to_string();
@@ -257,7 +257,7 @@ fn rollback(stage: &mut Stage) {
     assert!(stage.run("standfast", &["upgrade"]).status.success());
     stage.write("/run/old.conf", &old);
     let plan = stage.run("standfast", &["plan", "/run/old.conf"]);
-    assert!(String::from_utf8_lossy(&plan.stderr).contains("may come back"));
+    assert!(String::from_utf8_lossy(&plan.stderr).contains("are accepted, though"));
     let since = stage.reload(&old);
     assert!(stage.lab.wait_address(1, VIP, true, since, LIMIT).is_some());
 }
@@ -331,7 +331,7 @@ fn at_a_time(stage: &mut Stage) {
     stage.wait_line_since("Reload complete", since);
     assert!(stage.exists(FILE), "it holds every day");
     std::fs::remove_file(stage.lab.node(1).outside(FILE)).expect("it was there");
-    stage.wait_line_since("The scheduled reload is cancelled", since);
+    stage.wait_line_since("Scheduled reload cancelled", since);
 }
 
 fn command(stage: &mut Stage) {
@@ -351,7 +351,7 @@ fn command(stage: &mut Stage) {
     assert_eq!(stage.lines("Reload complete"), 0);
     assert!(told(stage, &["explain", "198.51.100.100"]).1.starts_with("A is "));
     let (code, done) = told(stage, &["reload"]);
-    assert!(code == Some(0) && done.contains("configuration 2 is in force"), "{done}");
+    assert!(code == Some(0) && done.contains("reloaded (generation 2)"), "{done}");
     assert!(done.contains("\n+ 198.51.100.101/24\n"), "{done}");
     assert!(stage.lab.wait_address(1, OTHER, true, Duration::ZERO, LIMIT).is_some());
     stage.write(CONFIG_PATH, &CONFIG.replace("priority 200", "prioritty 200"));

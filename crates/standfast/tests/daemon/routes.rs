@@ -1,4 +1,4 @@
-//! Routes where the real kernel has ways of its own.
+//! Routes, in cases that depend on the behaviour of the real kernel.
 
 use lab::journal::wait_until;
 use nix::sys::signal::Signal;

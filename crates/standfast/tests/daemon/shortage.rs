@@ -1,4 +1,4 @@
-//! A moment without descriptors or memory leaves nothing behind.
+//! A temporary shortage of descriptors or memory has no lasting effect.
 
 use lab::journal::wait_until;
 use nix::sys::signal::Signal;
@@ -30,7 +30,7 @@ fn unwatched(stage: &mut Stage) {
     let before = stage.wait_role(None);
     let shortage = deny(supervisor, "epoll_ctl");
     send(before, Signal::SIGKILL);
-    stage.wait_line("the failover role cannot be started");
+    stage.wait_line("cannot start the failover role");
     drop(shortage);
 
     let is_alone = || {

@@ -1,4 +1,4 @@
-//! A machine with the built program on it, and the words that the tests are written in.
+//! The test fixture: a node that runs the built binary, and helper methods for the tests.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr};

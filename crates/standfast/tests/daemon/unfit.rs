@@ -1,4 +1,4 @@
-//! An unfit node holds the virtual IP only if no other node does, and says why.
+//! An unfit node holds the virtual IP only if no other node does, and reports why.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! `standfast upgrade`: the installed program takes the place of the running one. Here both are the same
-//! version; `make packages` does it with another one.
+//! `standfast upgrade`: the installed binary replaces the running one. Both are the same version here; `make packages`
+//! tests different versions.
 
 use std::fs::Permissions;
 use std::net::IpAddr;
@@ -62,7 +62,7 @@ fn takes_over(stage: &mut Stage) {
     // As the packages do: the socket may be anywhere.
     let told = stage.run("standfast", &["upgrade", "--pid", &daemon.to_string()]);
     assert!(told.status.success(), "{}", text(&told.stderr));
-    stage.wait_line_since("Takes over from version", since);
+    stage.wait_line_since("Upgrading from version", since);
     assert_eq!(stage.wait_pid("/run/keepalived.pid"), daemon);
     stage.wait_role(Some(role));
     stage.wait_advert();
@@ -72,7 +72,7 @@ fn takes_over(stage: &mut Stage) {
     assert_eq!(stage.lines("no configuration to run"), 0);
 
     let health = stage.run("standfast", &["status", "--check"]);
-    assert_eq!(text(&health.stdout), "OK: this node can do its work\n");
+    assert_eq!(text(&health.stdout), "OK: this node is healthy\n");
     let status = stage.ask(&["status"]);
     assert_eq!(status["instances"][0]["state"], "MASTER", "{status}");
     assert_eq!(status["node"]["restarts"], 0);
@@ -336,7 +336,7 @@ fn foreign_pid(stage: &mut Stage) {
     let since = stage.lab.now();
     assert!(stage.run("standfast", &["upgrade"]).status.success());
     stage.wait_line_since("Startup complete", since);
-    assert_eq!(stage.lines("waits for the end of process"), 0);
+    assert_eq!(stage.lines("is waiting for process"), 0);
 }
 
 fn refused(stage: &mut Stage) {
@@ -370,7 +370,7 @@ exec /run/lab/keepalived \"$@\"
     stage.wait_line("Startup complete");
     install(stage, PROGRAM);
     let told = text(&stage.run("client", &["upgrade"]).stderr);
-    assert!(told.contains("could not run: there is no interface gone0"), "{told}");
+    assert!(told.contains("would fail to start: there is no interface gone0"), "{told}");
     stage.write("/run/knows", "");
     let told = stage.run("client", &["upgrade"]);
     assert!(told.status.success(), "{}", text(&told.stderr));
@@ -424,7 +424,7 @@ exec setpriv --bounding-set -net_raw --inh-caps -net_raw /run/lab/keepalived \"$
     stage.start(CONFIG);
     install(stage, PROGRAM);
     let _client = Reaped(stage.spawn("client", &["upgrade"], &[]));
-    stage.wait_line("the failover role cannot work here");
+    stage.wait_line("the failover role cannot run on this machine");
     assert_ne!(stage.exit_status(), 0);
     stage.wait_no_vip();
 }
@@ -438,7 +438,7 @@ exec unshare --pid sh -c '/bin/true; exec /run/lab/keepalived \"$@\"' sh \"$@\"
     stage.start(CONFIG);
     install(stage, PROGRAM);
     let _client = Reaped(stage.spawn("client", &["upgrade"], &[]));
-    stage.wait_line("the failover role cannot be started");
+    stage.wait_line("cannot start the failover role");
     assert_eq!(stage.stop(), 0);
     assert!(!stage.lab.holds(1, VIP));
 }
@@ -486,12 +486,13 @@ exec /run/lab/keepalived \"$@\"
     stage.wait_advert();
     let reload = stage.spawn("client", &["reload"], &[]);
     shell("echo > /run/answer");
-    for (child, expected) in [(upgrade, " runs; it was "), (reload, " is in force")] {
+    for (child, expected) in [(upgrade, "upgraded: now running"), (reload, "reloaded (generation ")]
+    {
         let told = child.wait_with_output().expect("its output");
         let said = text(&told.stdout) + &text(&told.stderr);
         assert!(told.status.success() && said.contains(expected), "{said}");
     }
-    assert_eq!(stage.lines("Takes over from version"), 1);
+    assert_eq!(stage.lines("Upgrading from version"), 1);
     assert_eq!(stage.removals(), 0, "the address blinked");
     assert_eq!(stage.stop(), 0);
 }
@@ -511,7 +512,7 @@ fn vanished(stage: &mut Stage) {
     stage.start(CONFIG);
     install(stage, PROGRAM);
     assert!(!stage.run("client", &["upgrade"]).status.success());
-    stage.wait_line("no upgrade: /run/lab/standfast: No such file");
+    stage.wait_line("upgrade refused: /run/lab/standfast: No such file");
     stage.wait_advert();
     assert_eq!(stage.removals(), 0, "the address blinked");
     assert_eq!(stage.stop(), 0);
@@ -522,7 +523,7 @@ fn not_executable(stage: &mut Stage) {
     stage.start(CONFIG);
     install(stage, PROGRAM);
     let told = text(&stage.run("client", &["upgrade"]).stderr);
-    assert!(told.contains("goes on: the daemon's log says why"), "{told}");
+    assert!(told.contains("keeps running: see the daemon's log"), "{told}");
     stage.wait_line("cannot execute the file");
     stage.wait_advert();
     assert_eq!(stage.removals(), 0, "the address blinked");

@@ -127,7 +127,7 @@ pub(super) const FROZEN: Scenario = Scenario {
         teller.line("n2 has taken over; n1 has the address as well, and knows nothing.")
     },
     answers: &[
-        Answer { node: 1, command: "explain WEB", says: &["stands still", "kill -CONT"] },
+        Answer { node: 1, command: "explain WEB", says: &["is suspended", "kill -CONT"] },
         Answer {
             node: 2,
             command: "explain WEB",

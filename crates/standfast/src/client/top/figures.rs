@@ -1,4 +1,4 @@
-//! What `standfast top` shows, made from two looks at the state. No I/O.
+//! Computes the figures of `standfast top` from two samples of the state. No I/O.
 
 use std::time::Instant;
 
@@ -10,6 +10,9 @@ use status::latency::within;
 use status::overview::{Nodes, Problem, Router};
 use status::proxy::{Backend, ProxyStatus};
 use status::snapshot::State;
+
+/// The state of a real server with an operator override, as the JSON output names it.
+pub(super) const OVERRIDDEN: &str = "by order";
 
 /// The state at one moment.
 #[derive(Debug)]
@@ -216,7 +219,7 @@ fn virtual_server(now: &VirtualServer, before: Option<&Balancing>, rate: &Rate) 
         Service {
             name: console::plain(&server.name),
             state: match &server.order {
-                Some(_) => "by order".to_owned(),
+                Some(_) => OVERRIDDEN.to_owned(),
                 None => server.state.to_string(),
             },
             is_down: server.state == Health::Down && server.order.is_none(),

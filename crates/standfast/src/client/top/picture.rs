@@ -1,10 +1,10 @@
-//! The picture of `standfast top`: lines for a terminal of a certain size, problems first. No I/O.
+//! Renders `standfast top` as lines for a given terminal size, problems first. No I/O.
 
 use status::overview::Weight;
 use sys::logging::Local;
 
 use super::super::tail::time;
-use super::figures::{Figures, Latency, Service, VirtualIp};
+use super::figures::{Figures, Latency, OVERRIDDEN, Service, VirtualIp};
 use super::screen::Key;
 use crate::terminal::painted;
 
@@ -140,7 +140,7 @@ impl View {
             lines.truncate(rows.saturating_sub(1));
             lines.resize_with(rows.saturating_sub(1), Line::default);
             let order = Order::ALL[self.order.place()].1;
-            let pause = if self.is_paused { "p go on" } else { "p pause" };
+            let pause = if self.is_paused { "p resume" } else { "p pause" };
             lines.push(Line::coloured(format!("q quit  {pause}  s sort: {order}  ↑↓ scroll"), 6));
             for line in &mut lines {
                 line.text = cut(&line.text, columns);
@@ -164,12 +164,12 @@ impl View {
         let Latency { p50, p95 } = figures.latency;
         for (part, known) in [("half", p50), ("95 %", p95)] {
             if let Some(known) = known {
-                traffic.push_str(&format!("  {part} answered within {}", time(known)));
+                traffic.push_str(&format!("  {part} of responses within {}", time(known)));
             }
         }
         lines.push(Line::new(traffic));
         let trouble = self.trouble.as_ref().and_then(|text| text.lines().next());
-        lines.extend(trouble.map(|text| Line::coloured(format!("! no new figures: {text}"), 1)));
+        lines.extend(trouble.map(|text| Line::coloured(format!("! not updating: {text}"), 1)));
         lines
     }
 
@@ -213,9 +213,9 @@ fn virtual_ips(all: &[VirtualIp]) -> Vec<Line> {
         let nodes = nodes.collect::<Vec<_>>().join("  ");
         let text = format!("{:<15}  {:<10}  {nodes}", it.address, it.instance);
         match it.holders.len() {
-            0 if it.is_nobodys() => Line::coloured(text + "  nobody has it", 1),
+            0 if it.is_nobodys() => Line::coloured(text + "  no MASTER", 1),
             0 | 1 => Line::new(text),
-            _ => Line::coloured(text + "  two have it", 1),
+            _ => Line::coloured(text + "  multiple MASTERs", 1),
         }
     };
     all.iter().map(line).collect()
@@ -227,7 +227,7 @@ fn service_line(service: &Service, indent: &str, columns: usize) -> Line {
         columns,
         [
             &format!("{indent}{}", service.name),
-            &service.state,
+            if service.state == OVERRIDDEN { "override" } else { &service.state },
             &rate(service.requests),
             &service.errors.map_or(String::new(), rate),
             &known(service.latency.p50),
@@ -313,6 +313,6 @@ mod tests {
         let text = texts(&view.lines(&figures, None));
         assert!(text.find("\napi").unwrap() < text.find("\nidle").unwrap(), "{text}");
         assert!(text.contains("100 requests/s  10 errors/s"), "{text}");
-        assert!(text.contains("half answered within 3 ms"), "{text}");
+        assert!(text.contains("half of responses within 3 ms"), "{text}");
     }
 }

@@ -1,5 +1,5 @@
-//! The terminal of `standfast top`: a picture in place of what stood there, which comes back at the end, also
-//! after a signal or a panic.
+//! Terminal control for `standfast top`. Uses the alternate screen and restores the terminal on exit, including after
+//! a signal or panic.
 
 use std::io::{self, IsTerminal as _, Read as _, Write as _};
 use std::time::Duration;

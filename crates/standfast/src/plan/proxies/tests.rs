@@ -1,4 +1,4 @@
-//! Tests of what is told about a new haproxy.cfg.
+//! Tests of the plan for a new haproxy.cfg.
 
 use haproxy_cfg::Memory;
 use status::proxy::Frontend;
@@ -49,7 +49,7 @@ fn told_while(state_of_a: &str, after: &str) -> Vec<String> {
 
 #[test]
 fn the_last_server_that_serves_is_missed() {
-    let missed = "! backend api: none of the servers that take clients now is left".to_owned();
+    let missed = "! backend api: all servers that are currently serving are removed".to_owned();
     let without_b = BEFORE.replace(" server b 10.0.0.2:80\n", "");
     assert!(told_while("DOWN", &without_b).contains(&missed));
     assert!(told(&BEFORE.replace("10.0.0.", "10.0.1.")).contains(&missed));
@@ -143,7 +143,9 @@ fn dropped_runtime_changes_interrupt_if_they_take_all_servers() {
          ~ server api/b: the reload resets a runtime change: weight\n"
     );
     for setting in ["address", "maintenance"] {
-        assert!(told(setting).contains("! backend api: all servers that take clients now"));
+        assert!(
+            told(setting).contains("! backend api: all servers that are currently serving were")
+        );
     }
 }
 
@@ -152,7 +154,7 @@ fn a_new_worker_takes_all_settings_and_keeps_nothing() {
     assert!(told(&format!("{BEFORE}# new-worker")).is_empty());
     let said = told(&BEFORE.replace("nbthread 2", "nbthread 2\n maxconn 9 # new-worker"));
     assert_eq!(said[0], "~ global: settings change");
-    assert!(said[1].starts_with("~ the proxy: a new worker takes over"), "{said:?}");
+    assert!(said[1].starts_with("~ the proxy: the worker is replaced"), "{said:?}");
     for line in ["user haproxy", "set-dumpable", "insecure-setuid-wanted", "cpu-map 1/1 0"] {
         assert_eq!(told(&BEFORE.replace("nbthread 2", &format!("nbthread 2\n {line}"))), said);
     }
@@ -165,7 +167,7 @@ fn a_new_worker_takes_all_settings_and_keeps_nothing() {
 fn a_second_socket_on_a_port_takes_clients() {
     for address in [":80", "198.51.100.1:80"] {
         let said = told(&format!("{BEFORE}frontend b\n bind {address}\n"));
-        let line = format!("! frontend b: bind {address} takes clients away from frontend www");
+        let line = format!("! frontend b: bind {address} takes connections away from frontend www");
         assert!(said.contains(&line), "{said:?}");
     }
     let said = told(&BEFORE.replace("bind :80", "bind :80,:82"));
@@ -201,17 +203,17 @@ fn each_change_says_whom_it_concerns() {
         (
             " bind :81 # old\n",
             "",
-            "! frontend www: bind :81 goes: nobody can connect there any more",
+            "! frontend www: bind :81 is removed: clients can no longer connect to it",
         ),
         (
             " server b 10.0.0.2:80\n",
             "",
-            "- backend api: server b goes: its 12 sessions end on their own",
+            "- backend api: server b is removed: its 12 sessions may finish",
         ),
         (
             "10.0.0.1",
             "10.0.0.3",
-            "~ backend api: server a: 10.0.0.1:80 → 10.0.0.3:80: its 12 sessions end on their own",
+            "~ backend api: server a: 10.0.0.1:80 → 10.0.0.3:80: its 12 sessions may finish",
         ),
         (
             "a 10.0.0.1:80 check\n server b 10.0.0.2:80",
@@ -228,7 +230,7 @@ fn each_change_says_whom_it_concerns() {
         assert!(said.iter().all(|line| !line.starts_with('!')), "{said:?}");
     }
     let gone = told(BEFORE.split_at(BEFORE.find("backend api\n server").unwrap()).1);
-    assert!(
-        gone.contains(&"! frontend www: goes: nobody can connect to :80, :81 any more".to_owned())
-    );
+    assert!(gone.contains(
+        &"! frontend www: removed: clients can no longer connect to :80, :81".to_owned()
+    ));
 }

@@ -1,6 +1,8 @@
-//! A reload by a new worker, as each one is in HAProxy: for scripts that open files or run commands while they are
-//! loaded, which the running worker cannot do as `user` in its `chroot`, for a worker that hangs, for a change of
-//! its [confinement](super::confinement), and where the file asks for it. The old one serves until the new one does.
+//! Reloads by replacing the worker, as HAProxy always does. The old worker serves until the new one is ready.
+//!
+//! This is needed when scripts open files or run commands while loading (the running worker has dropped privileges and
+//! is in its `chroot`), when the worker hangs, when its [confinement](super::confinement) changes, or when the
+//! configuration requests it.
 
 use haproxy_cfg::model::Config;
 use sys::channel::Incoming;
@@ -13,7 +15,7 @@ use super::orders;
 use super::watched::WatchSocket;
 
 /// Time for a worker to answer a reload, beside [`READINGS`] times as long as we took to read the files.
-const PATIENCE: u64 = 10_000_000_000;
+const HANG_TIMEOUT: u64 = 10_000_000_000;
 const READINGS: u64 = 4;
 /// Meanwhile we look at the clock so often.
 const LOOK: u64 = 500_000_000;
@@ -37,12 +39,12 @@ impl Wait {
 
     /// `reading`: how long we took to read the files.
     fn is_over(self, reading: u64) -> bool {
-        self.counted >= PATIENCE + READINGS * reading
+        self.counted >= HANG_TIMEOUT + READINGS * reading
     }
 }
 
 /// A new worker has not begun to serve yet.
-pub(super) struct Relief {
+pub(super) struct Replacement {
     /// The worker that serves meanwhile: the first of [`Master::former`], as long as it lives.
     pid: u32,
     /// `hard-reload`: no old worker ends its last requests.
@@ -53,35 +55,37 @@ pub(super) struct Relief {
 
 impl Master {
     /// Whether this configuration asks for a new worker, or the running one could not load it as we did.
-    pub(super) fn needs_relief(&self, config: &Config) -> bool {
-        self.is_hard || config.global.renews_worker || self.why_relief(config).is_some()
+    pub(super) fn needs_replacement(&self, config: &Config) -> bool {
+        self.is_hard || config.global.renews_worker || self.replacement_reason(config).is_some()
     }
 
     /// Why the running worker cannot take this configuration.
-    fn why_relief(&self, config: &Config) -> Option<&'static str> {
+    fn replacement_reason(&self, config: &Config) -> Option<&'static str> {
         let confinement = self.generation.confinement.next(config);
         if confinement != self.generation.confinement {
-            return Some("privileges, root, threads or namespaces change");
+            return Some("privileges, chroot, threads or namespaces changed");
         }
         let uses_system = config.global.scripts.as_ref().is_some_and(|it| it.have_used_system());
         (uses_system && confinement.hides_files())
-            .then_some("a Lua script opens files or runs commands at load")
+            .then_some("a Lua script opens files or runs commands while loading")
     }
 
     /// Makes room for a new worker, if this configuration needs one.
-    pub(super) fn begin_relief(&mut self, config: &Config) {
-        if self.needs_relief(config) && self.worker.is_some() {
-            if let Some(reason) = self.why_relief(config).filter(|_| !config.global.renews_worker) {
-                log::info!("{reason}: a new worker takes over");
+    pub(super) fn begin_replacement(&mut self, config: &Config) {
+        if self.needs_replacement(config) && self.worker.is_some() {
+            if let Some(reason) =
+                self.replacement_reason(config).filter(|_| !config.global.renews_worker)
+            {
+                log::info!("{reason}: starting a new worker");
             }
             self.set_worker_aside();
         }
     }
 
     /// The worker cannot take the configuration that it was sent: a new one gets it.
-    pub(super) fn relieve_hanging(&mut self, symptom: &str) {
+    pub(super) fn replace_hung_worker(&mut self, symptom: &str) {
         let Some(worker) = self.worker.as_ref().filter(|_| self.ending.is_none()) else { return };
-        log::error!("worker {} {symptom}: a new one takes over", worker.child.id());
+        log::error!("worker {} {symptom}: starting a new worker", worker.child.id());
         self.set_worker_aside();
     }
 
@@ -108,16 +112,16 @@ impl Master {
                 kill(former);
             }
         } else if self.awaited_worker().is_some_and(is_late) {
-            match (&self.relief, &mut self.worker) {
+            match (&self.replacement, &mut self.worker) {
                 (Some(_), Some(new)) => kill(new),
-                _ => self.relieve_hanging("does not answer"),
+                _ => self.replace_hung_worker("does not respond"),
             }
         }
     }
 
     /// The worker, during a reload. A new one may take its time unless the next reload waits for it.
     fn awaited_worker(&self) -> Option<&Worker> {
-        let is_urgent = self.relief.is_none() || self.is_reload_due;
+        let is_urgent = self.replacement.is_none() || self.is_reload_due;
         self.worker.as_ref().filter(|_| self.before.is_some() && self.ending.is_none() && is_urgent)
     }
 
@@ -127,18 +131,18 @@ impl Master {
         let _ = self.events.deregister(&worker.channel);
         let _ = self.events.deregister(&worker.files);
         let (pid, is_hard) = (worker.child.id(), self.is_hard);
-        self.relief = Some(Relief { pid, is_hard, watched: WatchSocket::hidden() });
+        self.replacement = Some(Replacement { pid, is_hard, watched: WatchSocket::hidden() });
         self.former.insert(0, worker);
     }
 
     /// The new worker serves: the old one ends its last requests.
-    pub(super) fn complete_relief(&mut self) {
-        let Some(Relief { pid, is_hard, watched }) = self.relief.take() else { return };
+    pub(super) fn complete_replacement(&mut self) {
+        let Some(Replacement { pid, is_hard, watched }) = self.replacement.take() else { return };
         // The new worker does not answer on the old socket. If it has none, it gets one as soon as that can be made.
         let old = self.watched.take();
         match watched.map(|new| new.succeed(old)).transpose() {
             Ok(shown) => self.watched = shown,
-            Err(error) => log::error!("nobody can track this proxy: {error}"),
+            Err(error) => log::error!("track_proxy cannot monitor this proxy: {error}"),
         }
         // A stop has told it already.
         let old = self.former.first().filter(|it| it.child.id() == pid && self.ending.is_none());
@@ -147,7 +151,7 @@ impl Master {
             self.former[0].awaited = Some(Wait::begin(self.events.now()));
         }
         for old in self.former.iter().filter(|_| is_hard) {
-            log::warn!("hard-reload: the connections of worker {} are ended", old.child.id());
+            log::warn!("hard-reload: closing the connections of worker {}", old.child.id());
             let _ = old.child.signal(Signal::Terminate.number());
         }
     }
@@ -157,7 +161,7 @@ impl Master {
         let mut signal = Signal::DumpData;
         if self.is_overdue(old) {
             let pid = old.child.id();
-            log::warn!("worker {pid} is beyond mworker-max-reloads: its connections are ended");
+            log::warn!("worker {pid} exceeded mworker-max-reloads: closing its connections");
             signal = Signal::Terminate;
         }
         // It is registered already if it was dismissed before.
@@ -167,9 +171,10 @@ impl Master {
 
     /// Binds the sockets with which former workers serve their last UDP and QUIC clients.
     pub(super) fn serve_dismissed(&self) {
-        let (vault, relieved) = (self.vault.without_files(), self.relief.as_ref().map(|it| it.pid));
-        for former in self.former.iter().filter(|it| Some(it.child.id()) != relieved) {
-            if !vault.serve(&former.files, &mut Vec::new()) {
+        let (writable_paths, replaced) =
+            (self.writable_paths.without_files(), self.replacement.as_ref().map(|it| it.pid));
+        for former in self.former.iter().filter(|it| Some(it.child.id()) != replaced) {
+            if !writable_paths.serve(&former.files, &mut Vec::new()) {
                 let _ = self.events.deregister(&former.files);
             }
         }
@@ -177,8 +182,8 @@ impl Master {
 
     /// Ends old workers that have outlived too many reloads. The one that is being relieved gets its own word.
     pub(super) fn end_overdue(&self) {
-        let relieved = self.relief.as_ref().map(|it| it.pid);
-        let others = self.former.iter().filter(|it| Some(it.child.id()) != relieved);
+        let replaced = self.replacement.as_ref().map(|it| it.pid);
+        let others = self.former.iter().filter(|it| Some(it.child.id()) != replaced);
         others.filter(|it| self.is_overdue(it)).for_each(|it| self.dismiss(it));
     }
 
@@ -188,11 +193,11 @@ impl Master {
     }
 
     /// The new worker has ended before it served. `true`: the old one goes on.
-    pub(super) fn cancel_relief(&mut self) -> bool {
-        let Some(relief) = self.relief.take() else { return false };
-        match self.former.first().filter(|it| it.child.id() == relief.pid) {
+    pub(super) fn cancel_replacement(&mut self) -> bool {
+        let Some(replacement) = self.replacement.take() else { return false };
+        match self.former.first().filter(|it| it.child.id() == replacement.pid) {
             // It may yet apply the configuration that we have given up: the next worker relieves it.
-            Some(old) if old.is_loading => self.relief = Some(relief),
+            Some(old) if old.is_loading => self.replacement = Some(replacement),
             Some(_) => return self.return_to_former(),
             None => {}
         }
@@ -201,7 +206,7 @@ impl Master {
 }
 
 fn kill(worker: &mut Worker) {
-    log::error!("worker {} hangs and is killed", worker.child.id());
+    log::error!("worker {} is hung: killing it", worker.child.id());
     worker.awaited = None;
     let _ = worker.child.signal(SIGKILL);
 }
@@ -221,6 +226,6 @@ mod tests {
         };
         assert_eq!(looks(0, 0), Some(20));
         assert_eq!(looks(0, LOOK), Some(24));
-        assert_eq!(looks(100 * PATIENCE, 0), Some(19));
+        assert_eq!(looks(100 * HANG_TIMEOUT, 0), Some(19));
     }
 }

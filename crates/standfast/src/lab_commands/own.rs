@@ -1,4 +1,4 @@
-//! `standfast lab FILE…`: what the laboratory must look like so that somebody's own files feel at home.
+//! `standfast lab FILE…`: derives a test network from the user's own configuration files.
 
 use std::fs::{self, Metadata};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -14,7 +14,7 @@ use lab::own::{File, Own};
 
 use crate::check::{self, Checked};
 
-/// Networks that the laboratory has.
+/// Networks that the lab has.
 const LINKS: usize = 2;
 /// The machine that stands for servers with a name.
 const SERVERS: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 3);
@@ -31,11 +31,11 @@ pub(super) fn plan(paths: &[PathBuf]) -> Result<(Own, String), String> {
     }
     let mut nodes: Vec<&Checked> = checked.iter().filter(|it| it.failover.is_some()).collect();
     match nodes[..] {
-        [] => return Err("the laboratory needs a keepalived.conf, or two".to_owned()),
+        [] => return Err("the lab needs one or two keepalived.conf files".to_owned()),
         // The same file on both.
         [only] => nodes.push(only),
         [_, _] => {}
-        _ => return Err("the laboratory takes the files of two nodes".to_owned()),
+        _ => return Err("the lab supports the files of at most two nodes".to_owned()),
     }
     let mut own = Own { links: 1, ..Own::default() };
     let mut about = Vec::new();
@@ -48,21 +48,24 @@ pub(super) fn plan(paths: &[PathBuf]) -> Result<(Own, String), String> {
         let node = &mut own.nodes[index];
         node.failover = tree.to_string();
         node.files = beside(&file.path, "keepalived");
-        about.push(format!("n{} has {}.", index + 1, file.path.display()));
+        about.push(format!("n{} uses {}.", index + 1, file.path.display()));
         let moved: Vec<String> = names
             .iter()
             .enumerate()
             .filter(|(at, name)| **name != device(*at))
-            .map(|(at, name)| format!("{name} is {} there.", device(at)))
+            .map(|(at, name)| format!("{name} is renamed to {}.", device(at)))
             .collect();
         about.extend(moved);
         if let Some(proxy) = &checked.proxy {
             let Some(config) = &proxy.config else {
                 let path = proxy.path.display();
-                return Err(format!("{path} has errors: standfast check {path}"));
+                return Err(format!("{path} has errors: run standfast check {path}"));
             };
             if proxy.path.is_dir() {
-                return Err(format!("{}: it must be a file here", proxy.path.display()));
+                return Err(format!(
+                    "{}: the lab needs a file, not a directory",
+                    proxy.path.display()
+                ));
             }
             // With the folders that are named behind it.
             let text = nameless(&config.sources.texts().join("\n"), config);
@@ -72,17 +75,24 @@ pub(super) fn plan(paths: &[PathBuf]) -> Result<(Own, String), String> {
     }
     addresses(&nodes, &mut own);
     if own.virtual_ips.is_empty() {
-        return Err("these files have no valid virtual IP, so there is no failover to play; \
-                    `standfast check FILE` tells of lines that are ignored"
-            .to_owned());
+        return Err(
+            "these files have no valid virtual IP, so there is no failover to test; `standfast \
+             check FILE` lists the ignored lines"
+                .to_owned(),
+        );
     }
     if lab::rootless() {
-        about.push("Without root there is one user: all that the files name are root.".to_owned());
+        about.push(
+            "Running without root: every user named in the files is mapped to root.".to_owned(),
+        );
     }
     if !own.servers.is_empty() {
-        about.push("n3 answers for all servers: its pages tell which was asked.".to_owned());
+        about.push(
+            "n3 simulates all servers: each response names the server that was requested."
+                .to_owned(),
+        );
     }
-    about.push("Your scripts run. What they write does not reach this machine's files.".to_owned());
+    about.push("Your scripts are run, but cannot modify this machine's files.".to_owned());
     Ok((own, about.join("\n")))
 }
 
@@ -103,7 +113,7 @@ fn interfaces(model: &Model) -> Vec<String> {
     names
 }
 
-/// Gives interfaces the names that they have in the laboratory.
+/// Gives interfaces the names that they have in the lab.
 fn rename(items: &mut [Item], names: &[String]) {
     for item in items {
         let mut words: Vec<_> = item.args.to_vec();
@@ -212,7 +222,7 @@ fn link_of(instance: &Instance, names: &[String]) -> usize {
     names.iter().position(|it| *it == *name).unwrap_or(0).min(LINKS - 1)
 }
 
-/// The text with an address for each server that has a name: the laboratory has no DNS.
+/// The text with an address for each server that has a name: the lab has no DNS.
 fn nameless(text: &str, config: &Config) -> String {
     let mut text = text.to_owned();
     for server in config.proxies.iter().flat_map(|it| &it.servers) {
@@ -223,7 +233,7 @@ fn nameless(text: &str, config: &Config) -> String {
     text
 }
 
-/// The text for a laboratory without root, where no `uid` or `gid` exists and no limit can be raised for `maxconn`.
+/// The text for a lab without root, where no `uid` or `gid` exists and no limit can be raised for `maxconn`.
 /// Lines keep their numbers.
 fn unprivileged(text: &str) -> String {
     let is_id = |line: &str| matches!(line.split_whitespace().next(), Some("uid" | "gid"));
@@ -298,7 +308,7 @@ mod tests {
         let (own, about) = plan(&[files[0].clone(), files[2].clone()]).unwrap();
         assert!(own.nodes[0].failover.contains("interface eth0"), "{}", own.nodes[0].failover);
         assert!(own.nodes[0].failover.contains("10.1.0.100/24 dev eth0"));
-        assert!(about.contains("ens18 is eth0 there."), "{about}");
+        assert!(about.contains("ens18 is renamed to eth0."), "{about}");
         let ip = |last: u8| IpAddr::from([10, 1, 0, last]);
         assert_eq!(own.virtual_ips, [(0, ip(100))]);
         assert_eq!(own.nodes.each_ref().map(|it| it.addresses[0]), [(0, ip(1)), (0, ip(2))]);
@@ -349,6 +359,6 @@ mod tests {
     fn without_a_keepalived_conf_there_is_nothing_to_see() {
         let root = tempfile::tempdir().unwrap();
         let proxy = write(root.path(), "h.cfg", "global\n");
-        assert!(plan(&[proxy]).unwrap_err().contains("needs a keepalived.conf"));
+        assert!(plan(&[proxy]).unwrap_err().contains("needs one or two keepalived.conf"));
     }
 }

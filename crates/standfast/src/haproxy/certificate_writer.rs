@@ -1,10 +1,10 @@
-//! Files of certificates that an authority has made. Who serves has no privileges, and perhaps another root:
-//! it asks a process that has both, the master or a child of its own. That writes the files that the
-//! configuration names for it, and no others. It also binds [`dedicated`] sockets on the UDP addresses of the configuration.
+//! Writes the certificates that a CA has issued. The serving process is unprivileged and may be in a chroot, so it
+//! sends them to a privileged process: the master, or its own child. That process writes only the files that the
+//! configuration names. It also binds [`dedicated`] sockets on the configured UDP addresses.
 //!
 //! ```text
-//!  the proxy   (file, text) ───────►   master, or `standfast role files`
-//!              ◄─────── done, or why not
+//!  proxy   (file, text) ───────►   master, or `standfast role files`
+//!          ◄─────── success or error
 //! ```
 
 use std::collections::BTreeSet;
@@ -34,7 +34,7 @@ use crate::cli::haproxy::Options;
 use crate::supervisor::ROLE_WORD;
 
 /// The hidden word, after `role`, by which the program knows that it is one.
-pub(crate) const KEEPER_WORD: &str = "files";
+pub(crate) const CERTIFICATE_WRITER_WORD: &str = "files";
 /// The name of the child. With `haproxy` in it or in its arguments, `-sf $(pgrep -n haproxy)` would find it in the place
 /// of the proxy.
 const NAME: &str = "standfast-files";
@@ -51,11 +51,11 @@ const SOCKET_TIMEOUT: u64 = 2_000_000_000;
 /// Maximum number of messages that are read together.
 const MOST: usize = 256;
 /// How long the disk may take.
-const PATIENCE: Duration = Duration::from_secs(20);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What the proxy may request.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Vault {
+pub(super) struct WritablePaths {
     /// The files that may be written.
     files: BTreeSet<PathBuf>,
     /// The namespaces and addresses of UDP listeners.
@@ -63,7 +63,7 @@ pub(super) struct Vault {
 }
 
 /// What a proxy said.
-pub(super) enum Heard {
+pub(super) enum WorkerMessage {
     /// It wanted this written, and it is.
     Written { file: PathBuf, text: String },
     /// An event for the journal.
@@ -74,7 +74,7 @@ pub(super) enum Heard {
     Predecessor(u32),
 }
 
-impl Vault {
+impl WritablePaths {
     /// That of a configuration. Its files are certificates and keys of accounts.
     pub(super) fn new(config: &Config) -> Self {
         let certificates = config.managed.iter().map(|it| &it.file);
@@ -118,12 +118,12 @@ impl Vault {
 
     /// Does what is asked, and adds it to `all`. `false`: nobody asks any more. The caller must [`confirm`] a file
     /// that is written.
-    pub(super) fn serve(&self, channel: &Channel, all: &mut Vec<Heard>) -> bool {
+    pub(super) fn serve(&self, channel: &Channel, all: &mut Vec<WorkerMessage>) -> bool {
         // Whoever is told much looks at other things in between.
         for _ in 0..MOST {
             let bytes = match channel.receive() {
                 Ok(Incoming::Message { bytes, descriptors }) if bytes == STATES => {
-                    all.extend(descriptors.into_iter().map(Heard::States));
+                    all.extend(descriptors.into_iter().map(WorkerMessage::States));
                     continue;
                 }
                 Ok(Incoming::Message { bytes, mut descriptors }) if bytes.starts_with(SOCKET) => {
@@ -138,20 +138,21 @@ impl Vault {
             let done = match asked {
                 Err(error) => Err(error.to_string()),
                 Ok((file, text)) if file == Path::new(JOURNAL) => {
-                    all.push(Heard::Event(text));
+                    all.push(WorkerMessage::Event(text));
                     continue;
                 }
                 Ok((file, pid)) if file == Path::new(PREDECESSOR) => {
-                    all.extend(pid.parse().map(Heard::Predecessor));
+                    all.extend(pid.parse().map(WorkerMessage::Predecessor));
                     continue;
                 }
                 Ok((file, _)) if !self.files.contains(&file) => Err(
-                    "it is no certificate of the active configuration, or this worker was replaced"
+                    "the file is not a certificate of the active configuration, or this worker \
+                     was replaced"
                         .to_owned(),
                 ),
                 Ok((file, text)) => match sys::fsafe::replace_key(&file, text.as_bytes()) {
                     Ok(()) => {
-                        all.push(Heard::Written { file, text });
+                        all.push(WorkerMessage::Written { file, text });
                         Ok(())
                     }
                     Err(error) => Err(error.to_string()),
@@ -231,13 +232,13 @@ fn request_socket(
 
 /// The proxy's side.
 #[derive(Debug)]
-pub(super) struct Clerk {
+pub(super) struct WriterClient {
     channel: Mutex<Channel>,
     /// The child that writes, if the master does not.
     _child: Option<Child>,
 }
 
-impl Clerk {
+impl WriterClient {
     /// Asks the other end of this channel.
     pub(super) fn new(channel: Channel) -> Self {
         Self { channel: Mutex::new(channel), _child: None }
@@ -257,7 +258,7 @@ impl Clerk {
         let (ours, theirs) = Channel::pair().map_err(failed)?;
         let child = Command::itself()
             .name(NAME)
-            .args([ROLE_WORD, KEEPER_WORD])
+            .args([ROLE_WORD, CERTIFICATE_WRITER_WORD])
             .stdout(Stdio::Null)
             .stderr(Stdio::Null)
             .blocking(&Signal::HAPROXY)
@@ -265,14 +266,14 @@ impl Clerk {
             .descriptor(theirs.into(), CHANNEL)
             .spawn()
             .map_err(|error| error.to_string())?;
-        let task = postcard::to_stdvec(&(Vault::new(config), options, journal));
+        let task = postcard::to_stdvec(&(WritablePaths::new(config), options, journal));
         send(&ours, &task.map_err(|error| error.to_string())?, &[]).map_err(failed)?;
         let events = ours.try_clone().map_err(failed)?;
         Ok((Self { channel: Mutex::new(ours), _child: Some(child) }, events))
     }
 }
 
-impl proxy::acme::Keeper for Clerk {
+impl proxy::acme::Keeper for WriterClient {
     fn keep(&self, file: &Path, pem: &str) -> Result<(), String> {
         let failed = |error: io::Error| error.to_string();
         let channel = self.channel.lock().unwrap_or_else(PoisonError::into_inner);
@@ -282,18 +283,21 @@ impl proxy::acme::Keeper for Clerk {
         send(&channel, &asked, &[]).map_err(failed)?;
         let mut events = EventLoop::new(Clock::Monotonic).map_err(failed)?;
         events.register(&*channel, Token(0), Interest::Readable).map_err(failed)?;
-        let deadline = events.now() + u64::try_from(PATIENCE.as_nanos()).unwrap_or(u64::MAX / 4);
+        let deadline =
+            events.now() + u64::try_from(WRITE_TIMEOUT.as_nanos()).unwrap_or(u64::MAX / 4);
         loop {
             match channel.receive().map_err(failed)? {
                 Incoming::Message { bytes, .. } => {
                     let done: Result<Result<(), String>, _> = postcard::from_bytes(&bytes);
                     return done.map_err(|error| error.to_string())?;
                 }
-                Incoming::Closed => return Err("who writes files is gone".to_owned()),
+                Incoming::Closed => {
+                    return Err("the certificate writer process has exited".to_owned());
+                }
                 Incoming::Empty => {}
             }
             if events.wait(Some(deadline), &mut Vec::new()).map_err(failed)?.late.is_some() {
-                return Err("the disk does not answer".to_owned());
+                return Err("timed out waiting for the disk".to_owned());
             }
         }
     }
@@ -309,7 +313,7 @@ pub(crate) fn run() -> u8 {
         let mut events = EventLoop::new(Clock::Monotonic)?;
         events.register(&channel, Token(0), Interest::Readable)?;
         // The first message says which files there are. None that comes later can.
-        let (vault, options, journal): (Vault, Options, bool) = loop {
+        let (writable_paths, options, journal): (WritablePaths, Options, bool) = loop {
             events.wait(None, &mut Vec::new())?;
             match channel.receive()? {
                 Incoming::Message { bytes, .. } => {
@@ -323,13 +327,13 @@ pub(crate) fn run() -> u8 {
         let mut history = journal.then(|| History::start(&options, false));
         loop {
             let mut heard = Vec::new();
-            let goes_on = vault.serve(&channel, &mut heard);
+            let goes_on = writable_paths.serve(&channel, &mut heard);
             for it in heard {
                 match (it, &mut history) {
-                    (Heard::Event(event), Some(history)) => history.hear(&event),
-                    (Heard::Written { .. }, _) => confirm(&channel),
+                    (WorkerMessage::Event(event), Some(history)) => history.hear(&event),
+                    (WorkerMessage::Written { .. }, _) => confirm(&channel),
                     // Only those of the command line, and each of them once.
-                    (Heard::Predecessor(pid), _) => {
+                    (WorkerMessage::Predecessor(pid), _) => {
                         for (pid, signal) in predecessors.extract_if(.., |it| it.0 == pid) {
                             let _ = sys::process::signal(pid, signal);
                         }
@@ -364,7 +368,8 @@ mod tests {
         std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o640)).unwrap();
         std::os::unix::fs::symlink(&file, &link).unwrap();
         let new = folder.join("new.pem");
-        let vault = Vault { files: [link.clone(), new.clone()].into(), ..Vault::default() };
+        let writable_paths =
+            WritablePaths { files: [link.clone(), new.clone()].into(), ..WritablePaths::default() };
         let (ours, theirs) = Channel::pair().unwrap();
         let serving = std::thread::spawn(move || {
             let mut events = EventLoop::new(Clock::Monotonic).unwrap();
@@ -373,7 +378,7 @@ mod tests {
             loop {
                 events.wait(None, &mut Vec::new()).unwrap();
                 let mut done = Vec::new();
-                let goes_on = vault.serve(&theirs, &mut done);
+                let goes_on = writable_paths.serve(&theirs, &mut done);
                 written += done.len();
                 for _ in done {
                     confirm(&theirs);
@@ -383,12 +388,12 @@ mod tests {
                 }
             }
         });
-        let clerk = Clerk::new(ours);
-        assert_eq!(clerk.keep(&link, "text"), Ok(()));
-        assert_eq!(clerk.keep(&new, "text"), Ok(()));
-        assert!(clerk.keep(&folder.join("other"), "text").is_err());
-        tell(&clerk.channel.lock().unwrap(), "an event").unwrap();
-        drop(clerk);
+        let writer_client = WriterClient::new(ours);
+        assert_eq!(writer_client.keep(&link, "text"), Ok(()));
+        assert_eq!(writer_client.keep(&new, "text"), Ok(()));
+        assert!(writer_client.keep(&folder.join("other"), "text").is_err());
+        tell(&writer_client.channel.lock().unwrap(), "an event").unwrap();
+        drop(writer_client);
         assert_eq!(serving.join().unwrap(), 3);
         let mode = |file: &Path| std::fs::metadata(file).unwrap().mode() & 0o777;
         assert_eq!((std::fs::read_to_string(&file).unwrap(), mode(&file)), ("text".into(), 0o640));
@@ -401,10 +406,11 @@ mod tests {
     fn sockets_are_bound_only_on_addresses_of_the_configuration() {
         let known = SocketAddr::from(([127, 0, 0, 1], testkit::reserve_port()));
         let client = "127.0.0.1:9".parse().unwrap();
-        let vault = Vault { listeners: [(None, known)].into(), ..Vault::default() };
+        let writable_paths =
+            WritablePaths { listeners: [(None, known)].into(), ..WritablePaths::default() };
         let bind = |request: Request| {
             let (ours, theirs) = Channel::pair().unwrap();
-            vault.bind(&postcard::to_stdvec(&request).unwrap(), theirs.into())?;
+            writable_paths.bind(&postcard::to_stdvec(&request).unwrap(), theirs.into())?;
             let Incoming::Message { mut descriptors, .. } = ours.receive()? else {
                 panic!("no response")
             };

@@ -1,5 +1,4 @@
-//! `standfast demo` and `standfast lab`: the test network of the crate `lab`, with this program on
-//! its nodes.
+//! `standfast demo` and `standfast lab`: runs this program on the test network of the `lab` crate.
 
 mod own;
 
@@ -64,7 +63,7 @@ fn play_own(files: &[PathBuf]) -> u8 {
 }
 
 fn this_program() -> Result<Subject, LabError> {
-    Subject::this_program().ok_or_else(|| LabError::Gone("the running program's file".into()))
+    Subject::this_program().ok_or_else(|| LabError::Gone("the path of the running binary".into()))
 }
 
 fn told(result: Result<(), LabError>) -> u8 {

@@ -1,8 +1,8 @@
-//! Reads the journals for the console, which may open no file. The supervisor starts this process for each
-//! connection: a disk that hangs holds up only who asks, and the memory is free again afterwards.
+//! Reads the journals for the console, which is not allowed to open files. The supervisor starts one process per
+//! connection, so a hung disk blocks only that client and the memory is freed afterwards.
 //!
-//! It answers as a role does (`status::api`). Its own events are those of the proxies, which are no roles
-//! and have no other way to the console.
+//! It uses the same protocol as a role (`status::api`). Its own events are those of the proxies, which are not roles
+//! and have no other path to the console.
 
 use std::collections::{BTreeMap, HashSet};
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
@@ -17,10 +17,10 @@ use status::journal::{Entry, Excerpt, Tail, Wanted, directory, of_proxies};
 
 /// The hidden argument, in place of a role's name, that starts this process. The journals of the daemon's
 /// roles follow.
-pub(crate) const HISTORIAN_WORD: &str = "journals";
+pub(crate) const JOURNAL_READER_WORD: &str = "journals";
 
 /// Time for the console to ask, and to read an answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+const IO_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often the journals of the proxies are looked at while somebody follows them.
 const LOOK: Duration = Duration::from_millis(200);
 /// Stored events of proxies for who follows them.
@@ -66,8 +66,8 @@ impl Journals {
 }
 
 fn serve(mut stream: UnixStream, journals: &Journals) -> io::Result<()> {
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.set_write_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(IO_TIMEOUT))?;
+    stream.set_write_timeout(Some(IO_TIMEOUT))?;
     let mut reader = BufReader::new(stream.try_clone()?);
     loop {
         let mut line = Vec::new();
@@ -81,7 +81,7 @@ fn serve(mut stream: UnixStream, journals: &Journals) -> io::Result<()> {
             }
             (_, Ok(Request::History { .. })) => Reply::Records(stored(journals)),
             (_, Ok(Request::Events { after })) => return follow(&mut stream, journals, after),
-            _ => Reply::Error("this is no question about a journal".to_owned()),
+            _ => Reply::Error("not a journal request".to_owned()),
         };
         write(&mut stream, &reply)?;
     }
