@@ -24,6 +24,9 @@ use crate::transaction::time;
 
 /// Changes are told at once, but no more often than so: those that come together go together.
 const GATHER: Duration = Duration::from_millis(1);
+/// The most unsent bytes that the kernel queues for a peer. By default it takes megabytes at once, and the session
+/// would not see that a slow peer is still reading a full resync.
+const MAX_UNSENT: u32 = 64 * 1024;
 
 /// Who is on the other side.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,6 +107,8 @@ impl Talk<'_> {
         early: Vec<u8>,
         keep: impl Fn(&Session),
     ) -> Ended {
+        // A Unix socket lacks this option, and has a small buffer anyway.
+        let _ = stream.options().map(|socket| socket.set_tcp_notsent_lowat(MAX_UNSENT));
         let section = self.section;
         let tables = std::sync::Arc::clone(&section.board.tables);
         let mut session = Session::new(tables, &self.positions, self.timed, time());
