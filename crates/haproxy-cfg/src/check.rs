@@ -13,6 +13,7 @@ mod spop;
 mod ssl_hello;
 
 pub use conversation::{Conversation, Step as ConversationStep};
+pub use mysql::{LoginAction, MysqlLogin};
 pub(crate) use script::{http_check, tcp_check};
 
 use crate::arguments::{Args, Fault};

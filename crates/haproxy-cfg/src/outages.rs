@@ -287,10 +287,12 @@ fn blocked_checks(proxy: &Proxy) -> Option<Finding> {
     let finding = warning(Outages::BlockedChecks, place, message);
     Some(
         finding
-            .help("a check hangs up before it logs in, which counts against max_connect_errors")
+            .help("a check that disconnects without a login counts against max_connect_errors")
             .help(
-                "on the databases CREATE USER 'haproxy'@'%', then write `option mysql-check user haproxy`",
-            ),
+                "on the databases run CREATE USER 'haproxy'@'%', then write `option mysql-check user haproxy`",
+            )
+            .help("the user needs no privileges, and must have no password")
+            .help("MySQL's validate_password rejects such a user: disable it for that statement"),
     )
 }
 

@@ -388,6 +388,34 @@ fn scripts_and_protocols_are_haproxys() {
 }
 
 /// The words of the log when a server goes and comes, and those who follow it.
+/// The packets are those of MySQL 9.6.0 for an account with `sha256_password`.
+#[test]
+fn a_mysql_check_finishes_its_login_and_quits() {
+    const GREETING: &[u8] = b"I\0\0\0\n9.6.0\0\t\0\0\0^Na@~\x13x9\0\xff\xff\xe0\x02\0\xff\xdf\x15\
+        \0\0\0\0\0\0\0\0\0\0!\x0b\x06vE\x014!\x04\x0e~d\0caching_sha2_password\0";
+    const SWITCH: &[u8] = b"&\0\0\x02\xfesha256_password\0\x05b\x043wgF\x19Z\x010\r]Xd9a_w#\0";
+    const ACCEPTED: &[u8] = b"\x07\0\0\x04\0\0\0\x02\0\0\0";
+    let server = Server::start(true, |_| vec![Some(GREETING), Some(SWITCH), Some(ACCEPTED)]);
+    let closing = Server::start(true, |_| vec![Some(GREETING), None]);
+    let mut stage = Stage::start(&format!(
+        "backend db\n option mysql-check user hap\n default-server check inter 2s\n \
+         server s1 127.0.0.1:{}\n server s2 127.0.0.1:{}\n",
+        server.port, closing.port
+    ));
+    let line = stage.line("db/s1 ");
+    assert!(line.contains("Layer7 check passed, code: 0, info: \"9.6.0\""), "{line}");
+    let line = stage.line("db/s2 ");
+    assert!(line.contains("failed, reason: Layer7 invalid response"), "{line}");
+
+    // The end of the login, the empty password, and COM_QUIT.
+    let end = r"hap\x00\x00caching_sha2_password\x00\x01\x00\x00\x03\x00\x01\x00\x00\x00\x01";
+    let until = Instant::now() + Duration::from_secs(30);
+    while !server.heard(0).ends_with(end) {
+        assert!(Instant::now() < until, "{}", server.heard(0));
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
 #[test]
 fn a_server_goes_down_and_comes_back() {
     let server = Server::start(false, |connection| match connection {

@@ -4,6 +4,8 @@ use std::fmt;
 
 use balance::health::{Status, Verdict};
 
+use super::mysql::MysqlLogin;
+
 /// A check of a known protocol.
 #[derive(Clone, Debug)]
 pub struct Conversation {
@@ -30,6 +32,7 @@ impl PartialEq for Conversation {
     fn eq(&self, other: &Self) -> bool {
         let is_same = |steps: (&Step, &Step)| match steps {
             (Step::Send(one), Step::Send(two)) => one == two,
+            (Step::MysqlLogin(one), Step::MysqlLogin(two)) => one == two,
             _ => true,
         };
         self.protocol == other.protocol
@@ -47,6 +50,8 @@ pub enum Step {
     SendAt(fn(u32) -> Vec<u8>),
     /// Waits for an answer.
     Expect(Answer),
+    /// Logs in to the MySQL server whose greeting has been received.
+    MysqlLogin(MysqlLogin),
 }
 
 /// What an answer means: `Ok` for the wanted one, whose verdict counts after the last step, `Err` for any other.

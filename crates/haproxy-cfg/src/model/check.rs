@@ -8,7 +8,7 @@ use sample::{Expression, Format, variables};
 
 use super::bind::Verify;
 use super::server::Server;
-pub use crate::check::{CheckKind, Conversation, ConversationStep};
+pub use crate::check::{CheckKind, Conversation, ConversationStep, LoginAction, MysqlLogin};
 
 /// What is asked of the servers of a backend.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -7,7 +7,9 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use balance::health::{Status, Verdict};
 use balance::select::Usable;
-use haproxy_cfg::model::check::{CheckKind, Checks, Conversation, ConversationStep as Step};
+use haproxy_cfg::model::check::{
+    CheckKind, Checks, Conversation, ConversationStep as Step, LoginAction, MysqlLogin,
+};
 use haproxy_cfg::model::server::{ClientTls, Source};
 use tokio::time::Instant;
 
@@ -154,6 +156,9 @@ impl Subject {
                     let now = sys::clock::unix_now().as_secs();
                     link.send(&bytes(now as u32), deadline).await?;
                 }
+                Step::MysqlLogin(login) => {
+                    last = log_in(login.clone(), &mut link, deadline).await?;
+                }
                 Step::Expect(answer) => loop {
                     if link.ended && link.input.is_empty() {
                         let text = format!("TCPCHK got an empty response at step {number}");
@@ -170,6 +175,29 @@ impl Subject {
             }
         }
         Ok(last)
+    }
+}
+
+/// Runs a MySQL login. The link's input is the server's greeting.
+async fn log_in(
+    mut login: MysqlLogin,
+    link: &mut Link,
+    deadline: &Deadline,
+) -> Result<Verdict, Verdict> {
+    loop {
+        match login.handle(link.input.bytes()) {
+            Some(LoginAction::Send(bytes)) => link.send(&bytes, deadline).await?,
+            Some(LoginAction::Quit(verdict, bytes)) => {
+                // The login has succeeded, even if the server has closed the connection since.
+                let _ = link.send(bytes, deadline).await;
+                return Ok(verdict);
+            }
+            Some(LoginAction::Fail(verdict)) => return Err(verdict),
+            None if link.ended || link.input.is_full() => {
+                return Err(Verdict::new(Status::L7Response));
+            }
+            None => link.hear(Status::L7Timeout, deadline).await?,
+        }
     }
 }
 
