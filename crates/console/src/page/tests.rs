@@ -133,7 +133,7 @@ fn of_thousands_of_servers_those_that_are_down_are_shown() {
     let status = farm(500);
     let folded = page(&status, PageParams::default(), false);
     assert!(folded.contains("10.1.1.0:80") && !folded.contains("10.1.0.3:80"), "{folded}");
-    assert!(folded.contains("499 more are well") && folded.contains("10.0.0.7:80"));
+    assert!(folded.contains("499 more are healthy") && folded.contains("10.0.0.7:80"));
     let search = PageParams { search: "10.1.0.3:80".into(), ..PageParams::default() };
     let found = page(&status, search, false);
     assert!(found.contains("<b>10.1.0.3:80</b>") && !found.contains("10.1.0.4:80"));

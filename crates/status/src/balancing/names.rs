@@ -234,7 +234,7 @@ mod tests {
         let names: Vec<String> = (1..20).map(|n| format!("[10.0.0.{n}]:tcp:80")).collect();
         let refusal =
             select("real server", "10.0.0.17:8080", &names, |n, t| n == t, |n| n).unwrap_err();
-        assert!(refusal.contains("there is [10.0.0.17]:tcp:80, "), "{refusal}");
+        assert!(refusal.contains("available: [10.0.0.17]:tcp:80, "), "{refusal}");
         assert!(refusal.ends_with("and 11 more"), "{refusal}");
     }
 }

@@ -496,7 +496,7 @@ mod tests {
              [10.0.0.3]:tcp:80: HTTP 503, wanted 200-299, from 10.0.0.3:80 after 41 ms\n  \
              [10.0.0.4]:tcp:80 is being drained by an operator: 2 active and 1 inactive connections, at most \
              20 s more\n  \
-             sorry server [10.0.0.9]:tcp:80 waits\n"
+             sorry server [10.0.0.9]:tcp:80 on standby\n"
         );
     }
 
@@ -510,8 +510,8 @@ mod tests {
             ..Ipvs::default()
         };
         assert!(status(&all).starts_with(
-            "! load balancing is unavailable: the kernel has no IPVS\n  remedy: modprobe ip_vs\n  it is \
-             tried again in 12 s\n"
+            "! load balancing is unavailable: the kernel has no IPVS\n  remedy: modprobe ip_vs\n  \
+             next attempt in 12 s\n"
         ));
     }
 

@@ -181,7 +181,7 @@ fn adverts_show_how_clocks_differ() {
         let text = timeline.text(&time);
         assert!(text.contains("lb1: handover of A ordered\n"), "{text}");
         assert!(text.contains("+0.60 s  lb2: A BACKUP → MASTER"), "{text}");
-        assert_eq!(text.contains("as 2 adverts show"), wrong != 0.0, "{text}");
+        assert_eq!(text.contains("measured from 2 adverts"), wrong != 0.0, "{text}");
     }
 }
 
