@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::io::{self, Read as _};
+use std::io;
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
 
@@ -18,14 +18,11 @@ pub enum ReadError {
     Directory,
     /// It is no regular file, and no pipe that was passed on.
     NotRegular,
-    /// It is larger than [`MOST_BYTES`].
+    /// It is larger than [`textfile::MAX_BYTES`].
     TooLarge,
     /// The operating system's reason.
     Other(String),
 }
-
-/// The largest file that is read.
-pub const MOST_BYTES: u64 = 256 << 20;
 
 impl fmt::Display for ReadError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -33,7 +30,7 @@ impl fmt::Display for ReadError {
             Self::Missing => f.write_str("it does not exist"),
             Self::Directory => f.write_str("it is a directory"),
             Self::NotRegular => f.write_str("it is not a regular file"),
-            Self::TooLarge => write!(f, "it is larger than {} MiB", MOST_BYTES >> 20),
+            Self::TooLarge => textfile::TooLarge.fmt(f),
             Self::Other(reason) => f.write_str(reason),
         }
     }
@@ -41,9 +38,25 @@ impl fmt::Display for ReadError {
 
 impl std::error::Error for ReadError {}
 
+impl From<io::Error> for ReadError {
+    fn from(error: io::Error) -> Self {
+        match error.kind() {
+            io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => Self::Missing,
+            io::ErrorKind::FileTooLarge => Self::TooLarge,
+            _ => Self::Other(error.to_string()),
+        }
+    }
+}
+
+impl From<textfile::NulByte> for ReadError {
+    fn from(error: textfile::NulByte) -> Self {
+        Self::Other(error.to_string())
+    }
+}
+
 /// Everything outside that decides what a configuration says.
 pub trait FileSystem {
-    /// Reads a regular file.
+    /// Reads the bytes of a regular file; [`textfile::decode`] makes text of them.
     ///
     /// # Errors
     /// When it cannot be read or is not such a file.
@@ -66,12 +79,8 @@ pub struct RealFiles;
 
 impl FileSystem for RealFiles {
     fn read(&self, path: &Path) -> Result<Vec<u8>, ReadError> {
-        let failed = |error: io::Error| match error.kind() {
-            io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => ReadError::Missing,
-            _ => ReadError::Other(error.to_string()),
-        };
         // Asked before it is opened: opening a FIFO would wait for somebody to write to it.
-        let metadata = std::fs::metadata(path).map_err(failed)?;
+        let metadata = std::fs::metadata(path)?;
         if metadata.is_dir() {
             return Err(ReadError::Directory);
         }
@@ -81,13 +90,7 @@ impl FileSystem for RealFiles {
         if !(metadata.is_file() || is_passed && metadata.file_type().is_fifo()) {
             return Err(ReadError::NotRegular);
         }
-        let mut bytes = Vec::with_capacity(metadata.len().min(MOST_BYTES) as usize + 1);
-        let file = std::fs::File::open(path).map_err(failed)?;
-        file.take(MOST_BYTES + 1).read_to_end(&mut bytes).map_err(failed)?;
-        if bytes.len() as u64 > MOST_BYTES {
-            return Err(ReadError::TooLarge);
-        }
-        Ok(bytes)
+        Ok(textfile::read_file(&std::fs::File::open(path)?)?)
     }
 
     fn glob(&self, pattern: &str) -> Vec<PathBuf> {

@@ -12,7 +12,7 @@ use sample::raw;
 
 /// What the reader asks of the world. A master can record the answers and a worker replay them.
 pub trait Environment {
-    /// Reads a regular file.
+    /// Reads the bytes of a regular file. [`textfile::decode`] makes text of them.
     ///
     /// # Errors
     /// When it cannot be read or is no regular file; [`ReadError::Directory`] for a folder.
@@ -50,6 +50,27 @@ pub trait Environment {
     /// Seconds since 1970, to say which certificates are expired; `None`: nobody wants to know.
     fn seconds(&self) -> Option<i64> {
         None
+    }
+}
+
+impl dyn Environment + '_ {
+    /// Reads a text file; see [`textfile::decode`].
+    pub(crate) fn text(&self, path: &Path) -> Result<Vec<u8>, ReadError> {
+        Ok(textfile::decode(&self.read(path)?)?)
+    }
+
+    /// Reads a text file with one entry per line. With the line ends of some spreadsheets on macOS it would be a
+    /// single line, and all entries but the first would be lost.
+    pub(crate) fn lines(&self, path: &Path) -> Result<Vec<u8>, ReadError> {
+        if path == Path::new("/dev/null") {
+            return Ok(Vec::new());
+        }
+        let text = self.text(path)?;
+        if !text.contains(&b'\n') && text.trim_ascii().contains(&b'\r') {
+            let cause = r"its lines end with CR alone; convert it with `tr '\r' '\n'`";
+            return Err(ReadError::Other(cause.to_owned()));
+        }
+        Ok(text)
     }
 }
 

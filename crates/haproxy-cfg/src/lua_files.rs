@@ -27,7 +27,7 @@ pub(crate) fn load(context: &mut Context<'_>, global: &mut Global) {
     let (overlay, moments) = (context.overlay, std::mem::take(&mut context.lua_moments));
     for ((path, arguments, shared, place), moment) in global.lua_files.iter().zip(moments) {
         let loaded = overlay.back_at(moment, || {
-            let text = context.environment.read(path).map_err(|error| error.to_string())?;
+            let text = context.environment.text(path).map_err(|error| error.to_string())?;
             let mut host = Loading { context, config: None };
             scripts.load(*shared, &path.to_string_lossy(), &text, arguments, &mut host)
         });

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use findings::files::ReadError;
 use http::h1::Framing;
 use sample::{Format, raw};
 
@@ -118,27 +119,36 @@ pub(crate) fn words(
     Ok(reply)
 }
 
-/// A file with a whole answer; empty: nothing is sent.
+/// A file with a whole response; empty: nothing is sent. Its head is text, and its body may be binary.
 fn answer(context: &Context<'_>, word: &Word) -> Result<Arc<[u8]>, Fault> {
-    let raw = context.file(word, &word.text)?;
+    let (raw, nul) = match textfile::decode(&context.binary_file(word, &word.text)?) {
+        Ok(text) => (text, None),
+        Err(nul) => {
+            let cause = nul.to_string();
+            (nul.into_bytes(), Some(cause))
+        }
+    };
     let limits = http::h1::Limits { head: raw.len(), fields: 1000 };
     let mut head = http::Head::default();
-    let fault = match http::h1::parse_response(&raw, &mut head, b"GET", &limits, true) {
-        _ if raw.is_empty() => return Ok(raw),
-        Ok(Some(parsed)) => match parsed.framing {
-            Framing::Length(length) if length != (raw.len() - parsed.length) as u64 => {
-                "is not as long as its Content-Length says"
+    let cause = match http::h1::parse_response(&raw, &mut head, b"GET", &limits, true) {
+        _ if raw.is_empty() => return Ok(raw.into()),
+        Ok(Some(parsed)) => match (parsed.framing, raw.len() - parsed.length) {
+            (Framing::Length(length), body) if length != body as u64 => {
+                format!("has a body of {body} bytes, but its Content-Length is {length}")
             }
-            _ => return Ok(raw),
+            _ => return Ok(raw.into()),
         },
-        _ => "is no answer in HTTP",
+        _ => {
+            let form = "it needs a status line, headers, an empty line and then the body";
+            format!("is not an HTTP response: {}", nul.as_deref().unwrap_or(form))
+        }
     };
-    Err(bad(word, format!("'{}' {fault}", word.text)))
+    Err(bad(word, format!("'{}' {cause}", word.text)))
 }
 
 fn file(context: &Context<'_>, args: &mut Args<'_>) -> Result<Arc<[u8]>, Fault> {
     let word = args.need("a file")?;
-    context.file(word, &word.text)
+    context.binary_file(word, &word.text)
 }
 
 /// A status that answers can be set for. Others are told, and left out.
@@ -167,18 +177,16 @@ pub(crate) fn errorfile(
     let word = args.need("<status_code> and <file> as arguments")?;
     let Some(code) = code else { return Ok(None) };
     let path = word.text.as_str();
-    let missing = context.file(word, path).is_err();
-    if missing && path == format!("/etc/haproxy/errors/{code}.http") {
+    if path == format!("/etc/haproxy/errors/{code}.http")
+        && context.environment.read(path.as_ref()) == Err(ReadError::Missing)
+    {
         // Debian's file names its pages, which come and go with the package `haproxy`.
         let message = format!("errorfile : '{path}' does not exist, the usual page is sent");
         context.findings.push(Finding::warning(Usage::Value, message).at(word.place, ""));
         return Ok(None);
     }
     let text = answer(context, word).map_err(|mut fault| {
-        fault.message = match missing {
-            true => format!("errorfile : error opening file '{path}'"),
-            false => format!("errorfile : {}", fault.message),
-        };
+        fault.message = format!("errorfile : {}", fault.message);
         fault
     })?;
     Ok(Some((code, reply(code, Content::Raw(text)))))

@@ -6,6 +6,8 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use findings::files::ReadError;
+
 use crate::Environment;
 use crate::model::check::ServerCheck;
 use crate::model::proxy::ServerState;
@@ -35,13 +37,30 @@ impl SavedAddresses {
     }
 }
 
+/// The text of a state file, and what is wrong with it. A crash may leave NUL bytes at its end. That must neither stop the
+/// next start nor enable servers in maintenance, so the lines before them count.
+pub(crate) fn read_state(
+    environment: &dyn Environment,
+    file: &Path,
+) -> (Option<String>, Option<ReadError>) {
+    let text = |bytes: &[u8]| Some(String::from_utf8_lossy(bytes).into_owned());
+    match environment.read(file).map(|bytes| textfile::decode(&bytes)) {
+        Ok(Ok(whole)) if whole.is_empty() || whole.ends_with(b"\n") => (text(&whole), None),
+        Ok(Ok(cut)) => {
+            let cause = "its last line does not end with LF, so it may be cut off and is ignored";
+            (text(&cut), Some(ReadError::Other(cause.to_owned())))
+        }
+        Ok(Err(nul)) => (text(nul.before()), Some(nul.into())),
+        Err(error) => (None, Some(error)),
+    }
+}
+
 fn key(backend: &str, server: &str, host: &str) -> String {
     format!("{backend} {server} {host}")
 }
 
 fn read(environment: &dyn Environment, file: &Path) -> HashMap<String, IpAddr> {
-    let text = environment.read(file).unwrap_or_default();
-    let text = String::from_utf8_lossy(&text);
+    let text = read_state(environment, file).0.unwrap_or_default();
     let mut addresses = HashMap::new();
     for line in whole_lines(&text) {
         let fields = columns(line);

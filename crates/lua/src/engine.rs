@@ -430,7 +430,9 @@ impl State {
             inner.raw_set("longest", lua.create_function(longest)?)?;
             let load = |lua: &Lua, (text, name, globals): (mlua::String, String, Option<Table>)| {
                 let globals = globals.unwrap_or_else(|| lua.globals());
-                chunk(lua, &text.as_bytes(), &name).set_environment(globals).into_function()
+                let text = textfile::decode(&text.as_bytes())
+                    .map_err(|error| mlua::Error::runtime(format!("{name}: {error}")))?;
+                chunk(lua, &text, &name).set_environment(globals).into_function()
             };
             inner.raw_set("load", lua.create_function(load)?)?;
             let paths = settings.paths.iter().map(|(path, is_c)| [path.clone(), is_c.to_string()]);
@@ -666,7 +668,6 @@ pub(crate) fn word(kind: Kind) -> &'static str {
 
 /// A text to be run. As for Lua itself a first line that begins with `#` is for the shell.
 fn chunk<'a>(lua: &Lua, text: &[u8], name: &str) -> mlua::Chunk<'a> {
-    let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text);
     let begin = if text.starts_with(b"#") {
         text.iter().position(|&byte| byte == b'\n').unwrap_or(text.len())
     } else {

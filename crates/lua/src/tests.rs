@@ -4,13 +4,15 @@ use std::time::{Duration, Instant};
 
 use super::{Datum, Host, Kept, Kind, Run, Scripts, Settings, Step};
 
-/// Answers `echo`, and has one module.
+/// Answers `echo`, and has a few modules.
 struct Echo;
 
 impl Host for Echo {
     fn call(&mut self, name: &str, args: Vec<Datum>) -> Result<Vec<Datum>, String> {
         match (name, args.first().and_then(Datum::text).as_deref()) {
             ("file", Some(b"./known.lua")) => Ok(vec!["return { word = 'found' }".into()]),
+            ("file", Some(b"./marked.lua")) => Ok(vec!["\u{feff}return 7\r\n".into()]),
+            ("file", Some(b"./damaged.lua")) => Ok(vec!["return 7\n\0".into()]),
             ("file", _) => Ok(Vec::new()),
             ("log" | "task" | "environment", _) => Ok(args),
             ("proxies", Some(_)) => Ok(vec![Datum::Nil]),
@@ -30,6 +32,15 @@ fn load(text: &str) -> Scripts {
     let mut scripts = Scripts::new(settings);
     scripts.load(true, "test.lua", text.as_bytes(), &[], &mut Echo).unwrap();
     scripts
+}
+
+#[test]
+fn a_module_is_read_as_a_text_file() {
+    load(
+        "assert(require('marked') == 7)
+         local _, why = pcall(require, 'damaged')
+         assert(tostring(why):find('damaged.lua: line 2 contains a NUL byte', 1, true), why)",
+    );
 }
 
 /// Runs an action to its end; waits are answered at once with their own arguments.

@@ -459,7 +459,8 @@ impl FileSystem for WithEarlierResults<'_> {
     }
 }
 
-/// The key of `auth_hmac` that a file holds. One final newline is not part of it.
+/// The key of `auth_hmac` that a file holds. One final newline is not part of it. The key may be binary, and
+/// must be the one that Keepalived reads, so it is not decoded.
 fn key_in(path: &Path) -> io::Result<Secret> {
     let mut bytes = Vec::new();
     let limit = *HmacKey::LENGTHS.end() as u64 + 2;
@@ -467,18 +468,23 @@ fn key_in(path: &Path) -> io::Result<Secret> {
     if bytes.last() == Some(&b'\n') {
         bytes.pop();
     }
+    secret(bytes)
+}
+
+fn secret(bytes: Vec<u8>) -> io::Result<Secret> {
     if HmacKey::LENGTHS.contains(&bytes.len()) {
         return Ok(Secret::new(bytes));
     }
     Err(io::Error::new(io::ErrorKind::InvalidData, "a key has 32 to 64 bytes"))
 }
 
-/// The token of the API that a file holds.
+/// The token of the API that a file holds, without surrounding white space.
 ///
 /// # Errors
 /// It is missing, holds no token, or everybody may read it.
 pub fn token(path: &Path) -> io::Result<Secret> {
-    hidden(path).and_then(|()| key_in(path))
+    hidden(path)?;
+    secret(sys::fsafe::read_text(path)?.trim_ascii().to_vec())
 }
 
 /// Refuses a file that everybody may read.
@@ -495,6 +501,21 @@ mod tests {
     use std::fs::{Permissions, set_permissions};
 
     use super::*;
+
+    #[test]
+    fn a_token_is_text_and_a_vrrp_key_is_bytes() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let wanted = "0123456789abcdef".repeat(4);
+        let saved = format!("\u{feff}{wanted}\r\n");
+        let utf16 = saved.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for bytes in [utf16, saved.into_bytes()] {
+            std::fs::write(file.path(), bytes).unwrap();
+            assert_eq!(token(file.path()).unwrap().bytes(), wanted.as_bytes());
+        }
+        let key = b"\xff\xfe\0\r".repeat(8);
+        std::fs::write(file.path(), &key).unwrap();
+        assert_eq!(key_in(file.path()).unwrap().bytes(), key);
+    }
 
     #[test]
     fn a_token_that_everybody_may_read_is_none() {

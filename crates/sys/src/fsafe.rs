@@ -3,7 +3,7 @@
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{DirBuilder, File, OpenOptions, Permissions};
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Write as _};
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{
     DirBuilderExt as _, FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _,
@@ -267,11 +267,17 @@ pub fn open(path: &Path) -> io::Result<File> {
 /// The whole content of a regular file; see [`open`].
 ///
 /// # Errors
-/// Those of [`open`], and of reading.
+/// Those of [`open`] and of [`textfile::read_file`].
 pub fn read(path: &Path) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    open(path)?.read_to_end(&mut bytes)?;
-    Ok(bytes)
+    textfile::read_file(&open(path)?)
+}
+
+/// The text of a regular file; see [`textfile::decode`].
+///
+/// # Errors
+/// Those of [`read`]; `InvalidData` if it contains a NUL byte.
+pub fn read_text(path: &Path) -> io::Result<Vec<u8>> {
+    Ok(textfile::decode(&read(path)?)?)
 }
 
 /// The text of a file that people edit, such as `/etc/hosts`; empty if it cannot be read. Bytes that are no UTF-8 are

@@ -4,10 +4,12 @@ use std::collections::HashSet;
 use std::path::Path;
 use std::sync::Arc;
 
+use findings::files::ReadError;
+
 use super::logs::format_of;
 use super::wrong;
 use crate::context::Context;
-use crate::diagnostics::{Consistency, Finding, Usage};
+use crate::diagnostics::{Consistency, Finding, HaproxyLevel, Usage};
 use crate::model::check::CheckKind;
 use crate::model::proxy::{ServerChoice, ServerState};
 use crate::model::server::{Host, Port, Server};
@@ -48,17 +50,17 @@ pub(super) fn check_ports(proxy: &Proxy, context: &mut Context<'_>) {
 /// Numbers of servers, `use-server`.
 pub(super) fn servers(draft: &mut Draft, context: &mut Context<'_>) {
     let proxy = &mut draft.proxy;
-    let used: Vec<u32> = proxy.servers.iter().map(|it| it.id).filter(|id| *id > 0).collect();
+    let used = super::given_ids(proxy.servers.iter().map(|it| it.id));
     let mut next = 1;
     for server in &mut proxy.servers {
         let server = Arc::make_mut(server);
         server.id_is_given = server.id > 0;
         if !server.id_is_given {
-            while used.contains(&next) {
+            while used.contains_key(&next) {
                 next += 1;
             }
             server.id = next;
-        } else if used.iter().filter(|id| **id == server.id).count() > 1 {
+        } else if used.get(&server.id).is_some_and(|count| *count > 1) {
             let message = format!(
                 "'server {}/{}' : custom id {} already used",
                 proxy.name, server.name, server.id
@@ -174,34 +176,36 @@ impl crate::model::Global {
 /// Files with the state of servers.
 pub(super) fn state(context: &mut Context<'_>, config: &mut Config) {
     let based = |path: &Path| context.state_path(path);
-    let read = |path: &Path| {
-        context
-            .environment
-            .read(path)
-            .ok()
-            .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+    let mut warnings = Vec::new();
+    let mut read = |path: &Path, scope: &str| {
+        let (text, error) = saved::read_state(context.environment, path);
+        // Most backends have no file of their own until their state is saved.
+        let error = error.filter(|it| scope == "global" || *it != ReadError::Missing);
+        let Some(error) = error else { return text };
+        let verb = if text.is_some() { "read all of" } else { "open" };
+        let message =
+            format!("Can't {verb} {scope} server state file '{}' : {error}", path.display());
+        let warning = Finding::warning(Consistency::Undefined, message);
+        // `zero-warning` must not prevent a start after a crash.
+        let is_counted = scope == "global" && text.is_none();
+        warnings.push(if is_counted { warning } else { warning.class(HaproxyLevel::Notice) });
+        text
     };
     let used = config.proxies.iter().any(|it| matches!(it.server_state, ServerState::Global));
-    let mut missing = None;
     if let Some((path, text)) = &mut config.global.server_state
         && used
     {
         *path = based(path);
-        *text = read(path);
-        if text.is_none() {
-            missing = Some(format!("Can't open global server state file '{}'", path.display()));
-        }
+        *text = read(path, "global");
     }
     for proxy in &mut config.proxies {
         let name =
             context.state_files.get(&proxy.name).cloned().unwrap_or_else(|| proxy.name.to_string());
         if let ServerState::Local(text) = &mut Arc::make_mut(proxy).server_state {
-            *text = read(&based(Path::new(&name)));
+            *text = read(&based(Path::new(&name)), "local");
         }
     }
     saved::restore_checks(config);
     saved::restore_tls(config, None);
-    context
-        .findings
-        .extend(missing.map(|message| Finding::warning(Consistency::Undefined, message)));
+    context.findings.extend(warnings);
 }

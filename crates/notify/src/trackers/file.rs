@@ -150,7 +150,8 @@ fn value_of(read: io::Result<Vec<u8>>) -> (Option<i64>, FileContent) {
 fn read_start(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     sys::fsafe::open(path)?.take(MOST_BYTES).read_to_end(&mut bytes)?;
-    Ok(bytes)
+    // Whatever follows the number is ignored, including the NUL of a C string: a fault must not be lost over it.
+    Ok(textfile::decode(&bytes).unwrap_or_else(textfile::NulByte::into_bytes))
 }
 
 /// Parses a number like C's `strtol` with base 0, as Keepalived does: `0x` is hexadecimal, a
@@ -242,6 +243,15 @@ mod tests {
         std::os::unix::fs::symlink(&target, &path).unwrap();
         assert!(FileTracker::new(config).write_initial(Occasion::Start).is_err());
         assert!(!target.exists());
+    }
+
+    #[test]
+    fn the_number_is_found_in_any_encoding() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for bytes in [&b"\xef\xbb\xbf12\r\n"[..], b"\xff\xfe1\x002\0\r\0\n\0", b"12\0"] {
+            std::fs::write(file.path(), bytes).unwrap();
+            assert_eq!(value_of(read_start(file.path())).0, Some(12));
+        }
     }
 
     #[test]

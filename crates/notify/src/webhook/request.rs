@@ -97,9 +97,8 @@ fn request(settings: &Webhooks, url: &Url, post: &Post) -> Result<Vec<u8>, Failu
     if let Some(path) = &settings.secret {
         let named =
             |why: &dyn std::fmt::Display| later(format!("the file of webhook_secret: {why}"));
-        let secret = sys::fsafe::open(path)
-            .and_then(std::io::read_to_string)
-            .map_err(|error| named(&error))?;
+        let secret = sys::fsafe::read_text(path).map_err(|error| named(&error))?;
+        let secret = String::from_utf8(secret).map_err(|error| named(&error))?;
         let signature = sign::signature(&secret, post, at).map_err(|why| named(&why))?;
         let _ = write!(head, "webhook-signature: {signature}\r\n");
     }

@@ -332,7 +332,8 @@ impl Files for Outside<'_> {
         // A token may have chosen the path.
         let is_small = |file: std::fs::Metadata| (1..=LARGEST_KEY).contains(&file.len());
         if self.reads_key && std::fs::metadata(path).is_ok_and(is_small) {
-            return std::fs::read_to_string(path).map_err(|error| error.to_string());
+            let text = sys::fsafe::read_text(path.as_ref()).map_err(|error| error.to_string())?;
+            return Ok(String::from_utf8_lossy(&text).into_owned());
         }
         NoFiles.read(path)
     }

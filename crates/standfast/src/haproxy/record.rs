@@ -93,8 +93,9 @@ impl Record {
         for (file, text) in &self.files {
             if let Ok(Content(text)) = text
                 && is_configuration(file, given)
+                && let Ok(text) = textfile::decode(text)
             {
-                let text = String::from_utf8_lossy(text).into_owned();
+                let text = String::from_utf8_lossy(&text).into_owned();
                 all.push(ConfigurationFile { path: file.display().to_string(), text });
             }
         }
