@@ -6,8 +6,6 @@ use std::sync::Arc;
 
 use x509::Certificate;
 
-use crate::Environment;
-
 /// `ssl-load-extra-files` and its siblings.
 #[derive(Clone, Debug)]
 pub struct ExtraFiles {
@@ -68,18 +66,6 @@ impl ExtraFiles {
         longer.push(".");
         longer.push(ending);
         longer.into()
-    }
-
-    /// Reads the folder of `issuers-chain-path`. `None`: it is none.
-    pub(crate) fn read_chains(
-        &mut self,
-        folder: &Path,
-        environment: &dyn Environment,
-    ) -> Option<()> {
-        let entries = environment.folder(folder)?;
-        let files = entries.iter().filter_map(|it| environment.read(it).ok());
-        self.chains = files.map(|pem| x509::tidy_pem(&pem)).collect();
-        Some(())
     }
 
     /// What a client gets of a file with a certificate: with its chain, if that is known from elsewhere, and

@@ -8,6 +8,7 @@ use crate::context::Context;
 use crate::keyword::{Keyword, Table, field, ignored_option, key, option, options, place::ANY};
 use crate::lexer::Word;
 use crate::model::bind::Certificate;
+use crate::pem;
 use crate::reader::Section;
 use crate::small_sections::lines;
 use crate::tls::{self, based};
@@ -115,12 +116,12 @@ fn load(context: &mut Context<'_>, store: &mut Draft, args: &mut Args<'_>) -> Re
     let mut certificates = acme::leave(context, &word, (name, &file), &load.wish, read)?;
     if let (Some(path), [one]) = (&load.response, &mut certificates[..]) {
         let response =
-            context.file(&word, &based(store.crt_base.as_ref(), path).to_string_lossy())?;
+            context.binary_file(&word, &based(store.crt_base.as_ref(), path).to_string_lossy())?;
         one.response = Some(response).filter(|der| !der.is_empty());
     }
     if let Some(path) = &load.issuer {
-        let pem = context.file(&word, &based(store.crt_base.as_ref(), path).to_string_lossy())?;
-        context.issuers.insert(x509::tidy_pem(&pem).into());
+        let pem = pem::named_file(context, &word, &based(store.crt_base.as_ref(), path))?;
+        context.issuers.insert(pem.into());
     }
     certificates.iter_mut().for_each(|it| it.ocsp_update = load.ocsp_update);
     context.stored.push(Stored { names, file, certificates });

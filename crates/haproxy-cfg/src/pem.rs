@@ -1,5 +1,52 @@
 //! The text of PEM files, as editors and scripts leave it.
 
+use std::path::{Path, PathBuf};
+
+use findings::files::ReadError;
+use x509::pem::Unusable;
+
+use crate::arguments::{Fault, bad};
+use crate::context::Context;
+use crate::diagnostics::{Consistency, Finding, HaproxyLevel};
+use crate::lexer::Word;
+
+/// The PEM text of a file that a line names.
+pub(crate) fn named_file(
+    context: &Context<'_>,
+    word: &Word,
+    path: &Path,
+) -> Result<Vec<u8>, Fault> {
+    let bytes = context.binary_file(word, &path.to_string_lossy())?;
+    let refusal =
+        |cause: Unusable| bad(word, format!("unable to load PEM: {}", cause.describe(path)));
+    x509::pem::read(&bytes).map_err(refusal)
+}
+
+/// The PEM texts of files that lie in a folder or beside a certificate. HAProxy starts without those that it cannot
+/// use, so they are skipped with a warning.
+pub(crate) fn found_files(
+    context: &mut Context<'_>,
+    word: &Word,
+    paths: impl IntoIterator<Item = PathBuf>,
+) -> Result<Vec<Vec<u8>>, Fault> {
+    let mut found = Vec::new();
+    for path in paths {
+        let cause = match context.environment.read(&path).map(|bytes| x509::pem::read(&bytes)) {
+            Ok(Ok(pem)) => {
+                found.push(pem);
+                continue;
+            }
+            Err(ReadError::Missing | ReadError::Directory) => continue,
+            Err(error) => format!("'{}' cannot be read: {error}", path.display()),
+            Ok(Err(cause @ Unusable::Format(_))) => cause.describe(&path),
+            Ok(Err(cause)) => return Err(bad(word, cause.describe(&path))),
+        };
+        let finding = Finding::warning(Consistency::Certificate, format!("file skipped: {cause}"));
+        context.findings.push(finding.class(HaproxyLevel::Notice).at(word.place, ""));
+    }
+    Ok(found)
+}
+
 /// The blocks of a file whose label ends with `CERTIFICATE`, each up to its last line if it has that.
 fn certificate_blocks(pem: &str) -> impl Iterator<Item = &str> {
     const BEGIN: &str = "-----BEGIN ";

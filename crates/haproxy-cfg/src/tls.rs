@@ -1,9 +1,12 @@
 //! What `bind` and `server` lines have in common about TLS: versions, and files with certificates.
 
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use findings::files::ReadError;
+use textfile::NulByte;
+use x509::pem::{Unusable, require_certificate, require_key};
 use x509::{ocsp, tidy_pem};
 
 use crate::Environment;
@@ -16,7 +19,7 @@ use crate::diagnostics::{Consistency, Finding, HaproxyLevel, Usage};
 use crate::keyword::{Keyword, Table, field, ignored_option, option};
 use crate::lexer::Word;
 use crate::model::bind::{Certificate, Listed, OwnTls, PemFile, Versions};
-use crate::pem::{first_certificate, lacks_root, readable_certificates, without_damage};
+use crate::pem::{self, first_certificate, lacks_root, readable_certificates, without_damage};
 use crate::reader::Prefix;
 use crate::value::{CHOICE, FILE, ON, ON_OFF, PROTOCOLS, put, set};
 
@@ -194,29 +197,34 @@ const SYSTEM: &str = "@system-ca";
 
 /// The authorities that this system trusts.
 pub fn system_authorities(environment: &dyn Environment) -> Option<Vec<u8>> {
-    let read = |place: &str| environment.read(Path::new(place)).ok().map(|pem| tidy_pem(&pem));
-    // A process that runs keeps them by that name.
-    if let Some(all) = read(SYSTEM).or_else(|| read(&environment.variable("SSL_CERT_FILE")?)) {
+    // `update-ca-certificates` joins whatever files it is given, even binary ones.
+    let read = |path: &Path| {
+        let text = textfile::decode(&environment.read(path).ok()?);
+        Some(tidy_pem(&text.unwrap_or_else(NulByte::into_bytes)))
+    };
+    // A running process keeps them under that name.
+    let named = || read(environment.variable("SSL_CERT_FILE")?.as_ref());
+    if let Some(all) = read(SYSTEM.as_ref()).or_else(named) {
         return Some(all);
     }
-    let all = SYSTEM_AUTHORITIES.into_iter().find_map(read).unwrap_or_default();
-    // `update-ca-certificates` joins whatever files it is given.
-    let mut all = readable_certificates(&all);
+    let bundle = SYSTEM_AUTHORITIES.into_iter().find_map(|path| read(path.as_ref()));
+    let mut all = readable_certificates(&bundle.unwrap_or_default());
+    let bare = |pem: &str| x509::judge::certificates(pem.as_bytes()).unwrap_or_default();
+    let in_bundle: HashSet<_> = bare(&all).into_iter().collect();
+    let (mut marked, mut seen) = (String::new(), HashSet::new());
     let entries = environment.folder(Path::new(SYSTEM_FOLDER)).unwrap_or_default();
-    let mut seen = Vec::new();
-    for entry in entries.iter().filter(|entry| is_list(entry)) {
-        let pem = tidy_pem(&environment.read(entry).unwrap_or_default());
+    for pem in entries.iter().filter(|entry| is_list(entry)).filter_map(|entry| read(entry)) {
         let pem = String::from_utf8_lossy(&pem);
         let Some(first) = first_certificate(&pem) else { continue };
-        // Of two copies the first counts. So one with marks, which may reject it, goes before the list.
-        let bare = x509::judge::certificates(first.as_bytes());
-        if first.starts_with("-----BEGIN TRUSTED ") && !seen.contains(&bare) {
-            all = format!("{first}\n{all}");
-        } else if !all.contains(first) {
+        let Some(der) = bare(first).pop().filter(|der| seen.insert(der.clone())) else { continue };
+        // Of two copies the first counts. So one with trust marks, which may reject it, goes before the bundle.
+        if first.starts_with("-----BEGIN TRUSTED ") {
+            marked.extend([first, "\n"]);
+        } else if !in_bundle.contains(&der) {
             all.extend(["\n", first, "\n"]);
         }
-        seen.push(bare);
     }
+    let all = marked + &all;
     (!all.is_empty()).then(|| all.into_bytes())
 }
 
@@ -240,7 +248,7 @@ pub(crate) fn authorities(
     Ok(found)
 }
 
-fn read_authorities(context: &Context<'_>, word: &Word, path: &Path) -> Result<PemFile, Fault> {
+fn read_authorities(context: &mut Context<'_>, word: &Word, path: &Path) -> Result<PemFile, Fault> {
     if word.text == SYSTEM {
         return system(context).ok_or_else(|| {
             let mut fault = bad(word, "this system has no list of authorities");
@@ -248,17 +256,16 @@ fn read_authorities(context: &Context<'_>, word: &Word, path: &Path) -> Result<P
             fault
         });
     }
-    let mut found = Vec::new();
-    match context.environment.folder(path) {
+    let pem = match context.environment.folder(path) {
         Some(entries) => {
-            for entry in entries.iter().filter(|entry| is_list(entry)) {
-                found.extend(context.environment.read(entry).unwrap_or_default());
-                found.push(b'\n');
-            }
+            let entries = entries.into_iter().filter(|entry| is_list(entry));
+            let mut all = pem::found_files(context, word, entries)?;
+            all.iter_mut().for_each(|pem| pem.push(b'\n'));
+            all.concat()
         }
-        None => found = context.file(word, &path.to_string_lossy())?.to_vec(),
-    }
-    Ok(PemFile { path: path.to_string_lossy().into(), pem: tidy_pem(&found).into() })
+        None => pem::named_file(context, word, path)?,
+    };
+    Ok(PemFile { path: path.to_string_lossy().into(), pem: pem.into() })
 }
 
 /// Warns once if the files by which a line verifies have no root. HAProxy says nothing, and every handshake fails.
@@ -302,9 +309,11 @@ pub(crate) fn certificates(
     wish: &AcmeOptions,
 ) -> Result<Vec<Certificate>, Fault> {
     let mut found = all_certificates(context, word, names, wish)?;
-    for certificate in found.iter().filter(|_| context.extras.issuers) {
-        let issuer = context.environment.read(&context.extras.beside(&certificate.path, "issuer"));
-        context.issuers.extend(issuer.map(|pem| Arc::from(tidy_pem(&pem))));
+    if context.extras.issuers {
+        let beside = found.iter().map(|it| context.extras.beside(&it.path, "issuer"));
+        let beside: Vec<_> = beside.collect();
+        let issuers = pem::found_files(context, word, beside)?;
+        context.issuers.extend(issuers.into_iter().map(Arc::from));
     }
     if !context.extras.responses {
         return Ok(found);
@@ -399,7 +408,7 @@ fn all_certificates(
 /// Such an entry of a folder of certificates counts.
 fn is_certificate(context: &Context<'_>, entry: &Path) -> bool {
     let ending = entry.extension().unwrap_or_default().to_string_lossy();
-    let has_one = || context.environment.read(entry).is_ok_and(|it| x509::from_pem(&it).is_some());
+    let has_one = || context.environment.text(entry).is_ok_and(|it| x509::from_pem(&it).is_some());
     !is_hidden(entry)
         && !BESIDE.contains(&ending.as_ref())
         && context.environment.folder(entry).is_none()
@@ -440,7 +449,7 @@ pub(crate) fn certificate(
         managed: None,
     };
     let mut pem = match context.environment.read(path) {
-        Ok(pem) => tidy_pem(&pem),
+        Ok(bytes) => x509::pem::read(&bytes).map_err(|cause| unloadable(word, path, &cause))?,
         Err(error) => {
             // One name for certificates of several kinds of keys.
             let mut bundle = Vec::new();
@@ -463,32 +472,14 @@ pub(crate) fn certificate(
             ));
         }
     };
-    let has = |pem: &[u8], what: &[u8]| pem.windows(what.len()).any(|part| part == what);
-    if !has(&pem, b"PRIVATE KEY-----") {
-        let beside = context.extras.beside(path, "key");
-        let named = path.with_extension("key");
-        let based = context.key_base.as_ref().and_then(|base| Some(base.join(named.file_name()?)));
-        let usual = [Some(&*beside), based.as_deref()].into_iter().flatten();
-        let usual = usual.filter(|_| context.extras.keys);
-        match key.into_iter().chain(usual).find_map(|path| context.environment.read(path).ok()) {
-            Some(key) => {
-                pem.push(b'\n');
-                pem.extend(tidy_pem(&key));
-            }
-            None => {
-                let (path, beside) = (path.display(), beside.display());
-                let message = format!("no private key in '{path}', nor in '{beside}'");
-                let mut fault = bad(word, message);
-                if context.environment.read(&named).is_ok() {
-                    let help = format!(
-                        "'ssl-load-extra-del-ext' in 'global' lets '{}' count",
-                        named.display()
-                    );
-                    fault = Box::new(fault.help(help));
-                }
-                return Err(fault);
-            }
+    require_certificate(&pem).map_err(|cause| unloadable(word, path, &cause))?;
+    match require_key(&pem) {
+        Ok(()) => {}
+        Err(Unusable::NoKey) => {
+            pem.push(b'\n');
+            pem.extend(separate_key(context, word, path, key)?);
         }
+        Err(cause) => return Err(bad(word, cause.describe(path))),
     }
     if let Some(rest) = without_damage(&pem) {
         let path = path.display();
@@ -498,16 +489,44 @@ pub(crate) fn certificate(
         context.findings.push(finding);
         pem = rest.into_bytes();
     }
-    let labels = ["BEGIN CERTIFICATE", "BEGIN TRUSTED CERTIFICATE", "BEGIN X509 CERTIFICATE"];
-    if !labels.iter().any(|label| has(&pem, label.as_bytes())) {
-        return Err(bad(
-            word,
-            format!("unable to load SSL certificate from PEM file '{}'", path.display()),
-        ));
-    }
     context.findings.extend(aged(context, word, path, &pem));
     context.issuers.extend(context.extras.skipped(&pem));
     Ok(vec![made(path.to_owned(), context.extras.complete(pem))])
+}
+
+/// Begins with HAProxy's words, which tools look for.
+fn unloadable(word: &Word, path: &Path, cause: &Unusable) -> Fault {
+    let (file, cause) = (path.display(), cause.describe(path));
+    bad(word, format!("unable to load SSL certificate from PEM file '{file}' : {cause}"))
+}
+
+/// The key of a certificate whose own file has none: from `key`, from beside it, or from `key-base`.
+fn separate_key(
+    context: &Context<'_>,
+    word: &Word,
+    path: &Path,
+    key: Option<&Path>,
+) -> Result<Vec<u8>, Fault> {
+    let beside = context.extras.beside(path, "key");
+    let named = path.with_extension("key");
+    let based = context.key_base.as_ref().and_then(|base| Some(base.join(named.file_name()?)));
+    let usual = [Some(&*beside), based.as_deref()].into_iter().flatten();
+    let mut message = format!("no private key in '{}'", path.display());
+    for file in key.into_iter().chain(usual.filter(|_| context.extras.keys)) {
+        if context.environment.read(file) == Err(ReadError::Missing) {
+            message += &format!(", nor in '{}'", file.display());
+            continue;
+        }
+        let pem = pem::named_file(context, word, file)?;
+        require_key(&pem).map_err(|cause| bad(word, cause.describe(file)))?;
+        return Ok(pem);
+    }
+    let mut fault = bad(word, message);
+    if context.environment.read(&named).is_ok() {
+        let named = named.display();
+        fault.help.push(format!("'ssl-load-extra-del-ext' in 'global' lets '{named}' count"));
+    }
+    Err(fault)
 }
 
 /// What is wrong with the dates of a certificate. HAProxy says nothing of them.
@@ -531,7 +550,10 @@ fn aged(context: &Context<'_>, word: &Word, path: &Path, pem: &[u8]) -> Option<F
 
 /// `crt-list`: on each line a file, options in brackets, and the names that it is for.
 pub(crate) fn list(context: &mut Context<'_>, word: &Word) -> Result<Vec<Certificate>, Fault> {
-    let text = context.file(word, &word.text)?;
+    let text = context.environment.lines(word.text.as_ref());
+    let text =
+        text.map_err(|error| bad(word, format!("error opening file '{}' : {error}", word.text)))?;
+    crate::side_files::check_crt_list(context.overlay, &word.text, &sample::raw::hide(&text));
     let mut list = Vec::new();
     for (number, line) in (1..).zip(String::from_utf8_lossy(&text).lines()) {
         let line = line.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -566,7 +588,11 @@ pub(crate) fn list(context: &mut Context<'_>, word: &Word) -> Result<Vec<Certifi
         }
         let words: Vec<_> = options.split_whitespace().map(|part| word.with_text(part)).collect();
         let names: Vec<String> = rest.split_whitespace().map(str::to_lowercase).collect();
-        list.extend(listed(context, (word, number), &word.with_text(path), &words, &names)?);
+        let found = listed(context, (word, number), &word.with_text(path), &words, &names);
+        list.extend(found.map_err(|mut fault| {
+            fault.message = told(&fault.message);
+            fault
+        })?);
     }
     Ok(list)
 }

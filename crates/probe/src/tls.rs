@@ -35,6 +35,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use x509::pem::{self, Unusable};
 
 use crate::connect::connect_tcp;
 use crate::deadline;
@@ -101,7 +102,15 @@ pub enum TlsFailure {
         /// Its path.
         file: PathBuf,
         /// Why.
-        error: io::ErrorKind,
+        error: String,
+    },
+    /// The file is not PEM, or has no certificate.
+    #[error("TLS: {}", .cause.describe(.file))]
+    Unusable {
+        /// Its path.
+        file: PathBuf,
+        /// Why.
+        cause: Unusable,
     },
     /// The file lacks the required content.
     #[error("TLS: {} has no {wanted} in PEM", .file.display())]
@@ -124,6 +133,19 @@ pub enum TlsFailure {
     NoAuthorities,
 }
 
+impl TlsFailure {
+    /// The local file that caused it, if any.
+    pub fn file(&self) -> Option<&Path> {
+        match self {
+            Self::File { file, .. }
+            | Self::Unusable { file, .. }
+            | Self::Content { file, .. }
+            | Self::Key { file, .. } => Some(file),
+            _ => None,
+        }
+    }
+}
+
 impl From<TlsFailure> for Cause {
     fn from(failure: TlsFailure) -> Self {
         match failure {
@@ -137,6 +159,7 @@ impl From<TlsFailure> for Cause {
             TlsFailure::Outdated(_)
             | TlsFailure::Name(_)
             | TlsFailure::File { .. }
+            | TlsFailure::Unusable { .. }
             | TlsFailure::Content { .. }
             | TlsFailure::Key { .. }
             | TlsFailure::NoAuthorities => Self::ours(&failure, true),
@@ -373,7 +396,7 @@ impl Settings {
         key::read(&text, self.password.as_ref()).map_err(|error| TlsFailure::Key { file, error })
     }
 
-    /// Why the client's certificate or key cannot be used, if so.
+    /// Why the CA file, or the client's certificate or key, cannot be used, if so.
     pub fn objection(&self) -> Option<TlsFailure> {
         self.config().err()
     }
@@ -398,15 +421,22 @@ impl Settings {
 }
 
 fn read_pem(file: &Path) -> Result<Vec<u8>, TlsFailure> {
-    match sys::fsafe::read(file) {
-        Ok(text) => Ok(x509::tidy_pem(&text)),
-        Err(error) => Err(TlsFailure::File { file: file.to_owned(), error: error.kind() }),
-    }
+    let bytes = sys::fsafe::read(file)
+        .map_err(|error| TlsFailure::File { file: file.to_owned(), error: error.to_string() })?;
+    pem::read(&bytes).map_err(|cause| TlsFailure::Unusable { file: file.to_owned(), cause })
+}
+
+/// The PEM text of a file that must have a certificate.
+fn read_certificates(file: &Path) -> Result<Vec<u8>, TlsFailure> {
+    let text = read_pem(file)?;
+    pem::require_certificate(&text)
+        .map_err(|cause| TlsFailure::Unusable { file: file.to_owned(), cause })?;
+    Ok(text)
 }
 
 fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, TlsFailure> {
-    x509::judge::certificates(&read_pem(file)?)
-        .map_err(|_| TlsFailure::Content { file: file.to_owned(), wanted: "certificate" })
+    x509::judge::certificates(&read_certificates(file)?)
+        .map_err(|_| TlsFailure::Content { file: file.to_owned(), wanted: "readable certificate" })
 }
 
 /// Accepts every certificate.

@@ -26,7 +26,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::str::FromStr as _;
 use std::sync::{Arc, LazyLock, Mutex, Weak};
 
-use haproxy_cfg::model::bind::{Certificate, Verify};
+use haproxy_cfg::model::bind::{Certificate, PemFile, Verify};
 use haproxy_cfg::model::server::ClientTls;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{
@@ -81,6 +81,15 @@ fn certified(pem: &[u8]) -> Result<CertifiedKey, String> {
         return Err("the private key does not belong to the certificate".to_owned());
     }
     Ok(CertifiedKey::new(chain, key))
+}
+
+/// Adds to an error of [`Judge::new`] the file that caused it.
+fn naming_file(error: String, ca_files: &[Option<&PemFile>], crl_file: Option<&PemFile>) -> String {
+    let unusable = ca_files.iter().flatten().find(|file| judge::listed(file).is_err());
+    match unusable.copied().or(crl_file) {
+        Some(file) => format!("{}: {error}", file.path),
+        None => error,
+    }
 }
 
 /// Certificates in use, by what was read. To check a key takes so long that a listener with thousands must not do
@@ -505,7 +514,8 @@ impl Trusted {
         if let Some(known) = all.iter().find(|it| it.files == files) {
             return Ok(Arc::clone(known));
         }
-        let judge = Judge::new(authorities, tls.revoked.as_deref(), x509::Purpose::Server)?;
+        let judge = Judge::new(authorities, tls.revoked.as_deref(), x509::Purpose::Server)
+            .map_err(|error| naming_file(error, &[Some(authorities)], tls.revoked.as_ref()))?;
         let made = Arc::new(Self { files, judge });
         all.push(Arc::clone(&made));
         Ok(made)

@@ -332,12 +332,9 @@ impl Judge {
 /// The revocation lists of `crl-file` and of `ca-file`: OpenSSL keeps them together.
 fn lists(files: [&[u8]; 2], authorities: &[CertificateDer<'_>]) -> Result<Vec<List>, String> {
     let read = |pem| CertificateRevocationListDer::pem_slice_iter(pem);
-    // A download that failed, or one in DER. With certificates in it HAProxy starts, and lets nobody in.
+    // A download that failed. With certificates in it HAProxy starts, and lets nobody in.
     if read(files[0]).next().is_none() && certificates(files[0]).is_err() {
-        return Err(
-            "crl-file: no revocation list in it; one in DER needs 'openssl crl -inform DER'"
-                .to_owned(),
-        );
+        return Err("crl-file: no revocation list in it".to_owned());
     }
     let authorities = authorities.iter().filter_map(|it| Certificate::parse(it));
     let authorities: Vec<_> = authorities.map(|it| (it.subject.plain(), it)).collect();
@@ -647,7 +644,12 @@ fn with_trust_marks(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> 
     } else {
         CertificateDer::pem_slice_iter(pem).collect()
     };
-    all.ok().filter(|all| !all.is_empty()).ok_or_else(|| "no certificate in it".to_owned())
+    // The error has the bytes of the line, which may be a whole key.
+    match all {
+        Ok(all) if all.is_empty() => Err("no certificate in it".to_owned()),
+        Ok(all) => Ok(all),
+        Err(_) => Err("a block of PEM is damaged or incomplete".to_owned()),
+    }
 }
 
 /// All certificates of a `ca-file`.

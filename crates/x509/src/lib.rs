@@ -2,6 +2,7 @@
 //!
 //! [`judge`] decides whether a chain of them is good, for the proxy, health checks, mail and webhooks alike.
 //! [`ocsp`] reads what responders say of one, and [`der`] writes their parts.
+//! [`pem`] reads a PEM file, or names the format that it has instead.
 #![forbid(unsafe_code)]
 
 mod constraints;
@@ -9,6 +10,7 @@ pub mod der;
 pub mod judge;
 mod name;
 pub mod ocsp;
+pub mod pem;
 mod tidy;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

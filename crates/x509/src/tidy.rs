@@ -1,14 +1,19 @@
 //! The text of PEM files, made fit for readers that are stricter than OpenSSL.
 
-/// PEM without what would hide a block: the byte order mark that Windows writes (files that were joined have several),
-/// tabs, whatever cannot be seen at the end of a line, and the end of the block before it, where `cat` met a file
-/// without a last line end. Blocks that are commented out lose their labels, so that no search finds them.
+/// PEM without what would hide a block: tabs, characters outside ASCII (editors and `cat` leave invisible ones anywhere),
+/// blanks at the end of a line, and the end of the previous block, where `cat` met a file without a final newline.
+/// Blocks that are commented out lose their labels, so that no search finds them.
 #[must_use]
 pub fn tidy_pem(pem: &[u8]) -> Vec<u8> {
     if is_tidy(pem) {
         return pem.to_vec();
     }
-    let text = String::from_utf8_lossy(pem).replace('\u{feff}', "").replace(['\t', '\u{a0}'], " ");
+    let ascii = |it: char| match it {
+        '\r' | '\n' => Some(it),
+        _ if it.is_whitespace() => Some(' '),
+        _ => it.is_ascii().then_some(it),
+    };
+    let text: String = String::from_utf8_lossy(pem).chars().filter_map(ascii).collect();
     let mut tidy = String::with_capacity(text.len());
     for whole in text.split_inclusive(['\r', '\n']) {
         let line = whole.trim_end_matches(['\r', '\n']);
@@ -47,8 +52,8 @@ mod tests {
         let parts = ["-----", "BEGIN ", "A", " ", "\t", "\r", "\n", "#", "\0", "\u{a0}"];
         for number in 0..10_000 {
             let text = [1, 10, 100, 1000].map(|place| parts[number / place % 10]).concat();
-            // The mark makes it go the long way.
-            let long = tidy_pem(format!("\u{feff}{text}").as_bytes());
+            // A zero-width space disables the fast path.
+            let long = tidy_pem(format!("\u{200b}{text}").as_bytes());
             assert_eq!(tidy_pem(text.as_bytes()), long, "{text:?}");
         }
     }

@@ -10,7 +10,7 @@ use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
 use x509::judge::{self, Judge};
 use x509::{Certificate, Purpose};
 
-use super::{TlsFailure, provider, read_pem};
+use super::{TlsFailure, provider, read_certificates};
 
 #[derive(Debug)]
 pub(super) struct Authorities {
@@ -20,8 +20,9 @@ pub(super) struct Authorities {
 
 impl Authorities {
     pub(super) fn read(file: &Path) -> Result<Self, TlsFailure> {
-        let judge = Judge::new(&read_pem(file)?, None, Purpose::Server)
-            .map_err(|_| TlsFailure::Content { file: file.to_owned(), wanted: "certificate" })?;
+        let judge = Judge::new(&read_certificates(file)?, None, Purpose::Server).map_err(|_| {
+            TlsFailure::Content { file: file.to_owned(), wanted: "readable certificate" }
+        })?;
         Ok(Self {
             judge: judge.with_partial_chains(),
             schemes: provider().signature_verification_algorithms.supported_schemes(),

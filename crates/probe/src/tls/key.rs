@@ -38,7 +38,9 @@ pub enum KeyError {
     #[error("there is no private key in PEM")]
     Missing,
     /// It needs a password.
-    #[error("it is encrypted, and there is no `password`")]
+    #[error(
+        "it is encrypted, and there is no `password`; `openssl pkey -in OLD -out NEW` decrypts it"
+    )]
     NoPassword,
     /// The password does not open it.
     #[error("the password is wrong")]
@@ -82,14 +84,7 @@ struct Encrypted {
 }
 
 fn encrypted(text: &str) -> Option<Encrypted> {
-    let (_, rest) =
-        text.split("-----BEGIN ").skip(1).filter_map(|part| part.split_once("-----")).find(
-            |(name, rest)| {
-                name.ends_with("PRIVATE KEY")
-                    && (name.starts_with("ENCRYPTED") || rest.contains("Proc-Type: 4,ENCRYPTED"))
-            },
-        )?;
-    let (body, _) = rest.split_once("-----END ")?;
+    let body = x509::pem::encrypted_key(text)?;
     let old = body.lines().find_map(|line| line.strip_prefix("DEK-Info:"));
     let data: String = body.lines().filter(|line| !line.contains(':')).map(str::trim).collect();
     Some(Encrypted { data: STANDARD.decode(data).ok()?, old: old.map(|it| it.trim().to_owned()) })

@@ -287,11 +287,14 @@ fn files_that_cannot_be_used_are_our_own_fault() {
     for (get, wanted) in [
         (
             get(to, "/").tls().verified_by(file("none.pem")),
-            format!("TLS: cannot read {}: entity not found", place("none.pem")),
+            format!(
+                "TLS: cannot read {}: No such file or directory (os error 2)",
+                place("none.pem")
+            ),
         ),
         (
             get(to, "/").tls().verified_by(file("client.ext")),
-            format!("TLS: {} has no certificate in PEM", place("client.ext")),
+            format!("TLS: '{}' contains no PEM certificate", place("client.ext")),
         ),
         (
             get(to, "/").tls().certificate(file("client.pem"), file("client.ext")),
@@ -300,7 +303,8 @@ fn files_that_cannot_be_used_are_our_own_fault() {
         (
             get(to, "/").tls().certificate(file("client.pem"), file("secret.key")),
             format!(
-                "TLS: the key in {}: it is encrypted, and there is no `password`",
+                "TLS: the key in {}: it is encrypted, and there is no `password`; \
+                 `openssl pkey -in OLD -out NEW` decrypts it",
                 place("secret.key")
             ),
         ),

@@ -17,7 +17,7 @@ use x509::ocsp;
 use super::clients::Clients;
 use super::issue::Issuer;
 use super::signature::{Allowed, signs_in_tls13};
-use super::{certified, cipher, held, sessions};
+use super::{certified, cipher, held, naming_file, sessions};
 use crate::state::lock;
 
 /// What a `bind` line with `ssl` does.
@@ -113,7 +113,9 @@ fn judge(tls: &ServerTls, rules: &[u8]) -> Result<Arc<Clients>, String> {
     }
     let ignored = [&tls.ignored_errors, &tls.ignored_ca_errors].map(Clone::clone);
     let required = tls.verify == Verify::Required;
-    let clients = Clients::new(authorities, tls.revoked.as_deref(), required, ignored)?;
+    let clients = Clients::new(authorities, tls.revoked.as_deref(), required, ignored);
+    let ca_files = [tls.authorities.as_ref(), tls.unnamed_authorities.as_ref()];
+    let clients = clients.map_err(|error| naming_file(error, &ca_files, tls.revoked.as_ref()))?;
     let clients = clients.signing(signatures);
     let clients = Arc::new(if tls.no_names { clients.unnamed() } else { clients });
     lock(&JUDGES).insert(name, Arc::downgrade(&clients));
