@@ -1,26 +1,28 @@
-//! What an authority answers to whoever wants a certificate of it (ACME): nothing panics, and the order ends, with a
-//! certificate or with a reason.
+//! Arbitrary responses of an ACME CA: nothing panics, and the order ends with a certificate or a failure.
 //!
-//! The bytes: answers, each with its status, what its head has (bit 0: a nonce, 1: `location`, 2: `retry-after`), the
-//! length of its body, and the body. When there are no more, the first one comes again.
+//! The input is a list of responses. Each has a status, header flags (bit 0: a nonce, 1: `Location`, 2: `Retry-After`),
+//! the length of its body, and the body. The list repeats.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use acme::key::Curve;
-use acme::{Action, Answer, ChallengeKind, Key, KeyKind, Order, Plan, Subject};
+use acme::{Action, ChallengeKind, Key, KeyKind, Order, Plan, RenewalInfo, Response, Subject};
 
 thread_local! {
     static KEY: Arc<Key> = Arc::new(Key::generate(KeyKind::Ecdsa(Curve::P256)).expect("a key"));
 }
 
-/// Nobody asks more often.
+/// No order takes more steps.
 const MOST: usize = 3000;
 
 pub fn run(data: &[u8]) {
-    let answers = answers(data);
-    if answers.is_empty() {
+    let responses = responses(data);
+    if responses.is_empty() {
         return;
+    }
+    for response in &responses {
+        let _ = (RenewalInfo::request(response, "key.serial"), RenewalInfo::parse(response));
     }
     let key = KEY.with(Arc::clone);
     let mut order = Order::new(Plan {
@@ -30,39 +32,40 @@ pub fn run(data: &[u8]) {
         challenge: ChallengeKind::Http,
         profile: None,
         subjects: vec![Subject::Host("a.example".to_owned())],
+        replaces: Some("key.serial".to_owned()),
         account: Arc::clone(&key),
         key,
     });
-    let mut next = answers.iter().cycle();
+    let mut next = responses.iter().cycle();
     for _ in 0..MOST {
-        assert!(!order.doing().is_empty());
+        assert!(!order.activity().is_empty());
         match order.action().expect("it can be signed") {
-            Action::Ask(_) => {
-                let answer = next.next().expect("they come again");
-                if let Err(failure) = order.answered(answer) {
+            Action::Send(_) => {
+                let response = next.next().expect("they come again");
+                if let Err(failure) = order.handle_response(response) {
                     return assert!(!failure.to_string().contains('\n'));
                 }
             }
             Action::Wait(pause) => assert!(pause <= Duration::from_secs(60)),
-            Action::Prove(challenges) => {
+            Action::Provision { challenges, .. } => {
                 for challenge in challenges {
                     let _ = (challenge.record(), challenge.text());
                 }
-                order.confirmed();
+                order.provisioned();
             }
             Action::Done(pem) => return assert!(pem.contains("PRIVATE KEY")),
         }
     }
-    panic!("it never ends: {}", order.doing());
+    panic!("it never ends: {}", order.activity());
 }
 
-fn answers(mut data: &[u8]) -> Vec<Answer> {
-    let mut answers = Vec::new();
+fn responses(mut data: &[u8]) -> Vec<Response> {
+    let mut responses = Vec::new();
     while let Some((&[status, has, high, low], rest)) = data.split_first_chunk() {
         let length = usize::from(u16::from_be_bytes([high, low]));
         let (body, rest) = rest.split_at(rest.len().min(length));
         let given = |bit: u8, text: &str| (has >> bit & 1 != 0).then(|| text.to_owned());
-        answers.push(Answer {
+        responses.push(Response {
             status: u16::from(status) * 4,
             nonce: given(0, "n"),
             location: given(1, "https://ca/1"),
@@ -71,5 +74,5 @@ fn answers(mut data: &[u8]) -> Vec<Answer> {
         });
         data = rest;
     }
-    answers
+    responses
 }

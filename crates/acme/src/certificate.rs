@@ -1,5 +1,5 @@
-//! Requests for certificates, and certificates that we sign ourselves: one that serves until the real one is
-//! there, and the one that answers `tls-alpn-01`.
+//! Certificate signing requests, self-signed certificates (the temporary one and the one for
+//! `tls-alpn-01`), and the check of a downloaded chain.
 
 use std::net::IpAddr;
 
@@ -17,13 +17,13 @@ const ALTERNATIVE: &[u8] = &[0x55, 0x1d, 0x11];
 const IDENTIFIER: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 1, 31];
 /// `extensionRequest` (RFC 2985)
 const REQUESTED: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 13, 1, 9, 14];
-/// The longest common name that there can be.
+/// Maximum length of a common name.
 const LONGEST_NAME: usize = 64;
 
-/// What a certificate is for.
+/// A name or address in a certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Subject {
-    /// A host, or all of a domain: `*.example.com`.
+    /// A host name, or a wildcard such as `*.example.com`.
     Host(String),
     /// An address.
     Address(IpAddr),
@@ -39,7 +39,7 @@ impl std::fmt::Display for Subject {
 }
 
 impl Subject {
-    /// The name by which a client asks for it in `tls-alpn-01`: addresses have one of their own (RFC 8738).
+    /// The SNI name for `tls-alpn-01`. An address uses its reverse DNS name (RFC 8738).
     pub fn server_name(&self) -> String {
         match self {
             Self::Host(name) => name.to_ascii_lowercase(),
@@ -81,7 +81,7 @@ fn signed(key: &Key, content: &[u8]) -> Result<Vec<u8>, KeyError> {
     Ok(element(SEQUENCE, &[content, algorithm, &element(BITS, &[&[0], &signature])]))
 }
 
-/// A request for a certificate (PKCS #10), as DER.
+/// A certificate signing request (PKCS #10), as DER.
 ///
 /// # Errors
 /// Out of memory.
@@ -101,8 +101,13 @@ pub fn request(key: &Key, subjects: &[Subject]) -> Result<Vec<u8>, KeyError> {
     signed(key, &content)
 }
 
-/// A certificate that nobody vouches for, valid from yesterday for a month. `now`: seconds after 1970.
-fn own(key: &Key, subjects: &[Subject], extensions: &[u8], now: u64) -> Result<Vec<u8>, KeyError> {
+/// A self-signed certificate that is valid from yesterday until 30 days from `now`.
+pub(crate) fn self_signed(
+    key: &Key,
+    subjects: &[Subject],
+    extensions: &[u8],
+    now: u64,
+) -> Result<Vec<u8>, KeyError> {
     let mut serial = [1; 9];
     serial[1..].copy_from_slice(&now.to_be_bytes());
     let (algorithm, _) = key.sign(&[])?;
@@ -124,24 +129,50 @@ fn own(key: &Key, subjects: &[Subject], extensions: &[u8], now: u64) -> Result<V
     signed(key, &content)
 }
 
-/// Serves until the real certificate is there: PEM, with its key.
+/// The certificate to serve until the CA has issued one, as PEM with its key.
 ///
 /// # Errors
 /// Out of memory.
 pub fn temporary(key: &Key, subjects: &[Subject], now: u64) -> Result<String, KeyError> {
-    Ok(pem("CERTIFICATE", &own(key, subjects, &[], now)?) + &key.to_pem()?)
+    Ok(pem("CERTIFICATE", &self_signed(key, subjects, &[], now)?) + &key.to_pem()?)
 }
 
-/// Answers `tls-alpn-01` for one name (RFC 8737, section 3): PEM, with its key. `proof`: what the challenge
-/// is answered by.
+/// The `tls-alpn-01` certificate for one name (RFC 8737, section 3), as PEM with its key.
 ///
 /// # Errors
 /// Out of memory.
-pub fn proving(key: &Key, subject: &Subject, proof: &str, now: u64) -> Result<String, KeyError> {
-    let digest = digest::digest(&digest::SHA256, proof.as_bytes());
+pub fn tls_alpn(
+    key: &Key,
+    subject: &Subject,
+    key_authorization: &str,
+    now: u64,
+) -> Result<String, KeyError> {
+    let digest = digest::digest(&digest::SHA256, key_authorization.as_bytes());
     let identifier = extension(IDENTIFIER, true, &element(OCTETS, &[digest.as_ref()]));
     let subject = std::slice::from_ref(subject);
-    Ok(pem("CERTIFICATE", &own(key, subject, &identifier, now)?) + &key.to_pem()?)
+    Ok(pem("CERTIFICATE", &self_signed(key, subject, &identifier, now)?) + &key.to_pem()?)
+}
+
+/// Why a downloaded chain is rejected.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum ChainError {
+    #[error("the response contains no certificate")]
+    Empty,
+    #[error("the chain contains a block that is not a valid certificate")]
+    OtherBlock,
+}
+
+/// Checks that a downloaded chain has only certificates, and encodes them again so that nothing else
+/// reaches the file. A private key in the chain could replace ours (RFC 8555, section 11.4).
+pub(crate) fn chain(body: &[u8]) -> Result<String, ChainError> {
+    let count = String::from_utf8_lossy(body).matches("-----BEGIN").count();
+    let mut certificates = x509::blocks(body, "CERTIFICATE");
+    certificates.retain(|der| x509::Certificate::parse(der).is_some());
+    match count {
+        0 => Err(ChainError::Empty),
+        _ if count != certificates.len() => Err(ChainError::OtherBlock),
+        _ => Ok(certificates.iter().map(|der| pem("CERTIFICATE", der)).collect()),
+    }
 }
 
 #[cfg(test)]
@@ -170,11 +201,27 @@ mod tests {
     #[test]
     fn a_proof_is_in_an_extension_that_must_be_understood() {
         let key = Key::generate(KeyKind::Ecdsa(Curve::P256)).unwrap();
-        let pem = proving(&key, &subjects()[0], "token.thumbprint", 1_800_000_000).unwrap();
+        let pem = tls_alpn(&key, &subjects()[0], "token.thumbprint", 1_800_000_000).unwrap();
         let der = x509::from_pem(pem.as_bytes()).unwrap();
         let value = Certificate::parse(&der).unwrap().extension(IDENTIFIER).unwrap().to_vec();
         let digest = digest::digest(&digest::SHA256, b"token.thumbprint");
         assert_eq!(value, [&[OCTETS, 32], digest.as_ref()].concat());
+    }
+
+    #[test]
+    fn a_chain_has_only_certificates() {
+        let key = Key::generate(KeyKind::Ecdsa(Curve::P256)).unwrap();
+        let good = pem("CERTIFICATE", &self_signed(&key, &subjects(), &[], 0).unwrap());
+        let loose = format!("subject=a\n{good}\n{good}").replace('\n', "\r\n");
+        assert_eq!(chain(loose.as_bytes()), Ok(good.repeat(2)));
+        assert_eq!(chain(b"<html>"), Err(ChainError::Empty));
+        let key = key.to_pem().unwrap();
+        let disguised = key.replace("PRIVATE KEY", "CERTIFICATE");
+        for other in [&key, &disguised, &pem("X509 CRL", &[1]), &good[..100]] {
+            for body in [format!("{good}{other}"), format!("{other}{good}")] {
+                assert_eq!(chain(body.as_bytes()), Err(ChainError::OtherBlock), "{body}");
+            }
+        }
     }
 
     #[test]

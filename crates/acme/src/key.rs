@@ -1,4 +1,4 @@
-//! Private keys of accounts and of certificates.
+//! Private keys of accounts and certificates, and signed requests (JWS).
 
 use aws_lc_rs::encoding::{AsDer as _, Pkcs8V1Der, PublicKeyX509Der};
 use aws_lc_rs::rand::SystemRandom;
@@ -16,13 +16,19 @@ use serde_json::{Value, json};
 /// `keytype` with `bits` or `curves`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyKind {
-    /// So many bits: 2048, 3072, 4096 or 8192.
+    /// The size in bits: 2048, 3072, 4096 or 8192.
     Rsa(u32),
-    /// On this curve.
+    /// The curve.
     Ecdsa(Curve),
 }
 
-/// The curves that authorities take.
+impl KeyKind {
+    /// The type of a new account key. Every ACME server supports it (RFC 8555, section 6.2), whatever
+    /// it accepts for certificates.
+    pub const ACCOUNT: Self = Self::Ecdsa(Curve::P256);
+}
+
+/// The supported ECDSA curves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Curve {
     /// prime256v1
@@ -33,23 +39,23 @@ pub enum Curve {
     P521,
 }
 
-/// Why there is no key.
+/// Why a key cannot be read, generated or used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
-    /// No private key stands in the file.
-    #[error("there is no private key in it")]
+    /// The file has no private key.
+    #[error("the file contains no private key")]
     Missing,
-    /// It is of another kind.
+    /// The key has another type or size.
     #[error(
-        "its private key is neither RSA (2048 to 8192 bits) nor ECDSA on P-256, P-384 or P-521"
+        "the private key is neither RSA (2048 to 8192 bits) nor ECDSA on P-256, P-384 or P-521"
     )]
-    Unknown,
-    /// The library made none.
-    #[error("a key cannot be made")]
-    Unmade,
+    Unsupported,
+    /// The cryptographic library reported an error.
+    #[error("key generation or signing failed")]
+    Failed,
 }
 
-/// A private key. It can sign what an authority is asked, and requests for certificates.
+/// A private key, which signs ACME requests or certificate signing requests.
 #[derive(Debug)]
 pub struct Key(Inner);
 
@@ -82,10 +88,10 @@ impl Curve {
 }
 
 impl Key {
-    /// A new one.
+    /// Generates a key.
     ///
     /// # Errors
-    /// This kind cannot be made.
+    /// The size is not supported.
     pub fn generate(kind: KeyKind) -> Result<Self, KeyError> {
         let made = match kind {
             KeyKind::Ecdsa(curve) => {
@@ -97,18 +103,18 @@ impl Key {
                     3072 => KeySize::Rsa3072,
                     4096 => KeySize::Rsa4096,
                     8192 => KeySize::Rsa8192,
-                    _ => return Err(KeyError::Unmade),
+                    _ => return Err(KeyError::Failed),
                 };
                 rsa::KeyPair::generate(size).map(|pair| Inner::Rsa(Box::new(pair)))
             }
         };
-        made.map(Self).map_err(|_| KeyError::Unmade)
+        made.map(Self).map_err(|_| KeyError::Failed)
     }
 
-    /// The first one of a PEM file, as `openssl` and HAProxy write them.
+    /// Reads the first key of a PEM file.
     ///
     /// # Errors
-    /// There is none that authorities take.
+    /// The file has no supported key.
     pub fn from_pem(pem: &[u8]) -> Result<Self, KeyError> {
         let names = ["PRIVATE KEY", "EC PRIVATE KEY", "RSA PRIVATE KEY"];
         let der = names.iter().find_map(|name| x509::block(pem, name));
@@ -120,10 +126,10 @@ impl Key {
         let rsa = || rsa::KeyPair::from_pkcs8(&der).or_else(|_| rsa::KeyPair::from_der(&der));
         let found = Curve::ALL.into_iter().find_map(ecdsa);
         let found = found.or_else(|| Some(Inner::Rsa(Box::new(rsa().ok()?))));
-        found.map(Self).ok_or(KeyError::Unknown)
+        found.map(Self).ok_or(KeyError::Unsupported)
     }
 
-    /// As a PEM file has it.
+    /// The key as PKCS #8 in PEM.
     ///
     /// # Errors
     /// Out of memory.
@@ -135,19 +141,19 @@ impl Key {
                 document.map(|document| document.as_ref().to_vec())
             }
         };
-        made.map(|der| pem("PRIVATE KEY", &der)).map_err(|_| KeyError::Unmade)
+        made.map(|der| pem("PRIVATE KEY", &der)).map_err(|_| KeyError::Failed)
     }
 
-    /// The public half, as certificates have it.
+    /// The public key as a `SubjectPublicKeyInfo`.
     pub(crate) fn public(&self) -> Result<Vec<u8>, KeyError> {
         let made: Result<PublicKeyX509Der<'_>, _> = match &self.0 {
             Inner::Ecdsa(_, pair) => pair.public_key().as_der(),
             Inner::Rsa(pair) => pair.public_key().as_der(),
         };
-        made.map(|der| der.as_ref().to_vec()).map_err(|_| KeyError::Unmade)
+        made.map(|der| der.as_ref().to_vec()).map_err(|_| KeyError::Failed)
     }
 
-    /// A signature as certificates have it, with what names its algorithm.
+    /// An X.509 signature: the algorithm identifier and the value.
     pub(crate) fn sign(&self, content: &[u8]) -> Result<(&'static [u8], Vec<u8>), KeyError> {
         match &self.0 {
             Inner::Rsa(pair) => Ok((
@@ -165,7 +171,7 @@ impl Key {
         }
     }
 
-    /// The public half as JSON (RFC 7517), with its members in the order of RFC 7638.
+    /// The public key as JSON (RFC 7517), with its members in the order of RFC 7638.
     fn public_json(&self) -> String {
         match &self.0 {
             Inner::Rsa(pair) => {
@@ -187,14 +193,14 @@ impl Key {
         }
     }
 
-    /// The thumbprint of an account's key, by which challenges are answered.
+    /// The JWK thumbprint (RFC 7638), which is part of each key authorization.
     pub fn thumbprint(&self) -> String {
         in_url_base64(digest::digest(&digest::SHA256, self.public_json().as_bytes()).as_ref())
     }
 
-    /// A signed request (RFC 8555, section 6.2). `account`: its address, once there is one; `payload`: `None`
-    /// only reads.
-    pub(crate) fn seal(
+    /// A signed request (RFC 8555, section 6.2). `account` is the account's URL, once it is known.
+    /// Without a `payload` it is a POST-as-GET.
+    pub(crate) fn sign_request(
         &self,
         (url, nonce): (&str, &str),
         account: Option<&str>,
@@ -215,7 +221,7 @@ impl Key {
         token(&header, payload.as_bytes(), |content| match &self.0 {
             Inner::Rsa(pair) => rsa_signature(pair, content),
             Inner::Ecdsa(curve, pair) => {
-                let pair = pair.with_algorithm(curve.fixed()).map_err(|_| KeyError::Unmade)?;
+                let pair = pair.with_algorithm(curve.fixed()).map_err(|_| KeyError::Failed)?;
                 ecdsa_signature(&pair, content)
             }
         })
@@ -226,8 +232,8 @@ impl Key {
         serde_json::from_str(&self.public_json()).unwrap_or_default()
     }
 
-    /// What binds a new account to one that the user has with the authority (RFC 8555, section 7.3.4).
-    pub(crate) fn bind(&self, url: &str, external: &External) -> Result<Value, KeyError> {
+    /// The external account binding (RFC 8555, section 7.3.4).
+    pub(crate) fn bind(&self, url: &str, external: &ExternalAccount) -> Result<Value, KeyError> {
         let (name, algorithm) = match external.mac {
             Mac::Hs256 => ("HS256", hmac::HMAC_SHA256),
             Mac::Hs384 => ("HS384", hmac::HMAC_SHA384),
@@ -241,20 +247,20 @@ impl Key {
     }
 }
 
-/// `eab-key-id`, `eab-mac-key` and `eab-mac-alg`: the account that a user has with the authority already.
+/// `eab-key-id`, `eab-mac-key` and `eab-mac-alg`: the user's existing account with the CA.
 #[derive(Clone, PartialEq, Eq)]
-pub struct External {
-    /// Its name.
+pub struct ExternalAccount {
+    /// The key identifier.
     pub id: String,
-    /// Its secret.
+    /// The MAC key.
     pub key: Vec<u8>,
-    /// What is made of them.
+    /// The MAC algorithm.
     pub mac: Mac,
 }
 
-impl std::fmt::Debug for External {
+impl std::fmt::Debug for ExternalAccount {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(formatter, "External({})", self.id)
+        write!(formatter, "ExternalAccount({})", self.id)
     }
 }
 
@@ -284,12 +290,12 @@ fn token(
 fn rsa_signature(pair: &rsa::KeyPair, content: &[u8]) -> Result<Vec<u8>, KeyError> {
     let mut signature = vec![0; pair.public_modulus_len()];
     let made = pair.sign(&RSA_PKCS1_SHA256, &SystemRandom::new(), content, &mut signature);
-    made.map(|()| signature).map_err(|_| KeyError::Unmade)
+    made.map(|()| signature).map_err(|_| KeyError::Failed)
 }
 
 fn ecdsa_signature(pair: &EcdsaKeyPair, content: &[u8]) -> Result<Vec<u8>, KeyError> {
     let made = pair.sign(&SystemRandom::new(), content);
-    made.map(|signature| signature.as_ref().to_vec()).map_err(|_| KeyError::Unmade)
+    made.map(|signature| signature.as_ref().to_vec()).map_err(|_| KeyError::Failed)
 }
 
 /// Modulus and exponent of an RSA key, without the byte that keeps them positive.
@@ -317,9 +323,17 @@ mod tests {
             let key = Key::generate(kind).unwrap();
             let again = Key::from_pem(key.to_pem().unwrap().as_bytes()).unwrap();
             assert_eq!(again.thumbprint(), key.thumbprint(), "{kind:?}");
-            assert!(again.seal(("https://a/", "n"), None, None).is_ok());
+            assert!(again.sign_request(("https://a/", "n"), None, None).is_ok());
         }
         assert_eq!(Key::from_pem(b"nothing").unwrap_err(), KeyError::Missing);
+    }
+
+    #[test]
+    fn format_1_account_key_signs_requests() {
+        let pem = include_bytes!("../../../tests/fixtures/format-1/acme/test.account.key");
+        let key = Key::from_pem(pem).unwrap();
+        assert_eq!(key.public_value()["crv"], "P-384");
+        assert!(key.sign_request(("https://a/", "n"), None, None).is_ok());
     }
 
     /// The key and the thumbprint of RFC 7638, section 3.1.

@@ -1,33 +1,47 @@
-//! Certificates from an authority by ACME (RFC 8555). No I/O: time comes in as an argument, requests go out
-//! and answers come in as values. Only keys and signatures take random numbers, from the library that makes
-//! them.
+//! An ACME client (RFC 8555) with renewal information (RFC 9773), without I/O. The caller passes in
+//! the time and the CA's responses, and sends the requests. Only key generation and signing use
+//! random numbers.
 //!
 //! ```text
-//!                     ┌──────────────────────────────┐
-//!   Answer ──────────►│ order    one certificate,    │──► Action: ask, wait, prove, done
-//!   confirmed() ─────►│          from the directory  │
-//!                     │          to the chain        │──► Failure: at which step, why, how soon again
-//!                     └──────────────────────────────┘
-//!                     ┌──────────────────────────────┐
-//!   Failure, dates ──►│ schedule   when the next     │──► a second after 1970
-//!                     │            attempt comes     │
-//!                     └──────────────────────────────┘
+//!                        ┌──────────┐
+//!   Response ───────────►│  Order   │──► Action: send, provision, wait, done
+//!   provisioned() ──────►│          │──► Failure: step, reason, retry delay
+//!                        └──────────┘
+//!                        ┌──────────┐
+//!   Leaf, RenewalInfo ──►│ Schedule │──► time of the next order
+//!   Failure ────────────►│          │──► time of the next renewal information request
+//!                        └──────────┘
 //! ```
 //!
-//! | part | module |
+//! | module | content |
 //! |---|---|
-//! | keys of accounts and certificates, signed requests | `key` |
-//! | requests for certificates, and certificates that we sign ourselves | `certificate` |
-//! | what the authority is asked, in order | `order` |
-//! | renewal and repetition | `schedule` |
+//! | `key` | account and certificate keys, signed requests (JWS) |
+//! | `certificate` | signing requests, self-signed certificates, the check of a downloaded chain |
+//! | `message` | HTTP requests and responses |
+//! | `failure` | errors, and the CA's problem documents |
+//! | `order` | the state machine of one order |
+//! | `renewal` | when a certificate is due |
+//! | `schedule` | when to contact the CA: renewals, retries and rate limits |
+//!
+//! All times are Unix time in seconds.
 #![forbid(unsafe_code)]
 
 pub mod certificate;
+mod failure;
 pub mod key;
+mod message;
 pub mod order;
+pub mod renewal;
 pub mod schedule;
 
 pub use certificate::Subject;
+pub use failure::Failure;
 pub use key::{Curve, Key, KeyKind};
-pub use order::{Action, Answer, Challenge, ChallengeKind, Failure, Order, Plan, Request};
+pub use message::{Request, Response};
+pub use order::{Action, Challenge, ChallengeKind, Order, Plan};
+pub use renewal::{Leaf, RenewalInfo};
 pub use schedule::Schedule;
+
+const MINUTE: i64 = 60;
+const HOUR: i64 = 60 * MINUTE;
+const DAY: i64 = 24 * HOUR;

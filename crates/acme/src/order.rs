@@ -1,8 +1,8 @@
-//! The course of an order: everything that an authority is asked for one certificate.
+//! The state machine of one order (RFC 8555, section 7.4).
 //!
 //! ```text
-//!  directory ─► nonce ─► account ─► order ─► authorizations ─► (challenges are answered) ─►
-//!  the authority looks ─► request for the certificate ─► (it is made) ─► chain
+//!  directory ─► nonce ─► account ─► order ─► authorizations ─► provision challenges ─►
+//!  poll authorizations ─► finalize ─► poll order ─► download chain
 //! ```
 
 use std::sync::Arc;
@@ -13,31 +13,33 @@ use sample::in_url_base64;
 use serde_json::{Value, json};
 
 use crate::certificate::{self, Subject};
-use crate::key::{External, Key, KeyError};
+use crate::failure::{Failure, problem_type};
+use crate::key::{ExternalAccount, Key, KeyError};
+use crate::message::{Request, Response, timestamp};
 
-/// How often one request is repeated because the authority does not know its nonce any more, or is busy.
-const MOST_REPEATS: u32 = 5;
-/// How often another order is placed because somebody else has finished ours.
-const MOST_REORDERS: u32 = 3;
-/// The longest pause within an order.
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
-/// How often we ask whether something is ready: some minutes.
-const MOST_LOOKS: u32 = 60;
+/// Maximum number of retries of one request after `badNonce` or status 503.
+const MAX_RETRIES: u32 = 5;
+/// Maximum number of new orders because another client has finalized ours.
+const MAX_REORDERS: u32 = 3;
+/// Maximum delay within an order.
+const MAX_DELAY: Duration = Duration::from_secs(60);
+/// Maximum number of polls. They take several minutes.
+const MAX_POLLS: u32 = 60;
 
-/// How a name is proven.
+/// How the CA validates a name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ChallengeKind {
-    /// By a page of each host.
+    /// With an HTTP request to port 80.
     #[default]
     Http,
-    /// By a record in the domain.
+    /// With a TXT record.
     Dns,
-    /// By a certificate in a handshake.
+    /// With a TLS handshake on port 443.
     TlsAlpn,
 }
 
 impl ChallengeKind {
-    /// As the protocol calls it.
+    /// The name in the protocol.
     pub fn name(self) -> &'static str {
         match self {
             Self::Http => "http-01",
@@ -47,133 +49,78 @@ impl ChallengeKind {
     }
 }
 
-/// What is wanted, of whom.
+/// What to order, and from which CA.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Where the authority says what it has.
+    /// The URL of the CA's directory.
     pub directory: String,
-    /// An address of mail, or a URL.
+    /// An e-mail address or a URL.
     pub contact: Option<String>,
-    /// An account that the user has there already.
-    pub external: Option<External>,
-    /// How names are proven.
+    /// The user's existing account with the CA.
+    pub external: Option<ExternalAccount>,
+    /// How the CA validates the names.
     pub challenge: ChallengeKind,
-    /// A kind of certificate that the authority has a name for.
+    /// One of the CA's certificate profiles.
     pub profile: Option<String>,
-    /// What the certificate is for.
+    /// The names and addresses in the certificate.
     pub subjects: Vec<Subject>,
-    /// The account's key.
+    /// The identifier of the certificate that this order replaces (RFC 9773, section 5).
+    pub replaces: Option<String>,
+    /// The account key.
     pub account: Arc<Key>,
     /// The certificate's key.
     pub key: Arc<Key>,
 }
 
-/// What is sent to an authority.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Request {
-    /// Where.
-    pub url: String,
-    /// `HEAD` and `GET` have no body, `POST` has one of the type `application/jose+json`.
-    pub method: &'static str,
-    /// The body.
-    pub body: Vec<u8>,
-}
-
-/// What comes back.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Answer {
-    /// The status.
-    pub status: u16,
-    /// `replay-nonce`
-    pub nonce: Option<String>,
-    /// `location`
-    pub location: Option<String>,
-    /// `retry-after`
-    pub retry_after: Option<Duration>,
-    /// The body.
-    pub body: Vec<u8>,
-}
-
-/// What the authority wants to see before it believes that a name is ours.
+/// What the CA must find to validate one name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Challenge {
     /// The name.
     pub subject: Subject,
-    /// How it is proven.
+    /// How it is validated.
     pub kind: ChallengeKind,
-    /// The last part of the path (`http-01`).
+    /// The last segment of the path for `http-01`.
     pub token: String,
-    /// What is answered there, and what a certificate for `tls-alpn-01` is made of. No secret.
-    pub proof: String,
+    /// The token and the account key's thumbprint (RFC 8555, section 8.1). It is not secret.
+    pub key_authorization: String,
 }
 
 impl Challenge {
-    /// `_acme-challenge.example.com`
+    /// The name of the TXT record, such as `_acme-challenge.example.com`.
     pub fn record(&self) -> String {
         format!("_acme-challenge.{}", self.subject.to_string().trim_start_matches("*."))
     }
 
-    /// What stands in the TXT record there.
+    /// The value of the TXT record.
     pub fn text(&self) -> String {
-        in_url_base64(digest::digest(&digest::SHA256, self.proof.as_bytes()).as_ref())
+        in_url_base64(digest::digest(&digest::SHA256, self.key_authorization.as_bytes()).as_ref())
     }
 }
 
-/// What is to be done next.
+/// What the caller must do next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Send this, and give the answer to [`Order::answered`].
-    Ask(Request),
-    /// Answer these from now on until the end, then call [`Order::confirmed`].
-    Prove(Vec<Challenge>),
-    /// Do nothing for so long.
+    /// Send this request and pass the response to [`Order::handle_response`].
+    Send(Request),
+    /// Serve the challenges until the order ends, and call [`Order::provisioned`] once they are ready.
+    Provision {
+        /// One for each name that needs validation.
+        challenges: Vec<Challenge>,
+        /// When the order or the first of its authorizations expires, if the CA says so.
+        expires: Option<i64>,
+    },
+    /// Wait this long.
     Wait(Duration),
-    /// It is over: certificate, chain and key as PEM.
+    /// The order is complete. This is the certificate, its chain and its key as PEM.
     Done(String),
 }
 
-/// Why there is no certificate.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{step}: {why}")]
-pub struct Failure {
-    /// At which step.
-    pub step: String,
-    /// What was wrong.
-    pub why: String,
-    /// The authority does not want to hear of us before.
-    pub retry_after: Option<Duration>,
-    temporary: bool,
-}
-
-impl Failure {
-    /// The authority said no, or what it said cannot be used.
-    pub fn refused(step: impl Into<String>, why: impl Into<String>) -> Self {
-        // Much of it comes from outside, and goes to the log.
-        let one_line = |text: String| -> String {
-            text.chars().map(|it| if it.is_control() { ' ' } else { it }).take(500).collect()
-        };
-        let (step, why) = (one_line(step.into()), one_line(why.into()));
-        Self { step, why, retry_after: None, temporary: false }
-    }
-
-    /// It was not there, or not able to answer.
-    pub fn temporary(step: impl Into<String>, why: impl Into<String>) -> Self {
-        Self { temporary: true, ..Self::refused(step, why) }
-    }
-
-    /// It may go away soon by itself.
-    pub fn is_temporary(&self) -> bool {
-        self.temporary
-    }
-}
-
-/// An authorization: whether the authority believes that a name is ours.
+/// An authorization that needs validation.
 #[derive(Clone, Debug)]
-struct Proof {
+struct PendingAuthorization {
     url: String,
-    /// Where it is told that its challenge is answered.
-    challenge: String,
-    subject: Subject,
+    challenge_url: String,
+    challenge: Challenge,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -181,39 +128,39 @@ enum Step {
     Directory,
     Account,
     Order,
-    /// Reads the authorization of this place.
+    /// Fetch the authorization at this index of `Order::authorizations`.
     Authorization(usize),
-    /// The challenges are to be answered.
-    Prove,
-    /// Says that the challenge of this place is answered.
-    Tell(usize),
-    /// Asks whether the authority has seen it.
-    Look(usize),
-    /// Waits until the order takes a request for a certificate.
-    Ready,
+    /// Wait for the caller to provision the challenges.
+    Provision,
+    /// Ask the CA to validate the challenge at this index of `Order::pending`.
+    StartValidation(usize),
+    /// Poll the authorization at this index of `Order::pending`.
+    PollAuthorization(usize),
+    /// Poll the order until it can be finalized.
+    PollReady,
     Finalize,
-    /// Waits for the certificate.
-    Made,
-    Chain,
+    /// Poll the order until the certificate is issued.
+    PollIssued,
+    Download,
     Done(String),
 }
 
-/// An order under way.
+/// An order in progress.
 #[derive(Debug)]
 pub struct Order {
     plan: Plan,
     step: Step,
     nonce: Option<String>,
-    /// The last request was for a nonce only.
+    /// The last request was only for a nonce.
     wants_nonce: bool,
-    /// How often the present request has been repeated.
-    repeats: u32,
-    /// How many orders somebody else has finished.
+    /// Retries of the current request.
+    retries: u32,
+    /// Orders that another client has finalized.
     reorders: u32,
-    /// How often we have asked whether the same thing is ready.
-    looks: u32,
-    /// The certificate has been asked for, and not been refused: it may exist.
-    is_requested: bool,
+    /// Polls since validation started.
+    polls: u32,
+    /// The finalize request was sent and not refused, so the certificate may exist.
+    is_finalized: bool,
     wait: Option<Duration>,
     new_nonce: String,
     new_account: String,
@@ -223,22 +170,23 @@ pub struct Order {
     finalize: String,
     certificate: String,
     authorizations: Vec<String>,
-    proofs: Vec<Proof>,
-    challenges: Vec<Challenge>,
+    pending: Vec<PendingAuthorization>,
+    /// The earliest `expires` of the order and its authorizations.
+    expires: Option<i64>,
 }
 
 impl Order {
-    /// Begins.
+    /// Starts an order.
     pub fn new(plan: Plan) -> Self {
         Self {
             plan,
             step: Step::Directory,
             nonce: None,
             wants_nonce: false,
-            repeats: 0,
+            retries: 0,
             reorders: 0,
-            looks: 0,
-            is_requested: false,
+            polls: 0,
+            is_finalized: false,
             wait: None,
             new_nonce: String::new(),
             new_account: String::new(),
@@ -248,70 +196,113 @@ impl Order {
             finalize: String::new(),
             certificate: String::new(),
             authorizations: Vec::new(),
-            proofs: Vec::new(),
-            challenges: Vec::new(),
+            pending: Vec::new(),
+            expires: None,
         }
     }
 
-    /// After a failure: the order for the next attempt, if its certificate may have been made. Authorities make few for
-    /// the same names, whether they are fetched or not.
+    /// After a failure, returns the order for the next attempt if its certificate may exist. CAs limit
+    /// the certificates for the same names, and count those that were never downloaded.
     pub fn resumed(self) -> Option<Self> {
-        let again = Self { step: Step::Ready, nonce: None, repeats: 0, looks: 0, ..self };
-        again.is_requested.then_some(again)
+        let again = Self { step: Step::PollReady, nonce: None, retries: 0, polls: 0, ..self };
+        again.is_finalized.then_some(again)
     }
 
-    /// What it does at the moment, for people.
-    pub fn doing(&self) -> String {
-        let of = |at: &usize| self.proofs.get(*at).map(|it| it.subject.to_string());
+    /// The current step, for status output and errors.
+    pub fn activity(&self) -> String {
+        let challenge = self.plan.challenge.name();
         match &self.step {
-            Step::Directory => "asks the authority what it has".to_owned(),
-            Step::Account => "opens the account".to_owned(),
-            Step::Order => "orders the certificate".to_owned(),
-            Step::Authorization(_) => "asks how the names are to be proven".to_owned(),
-            Step::Prove => format!("prepares {}", self.plan.challenge.name()),
-            Step::Tell(at) | Step::Look(at) => {
-                let name = of(at).unwrap_or_default();
-                format!("the authority checks {name} by {}", self.plan.challenge.name())
+            Step::Directory => "fetching the directory".to_owned(),
+            Step::Account => "registering the account".to_owned(),
+            Step::Order => "placing the order".to_owned(),
+            Step::Authorization(_) => "fetching the authorizations".to_owned(),
+            Step::Provision => format!("preparing the {challenge} challenge"),
+            Step::StartValidation(index) | Step::PollAuthorization(index) => {
+                format!("validating {} with {challenge}", self.pending[*index].challenge.subject)
             }
-            Step::Ready | Step::Finalize | Step::Made => {
-                "the authority makes the certificate".to_owned()
+            Step::PollReady | Step::Finalize | Step::PollIssued => {
+                "finalizing the order".to_owned()
             }
-            Step::Chain | Step::Done(_) => "gets the certificate".to_owned(),
+            Step::Download | Step::Done(_) => "downloading the certificate".to_owned(),
         }
     }
 
-    /// What is to be done now.
+    /// What the caller must do next.
     ///
     /// # Errors
-    /// Nothing can be signed.
+    /// The request cannot be signed.
     pub fn action(&mut self) -> Result<Action, Failure> {
         if let Some(wait) = self.wait.take() {
             return Ok(Action::Wait(wait));
         }
-        let plain = |method, url: &str| {
-            Ok(Action::Ask(Request { url: url.to_owned(), method, body: Vec::new() }))
-        };
         match &self.step {
-            Step::Directory => return plain("GET", &self.plan.directory),
+            Step::Directory => return Ok(Action::Send(Request::get(&self.plan.directory))),
             Step::Done(pem) => return Ok(Action::Done(pem.clone())),
-            Step::Prove => return Ok(Action::Prove(self.challenges.clone())),
+            Step::Provision => {
+                let challenges = self.pending.iter().map(|it| it.challenge.clone()).collect();
+                return Ok(Action::Provision { challenges, expires: self.expires });
+            }
             _ => {}
         }
         self.wants_nonce = self.nonce.is_none();
-        let Some(nonce) = self.nonce.take() else { return plain("HEAD", &self.new_nonce) };
-        let (url, payload) = self.request().map_err(|error| self.broken(&error))?;
+        let Some(nonce) = self.nonce.take() else {
+            return Ok(Action::Send(Request { method: "HEAD", ..Request::get(&self.new_nonce) }));
+        };
+        let (url, payload) = self.request().map_err(|error| self.failure(error))?;
         let account = self.account.as_deref();
-        let sealed = self.plan.account.seal((&url, &nonce), account, payload.as_ref());
-        let body = sealed.map_err(|error| self.broken(&error))?;
-        self.is_requested |= self.step == Step::Finalize;
-        Ok(Action::Ask(Request { url, method: "POST", body }))
+        let signed = self.plan.account.sign_request((&url, &nonce), account, payload.as_ref());
+        let body = signed.map_err(|error| self.failure(error))?;
+        self.is_finalized |= self.step == Step::Finalize;
+        Ok(Action::Send(Request { url, method: "POST", body }))
     }
 
-    fn broken(&self, error: &KeyError) -> Failure {
-        Failure::refused(self.doing(), error.to_string())
+    /// Reports that the challenges of [`Action::Provision`] are ready.
+    pub fn provisioned(&mut self) {
+        if self.step == Step::Provision {
+            self.step = Step::StartValidation(0);
+        }
     }
 
-    /// What is asked at this step; `None`: it is only read.
+    /// Handles the response to the last [`Action::Send`].
+    ///
+    /// # Errors
+    /// The attempt has failed.
+    pub fn handle_response(&mut self, response: &Response) -> Result<(), Failure> {
+        self.nonce = response.nonce.clone().or(self.nonce.take());
+        let body = response.json();
+        if std::mem::take(&mut self.wants_nonce) {
+            return match (response.is_success(), &self.nonce) {
+                (false, _) => self.retry_or_fail(response, &body),
+                (true, None) => Err(self.failure("the response has no 'Replay-Nonce' header")),
+                (true, Some(_)) => Ok(()),
+            };
+        }
+        if self.is_taken(&body) && self.reorders < MAX_REORDERS {
+            *self = Self { reorders: self.reorders + 1, ..Self::new(self.plan.clone()) };
+            return Ok(());
+        }
+        // Orders can share an authorization. Let's Encrypt responds with 409 while it validates one.
+        let is_validating = matches!(self.step, Step::StartValidation(_)) && response.status == 409;
+        if response.is_success() || is_validating {
+            self.retries = 0;
+            self.step = self.next_step(response, &body)?;
+            return Ok(());
+        }
+        // A CA rejects `replaces` if the certificate is unknown, belongs to another account or has
+        // been replaced. Only the last case has a standard error type.
+        let is_transient =
+            matches!(response.status, 429 | 503) || problem_type(&body) == Some("badNonce");
+        if self.step == Step::Order && !is_transient && self.plan.replaces.take().is_some() {
+            return Ok(());
+        }
+        self.retry_or_fail(response, &body)
+    }
+
+    fn failure(&self, reason: impl ToString) -> Failure {
+        Failure::refused(self.activity(), reason.to_string())
+    }
+
+    /// The URL and the payload of the current step. A request without a payload is a POST-as-GET.
     fn request(&self) -> Result<(String, Option<Value>), KeyError> {
         let plan = &self.plan;
         Ok(match &self.step {
@@ -338,259 +329,214 @@ impl Order {
                 if let Some(profile) = &plan.profile {
                     order["profile"] = profile.as_str().into();
                 }
+                if let Some(replaces) = &plan.replaces {
+                    order["replaces"] = replaces.as_str().into();
+                }
                 (self.new_order.clone(), Some(order))
             }
-            Step::Authorization(at) => (self.authorizations[*at].clone(), None),
-            Step::Tell(at) => (self.proofs[*at].challenge.clone(), Some(json!({}))),
-            Step::Look(at) => (self.proofs[*at].url.clone(), None),
+            Step::Authorization(index) => (self.authorizations[*index].clone(), None),
+            Step::StartValidation(index) => {
+                (self.pending[*index].challenge_url.clone(), Some(json!({})))
+            }
+            Step::PollAuthorization(index) => (self.pending[*index].url.clone(), None),
             Step::Finalize => {
                 let request = certificate::request(&plan.key, &plan.subjects)?;
                 (self.finalize.clone(), Some(json!({ "csr": in_url_base64(&request) })))
             }
-            Step::Chain => (self.certificate.clone(), None),
-            Step::Directory | Step::Prove | Step::Ready | Step::Made | Step::Done(_) => {
-                (self.order.clone(), None)
-            }
+            Step::Download => (self.certificate.clone(), None),
+            Step::Directory
+            | Step::Provision
+            | Step::PollReady
+            | Step::PollIssued
+            | Step::Done(_) => (self.order.clone(), None),
         })
     }
 
-    /// The challenges of [`Action::Prove`] are answered from now on.
-    pub fn confirmed(&mut self) {
-        if self.step == Step::Prove {
-            self.step = Step::Tell(0);
-        }
-    }
-
-    /// What the authority said to the last [`Action::Ask`].
-    ///
-    /// # Errors
-    /// The order ends here.
-    pub fn answered(&mut self, answer: &Answer) -> Result<(), Failure> {
-        self.nonce = answer.nonce.clone().or(self.nonce.take());
-        let said: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
-        if self.is_taken(&said) && self.reorders < MOST_REORDERS {
-            *self = Self { reorders: self.reorders + 1, ..Self::new(self.plan.clone()) };
-            return Ok(());
-        }
-        if !matches!(answer.status, 200..=299) {
-            return self.refused(answer, &said);
-        }
-        if std::mem::take(&mut self.wants_nonce) {
-            return match self.nonce {
-                Some(_) => Ok(()),
-                None => Err(Failure::refused(self.doing(), "the authority gives no nonce")),
-            };
-        }
-        self.repeats = 0;
-        self.proceed(answer, &said)
-    }
-
-    /// Whether somebody else has asked for the certificate of this order, with another key. An authority may give one
-    /// order to all who want the same names for an account at the same time: two nodes, or two kinds of keys.
-    fn is_taken(&self, said: &Value) -> bool {
+    /// Whether another client has finalized this order with its own key. A CA may return the same
+    /// order to concurrent clients of one account: two nodes, or two key types.
+    fn is_taken(&self, body: &Value) -> bool {
         match self.step {
-            Step::Ready => {
-                !self.is_requested
-                    && matches!(said["status"].as_str(), Some("processing" | "valid"))
+            Step::PollReady => {
+                !self.is_finalized
+                    && matches!(body["status"].as_str(), Some("processing" | "valid"))
             }
-            Step::Finalize => {
-                said["type"].as_str().is_some_and(|it| it.ends_with(":orderNotReady"))
-            }
+            Step::Finalize => problem_type(body) == Some("orderNotReady"),
             _ => false,
         }
     }
 
-    fn refused(&mut self, answer: &Answer, said: &Value) -> Result<(), Failure> {
-        let kind = said["type"].as_str().unwrap_or_default();
-        if kind.ends_with(":badNonce") && self.repeats < MOST_REPEATS {
-            self.repeats += 1;
+    fn retry_or_fail(&mut self, response: &Response, problem: &Value) -> Result<(), Failure> {
+        let kind = problem_type(problem);
+        if kind == Some("badNonce") && self.retries < MAX_RETRIES {
+            self.retries += 1;
             return Ok(());
         }
-        let is_busy = answer.status == 503;
-        // A request for the certificate may have arrived all the same: the next attempt looks at the order first.
-        if is_busy
+        // A finalize request may have taken effect anyway, so the next attempt polls the order first.
+        if response.status == 503
             && self.step != Step::Finalize
-            && self.repeats < MOST_REPEATS
-            && let Some(wish) = answer.retry_after.filter(|it| *it <= LONGEST_PAUSE)
+            && self.retries < MAX_RETRIES
+            && let Some(delay) = response.retry_after.filter(|it| *it <= MAX_DELAY)
         {
-            self.repeats += 1;
-            self.wait = Some(wish.max(Duration::from_secs(1)));
+            self.retries += 1;
+            self.wait = Some(delay.max(Duration::from_secs(1)));
             return Ok(());
         }
-        // It does not take the request, or does not know the order any more.
-        if matches!(answer.status, 400..500) && answer.status != 429 && self.step != Step::Chain {
-            self.is_requested = false;
+        // The CA has rejected the finalize request, or has forgotten the order.
+        let is_rejected = matches!(response.status, 400..500) && response.status != 429;
+        if is_rejected && self.step != Step::Download {
+            self.is_finalized = false;
         }
-        let why = match explained(said) {
-            Some(why) => why,
-            None => format!("the authority answered with status {}", answer.status),
-        };
-        let mut failure = Failure::refused(self.doing(), why);
-        failure.temporary = is_busy || (answer.status >= 500 && kind.is_empty());
-        failure.retry_after = answer.retry_after;
+        let mut failure = Failure::from_response(&self.activity(), response);
+        if self.step == Step::Account
+            && matches!(kind, Some("badPublicKey" | "badSignatureAlgorithm"))
+        {
+            failure.reason += "; replace or delete the 'account-key' file, then reload";
+        }
         Err(failure)
     }
 
-    fn proceed(&mut self, answer: &Answer, said: &Value) -> Result<(), Failure> {
-        let doing = self.doing();
-        let text = |value: &Value, name: &str| {
-            let found = value[name].as_str().map(str::to_owned);
-            found.ok_or_else(|| {
-                Failure::refused(doing.clone(), format!("the answer has no '{name}'"))
-            })
-        };
-        let located = || {
-            let found = answer.location.clone();
-            found.ok_or_else(|| Failure::refused(doing.clone(), "the answer has no 'location'"))
-        };
-        self.step = match self.step.clone() {
+    fn next_step(&mut self, response: &Response, body: &Value) -> Result<Step, Failure> {
+        let activity = self.activity();
+        let missing = |name| Failure::refused(&activity, format!("the response has no '{name}'"));
+        let text = |name| body[name].as_str().map(str::to_owned).ok_or_else(|| missing(name));
+        let location = || response.location.clone().ok_or_else(|| missing("Location"));
+        let status = body["status"].as_str().unwrap_or_default();
+        Ok(match self.step.clone() {
             Step::Directory => {
-                self.new_nonce = text(said, "newNonce")?;
-                self.new_account = text(said, "newAccount")?;
-                self.new_order = text(said, "newOrder")?;
+                self.new_nonce = text("newNonce")?;
+                self.new_account = text("newAccount")?;
+                self.new_order = text("newOrder")?;
+                self.plan.replaces.take_if(|_| !body["renewalInfo"].is_string());
                 Step::Account
             }
             Step::Account => {
-                self.account = Some(located()?);
+                self.account = Some(location()?);
                 Step::Order
             }
             Step::Order => {
-                self.order = located()?;
-                self.finalize = text(said, "finalize")?;
-                let all = said["authorizations"].as_array().cloned().unwrap_or_default();
-                self.authorizations =
-                    all.iter().filter_map(|url| url.as_str().map(str::to_owned)).collect();
-                if self.authorizations.is_empty() { Step::Ready } else { Step::Authorization(0) }
-            }
-            Step::Authorization(at) => {
-                self.authorization(at, said)?;
-                match (at + 1 < self.authorizations.len(), self.proofs.is_empty()) {
-                    (true, _) => Step::Authorization(at + 1),
-                    // The authority remembers all names from before.
-                    (false, true) => Step::Ready,
-                    (false, false) => Step::Prove,
+                self.order = location()?;
+                self.finalize = text("finalize")?;
+                self.expires = timestamp(&body["expires"]);
+                let urls = body["authorizations"].as_array().into_iter().flatten();
+                self.authorizations = urls.filter_map(Value::as_str).map(str::to_owned).collect();
+                match self.authorizations.is_empty() {
+                    true => Step::PollReady,
+                    false => Step::Authorization(0),
                 }
             }
-            Step::Tell(at) if at + 1 < self.proofs.len() => Step::Tell(at + 1),
-            Step::Tell(_) => {
-                self.looks = 0;
-                self.pause(answer);
-                Step::Look(0)
+            Step::Authorization(index) => {
+                self.read_authorization(index, body)?;
+                match (index + 1 < self.authorizations.len(), self.pending.is_empty()) {
+                    (true, _) => Step::Authorization(index + 1),
+                    // All authorizations are still valid from an earlier order.
+                    (false, true) => Step::PollReady,
+                    (false, false) => Step::Provision,
+                }
             }
-            Step::Look(at) => match said["status"].as_str().unwrap_or_default() {
-                "valid" if at + 1 < self.proofs.len() => Step::Look(at + 1),
-                "valid" => Step::Ready,
-                "pending" | "processing" => self.again(answer, Step::Look(at))?,
-                other => {
-                    let challenges = said["challenges"].as_array().into_iter().flatten();
-                    let why = challenges.filter_map(|it| explained(&it["error"])).next();
-                    let why = why.unwrap_or_else(|| format!("the authority calls it '{other}'"));
-                    let failure = Failure::refused(doing, why);
-                    return Err(Failure { retry_after: answer.retry_after, ..failure });
+            Step::StartValidation(index) if index + 1 < self.pending.len() => {
+                Step::StartValidation(index + 1)
+            }
+            Step::StartValidation(_) => {
+                self.delay_poll(response);
+                Step::PollAuthorization(0)
+            }
+            Step::PollAuthorization(index) => match status {
+                "valid" if index + 1 < self.pending.len() => Step::PollAuthorization(index + 1),
+                "valid" => Step::PollReady,
+                "pending" | "processing" => self.poll(response, Step::PollAuthorization(index))?,
+                _ => {
+                    let mut failure = self.failed_authorization(body);
+                    failure.retry_after = response.retry_after;
+                    return Err(failure);
                 }
             },
-            Step::Ready | Step::Finalize | Step::Made => {
-                let before = self.step == Step::Ready;
-                match said["status"].as_str().unwrap_or_default() {
-                    "valid" => {
-                        self.certificate = text(said, "certificate")?;
-                        Step::Chain
-                    }
-                    "ready" if before => Step::Finalize,
-                    "pending" if before => self.again(answer, Step::Ready)?,
-                    "processing" | "ready" => self.again(answer, Step::Made)?,
-                    other => {
-                        self.is_requested &= other != "invalid";
-                        let why = explained(&said["error"]);
-                        let why = why.unwrap_or_else(|| format!("the order is '{other}'"));
-                        return Err(Failure::refused(doing, why));
-                    }
+            step @ (Step::PollReady | Step::Finalize | Step::PollIssued) => match status {
+                "valid" => {
+                    self.certificate = text("certificate")?;
+                    Step::Download
                 }
-            }
-            Step::Chain => {
-                let mut pem = String::from_utf8_lossy(&answer.body).trim_end().to_owned();
-                if !pem.contains("-----BEGIN CERTIFICATE-----") {
-                    return Err(Failure::refused(doing, "what came is no certificate"));
+                "ready" if step == Step::PollReady => Step::Finalize,
+                "pending" if step == Step::PollReady => self.poll(response, step)?,
+                "processing" | "ready" => self.poll(response, Step::PollIssued)?,
+                _ => {
+                    self.is_finalized &= status != "invalid";
+                    let fallback = format!("the order is '{status}'");
+                    return Err(Failure::from_problem(&activity, &body["error"], fallback));
                 }
-                pem.push('\n');
-                pem += &self.plan.key.to_pem().map_err(|error| self.broken(&error))?;
-                self.is_requested = false;
-                Step::Done(pem)
+            },
+            Step::Download => {
+                let chain = certificate::chain(&response.body).map_err(|it| self.failure(it))?;
+                let key = self.plan.key.to_pem().map_err(|it| self.failure(it))?;
+                self.is_finalized = false;
+                Step::Done(chain + &key)
             }
-            step @ (Step::Prove | Step::Done(_)) => step,
-        };
-        Ok(())
+            step @ (Step::Provision | Step::Done(_)) => step,
+        })
     }
 
-    /// Takes up what is to be proven.
-    fn authorization(&mut self, at: usize, said: &Value) -> Result<(), Failure> {
-        let name = said["identifier"]["value"].as_str().unwrap_or_default();
-        let wild = if said["wildcard"] == true { "*." } else { "" };
-        let subject = match name.parse() {
-            Ok(address) => Subject::Address(address),
-            Err(_) => Subject::Host(format!("{wild}{name}")),
-        };
-        match said["status"].as_str().unwrap_or_default() {
+    /// Adds an authorization to the pending ones unless it is already valid.
+    fn read_authorization(&mut self, index: usize, body: &Value) -> Result<(), Failure> {
+        self.expires = self.expires.into_iter().chain(timestamp(&body["expires"])).min();
+        match body["status"].as_str().unwrap_or_default() {
             "valid" => return Ok(()),
             "pending" => {}
-            other => {
-                let why = format!("the authority calls {subject} '{other}'");
-                return Err(Failure::refused(self.doing(), why));
-            }
+            _ => return Err(self.failed_authorization(body)),
         }
-        let kind = self.plan.challenge;
-        let offered = said["challenges"].as_array().map_or(&[][..], Vec::as_slice);
+        let (subject, kind) = (subject(body), self.plan.challenge);
+        let offered = body["challenges"].as_array().map_or(&[][..], Vec::as_slice);
         let Some(challenge) = offered.iter().find(|it| it["type"] == kind.name()) else {
             let kinds: Vec<_> = offered.iter().filter_map(|it| it["type"].as_str()).collect();
-            let why = format!(
-                "{subject} cannot be proven by {}, only by {}",
-                kind.name(),
-                kinds.join(" or ")
-            );
-            return Err(Failure::refused(self.doing(), why));
+            let (wanted, kinds) = (kind.name(), kinds.join(" or "));
+            return Err(self.failure(format!("the CA offers {kinds} for {subject}, not {wanted}")));
         };
         let (Some(url), Some(token)) = (challenge["url"].as_str(), challenge["token"].as_str())
         else {
-            return Err(Failure::refused(self.doing(), "a challenge has no 'url' or no 'token'"));
+            return Err(self.failure("a challenge has no 'url' or no 'token'"));
         };
-        let proof = format!("{token}.{}", self.plan.account.thumbprint());
-        self.proofs.push(Proof {
-            url: self.authorizations[at].clone(),
-            challenge: url.to_owned(),
-            subject: subject.clone(),
+        let key_authorization = format!("{token}.{}", self.plan.account.thumbprint());
+        self.pending.push(PendingAuthorization {
+            url: self.authorizations[index].clone(),
+            challenge_url: url.to_owned(),
+            challenge: Challenge { subject, kind, token: token.to_owned(), key_authorization },
         });
-        self.challenges.push(Challenge { subject, kind, token: token.to_owned(), proof });
         Ok(())
     }
 
-    /// Asks the same again after a while.
-    fn again(&mut self, answer: &Answer, step: Step) -> Result<Step, Failure> {
-        self.looks += 1;
-        if self.looks > MOST_LOOKS {
-            let why = "nothing has come of it for minutes";
-            return Err(Failure::temporary(self.doing(), why));
+    /// The failure for an authorization that is neither pending nor valid.
+    fn failed_authorization(&self, body: &Value) -> Failure {
+        let status = body["status"].as_str().unwrap_or_default();
+        let reason = format!("the authorization for {} is '{status}'", subject(body));
+        if status == "expired" {
+            // No validation has failed, and the next order gets a new authorization.
+            return Failure::temporary(self.activity(), reason);
         }
-        self.pause(answer);
+        let challenges = body["challenges"].as_array().into_iter().flatten();
+        let problem = challenges.map(|it| &it["error"]).find(|it| it.is_object());
+        Failure::from_problem(&self.activity(), problem.unwrap_or(&Value::Null), reason)
+    }
+
+    /// Schedules another poll, which is `step`.
+    fn poll(&mut self, response: &Response, step: Step) -> Result<Step, Failure> {
+        self.polls += 1;
+        if self.polls > MAX_POLLS {
+            return Err(Failure::temporary(self.activity(), "timed out waiting for the CA"));
+        }
+        self.delay_poll(response);
         Ok(step)
     }
 
-    /// As long as the authority wants, but at least a moment that grows from question to question.
-    fn pause(&mut self, answer: &Answer) {
-        let own = Duration::from_millis(250 << self.looks.min(5));
-        let wish = answer.retry_after.map(|it| it.min(LONGEST_PAUSE));
-        self.wait = Some(wish.unwrap_or_default().max(own));
+    /// Waits for `Retry-After`, but at least for an exponential backoff.
+    fn delay_poll(&mut self, response: &Response) {
+        let backoff = Duration::from_millis(250 << self.polls.min(5));
+        self.wait = Some(response.retry_after.unwrap_or_default().clamp(backoff, MAX_DELAY));
     }
 }
 
-/// What a problem document says (RFC 7807), with those of its parts.
-fn explained(problem: &Value) -> Option<String> {
-    let detail = problem["detail"].as_str()?;
-    let parts = problem["subproblems"].as_array().into_iter().flatten();
-    let parts = parts.filter_map(|part| {
-        let name = part["identifier"]["value"].as_str().unwrap_or_default();
-        Some(format!("; {name}: {}", part["detail"].as_str()?))
-    });
-    Some(detail.to_owned() + &parts.collect::<String>())
+/// The name or address that an authorization is for.
+fn subject(authorization: &Value) -> Subject {
+    let name = authorization["identifier"]["value"].as_str().unwrap_or_default();
+    let wildcard = if authorization["wildcard"] == true { "*." } else { "" };
+    name.parse().map_or_else(|_| Subject::Host(format!("{wildcard}{name}")), Subject::Address)
 }
 
 #[cfg(test)]

@@ -1,17 +1,17 @@
-//! What the fuzz target `acme` does, over its seeds.
+//! Runs the fuzz target `acme` over its seeds.
 
-// By the name that the fuzz crate knows it by.
+// The fuzz crate imports this crate as `acme`.
 extern crate standfast_acme as acme;
 
-#[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
-#[path = "../../../fuzz/src/acme.rs"]
-mod authority;
 #[path = "../../../fuzz/src/over_seeds.rs"]
 mod over_seeds;
+#[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
+#[path = "../../../fuzz/src/acme.rs"]
+mod target;
 
 use over_seeds::over_seeds;
 
 #[test]
-fn what_authorities_say() {
-    over_seeds("acme", 50, authority::run);
+fn every_order_ends_without_a_panic() {
+    over_seeds("acme", 50, target::run);
 }

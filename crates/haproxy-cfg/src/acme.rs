@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::acme::key::{External, Mac};
+use ::acme::key::{ExternalAccount, Mac};
 use ::acme::{ChallengeKind, Curve, KeyKind, Subject};
 use findings::files::ReadError;
 use findings::source::Span;
@@ -75,7 +75,7 @@ impl Choice for Mac {
 
 static SECTION: Table<Draft> = &[&[
     key("directory", "<url>", ANY, |_, it, args| {
-        let word = args.need("the URL of the authority's directory")?;
+        let word = args.need("the URL of the CA's directory")?;
         if !word.text.starts_with("https://") && !word.text.starts_with("http://") {
             return Err(bad(word, format!("'directory' needs a URL (got '{}')", word.text)));
         }
@@ -83,7 +83,7 @@ static SECTION: Table<Draft> = &[&[
         Ok(())
     }),
     field("account-key", text("<file>", "a file"), |it| &mut it.account),
-    field("contact", text("<address>", "an address of mail"), |it| &mut it.contact),
+    field("contact", text("<address>", "an e-mail address"), |it| &mut it.contact),
     field("challenge", CHOICE, |it| &mut it.challenge),
     key("challenge-ready", "cli|dns|delay[,…]|none", ANY, |_, it, args| {
         let word = args.need("'cli', 'dns', 'delay' or 'none'")?;
@@ -134,7 +134,7 @@ static SECTION: Table<Draft> = &[&[
         let place = args.place;
         let text = credential(context, args)?;
         let key = sample::url_base64(text.trim_end_matches('=').as_bytes()).ok_or_else(|| {
-            let message = "'eab-mac-key' : the file has no base64url in it";
+            let message = "'eab-mac-key' : the file is not valid base64url";
             Box::new(Finding::error(Usage::Value, message).at(place, ""))
         })?;
         it.external.1 = Some(key).filter(|key| !key.is_empty());
@@ -150,7 +150,17 @@ fn credential(context: &Context<'_>, args: &mut Args<'_>) -> Result<String, Faul
     let word = args.need("a file")?;
     let text = context.file(word, &word.text)?;
     let text = String::from_utf8_lossy(&text);
-    Ok(text.strip_suffix('\n').unwrap_or(&text).to_owned())
+    Ok(text.trim().to_owned())
+}
+
+/// The PEM text of an account's key file.
+fn account_key(path: &Path, bytes: &[u8]) -> Result<Vec<u8>, String> {
+    let pem = x509::pem::read(bytes).and_then(|pem| x509::pem::require_key(&pem).map(|()| pem));
+    let pem = pem.map_err(|cause| format!("account-key : {}", cause.describe(path)))?;
+    match ::acme::Key::from_pem(&pem) {
+        Ok(_) => Ok(pem),
+        Err(error) => Err(format!("account-key '{}' : {error}", path.display())),
+    }
 }
 
 /// Reads a section.
@@ -173,12 +183,9 @@ pub(crate) fn section(section: &Section, context: &mut Context<'_>, config: &mut
     let account = draft.account.unwrap_or_else(|| format!("{}.account.key", name.text));
     let account = based(context.crt_base.as_ref(), &account);
     let pem = match context.environment.read(&account) {
-        Ok(pem) => match ::acme::Key::from_pem(&pem) {
-            Ok(_) => Some(pem.into()),
-            Err(error) => {
-                let message = format!("account-key '{}' : {error}", account.display());
-                return wrong(Usage::Value.into(), message);
-            }
+        Ok(bytes) => match account_key(&account, &bytes) {
+            Ok(pem) => Some(pem.into()),
+            Err(message) => return wrong(Usage::Value.into(), message),
         },
         Err(ReadError::Missing) => None,
         Err(error) => {
@@ -211,7 +218,7 @@ pub(crate) fn section(section: &Section, context: &mut Context<'_>, config: &mut
         reuses_key: draft.reuses_key,
         map: draft.map,
         profile: draft.profile,
-        external: id.zip(key).map(|(id, key)| External { id, key, mac }),
+        external: id.zip(key).map(|(id, key)| ExternalAccount { id, key, mac }),
         resolvers: resolvers("default"),
         address: listed(context, &directory.text),
         directory: directory.text,
@@ -322,7 +329,10 @@ pub(crate) const fn acme_options<T: HasAcmeOptions>() -> [Keyword<T>; 3] {
                 let plain = name.strip_prefix("*.").unwrap_or(name);
                 let fits = |it: char| it.is_ascii_alphanumeric() || "-._".contains(it);
                 if !plain.chars().all(fits) || name.len() > 253 {
-                    return Err(bad(word, format!("'domains' : '{name}' is no name of a host")));
+                    return Err(bad(
+                        word,
+                        format!("'domains' : '{name}' is not a valid host name"),
+                    ));
                 }
                 it.wish().subjects.push(Subject::Host(name.to_ascii_lowercase()));
             }
@@ -332,8 +342,8 @@ pub(crate) const fn acme_options<T: HasAcmeOptions>() -> [Keyword<T>; 3] {
             let word = args.need("a comma-separated list of addresses")?;
             for text in word.text.trim_matches('"').split(',') {
                 let address = text.trim().parse();
-                let address =
-                    address.map_err(|_| bad(word, format!("'ips' : '{text}' is no address")))?;
+                let address = address
+                    .map_err(|_| bad(word, format!("'ips' : '{text}' is not an IP address")))?;
                 it.wish().subjects.push(Subject::Address(address));
             }
             Ok(())
@@ -387,10 +397,11 @@ pub(crate) fn leave(
         return Err(bad(word, "'domains' and 'ips' need 'acme' with the name of a section"));
     };
     if wish.subjects.is_empty() {
-        let message = format!("no 'domains' for the certificate '{}' of acme", file.display());
+        let message =
+            format!("no 'domains' or 'ips' for the ACME certificate '{}'", file.display());
         return Err(bad(word, message));
     }
-    let text = context.environment.read(file);
+    let text = context.environment.text(file);
     let managed = Managed {
         name: name.clone(),
         file: context.overlay.whole(file),
@@ -404,7 +415,8 @@ pub(crate) fn leave(
         Some(known)
             if known.authority != managed.authority || known.subjects != managed.subjects =>
         {
-            let message = format!("'{}' is left to acme twice, and not alike", file.display());
+            let message =
+                format!("'{}' has conflicting 'acme', 'domains' or 'ips' settings", file.display());
             return Err(bad(word, message));
         }
         Some(known) => known,

@@ -86,7 +86,7 @@ pub(crate) fn in_use<'a>(
 pub(crate) fn temporary(managed: &Managed) -> Result<String, String> {
     static KEY: LazyLock<Option<Key>> =
         LazyLock::new(|| Key::generate(KeyKind::Ecdsa(Curve::P256)).ok());
-    let key = KEY.as_ref().ok_or("no key can be made")?;
+    let key = KEY.as_ref().ok_or("cannot generate a key for the temporary certificate")?;
     let made = certificate::temporary(key, &managed.subjects, now().unsigned_abs());
     made.map_err(|error| error.to_string())
 }

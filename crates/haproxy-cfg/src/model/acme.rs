@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use acme::key::External;
+use acme::key::ExternalAccount;
 use acme::{ChallengeKind, KeyKind, Subject};
 use findings::source::Span;
 use sample::pattern::Reference;
@@ -43,7 +43,7 @@ pub struct Authority {
     /// `profile`
     pub profile: Option<String>,
     /// `eab-key-id` and its siblings.
-    pub external: Option<External>,
+    pub external: Option<ExternalAccount>,
     /// Who knows the addresses of the authority: the section `default`, or what the system uses.
     pub resolvers: Resolvers,
     /// The address of the authority in `/etc/hosts`.

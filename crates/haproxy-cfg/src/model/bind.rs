@@ -341,13 +341,13 @@ pub struct Certificate {
 
 impl Certificate {
     /// From when on it should have been replaced, until its end, in seconds since 1970. That is two weeks at most:
-    /// certbot renews when a third of the time is left, and we do at a twelfth.
+    /// certbot renews when a third of the lifetime is left, and we do at a sixth at the latest.
     pub fn overdue(&self, config: &Config) -> Option<Range<i64>> {
         const LONGEST: i64 = 14 * 86_400;
         let der = x509::from_pem(&self.pem)?;
         let own = x509::Certificate::parse(&der)?;
         let until = x509::seconds(own.not_after)?;
-        let part = if config.renews(self) { 16 } else { 4 };
+        let part = if config.renews(self) { 8 } else { 4 };
         let time = x509::seconds(own.not_before).map_or(LONGEST, |from| (until - from) / part);
         Some(until - time.clamp(0, LONGEST)..until)
     }

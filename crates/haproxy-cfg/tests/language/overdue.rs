@@ -36,11 +36,11 @@ fn no_certificate_is_overdue_before_its_usual_renewal() {
         (time.end - time.start) / 3600
     };
     assert_eq!([SIX_DAYS, NINETY_DAYS].map(|pem| hours(pem, "")), [36, 14 * 24]);
-    // We renew these 12 and 180 hours before their end.
+    // We renew these at least 36 and 360 hours before they expire.
     assert_eq!(
         [SIX_DAYS, NINETY_DAYS].map(|pem| hours(pem, "acme LE domains a.example")),
-        [9, 135]
+        [18, 270]
     );
     // Also where another line says so.
-    assert_eq!(hours(NINETY_DAYS, "\n bind :444 ssl crt /a acme LE domains a.example"), 135);
+    assert_eq!(hours(NINETY_DAYS, "\n bind :444 ssl crt /a acme LE domains a.example"), 270);
 }

@@ -50,7 +50,8 @@ pub(super) fn open(challenges: &[Challenge], map: Option<&Arc<Reference>>) -> Re
     };
     let proofs = challenges.iter().map(proof).collect::<Result<Vec<_>, String>>()?;
     for challenge in challenges {
-        let thumbprint = challenge.proof.split_once('.').map(|(_, thumbprint)| thumbprint);
+        let thumbprint =
+            challenge.key_authorization.split_once('.').map(|(_, thumbprint)| thumbprint);
         if let Some(map) = map {
             map.add(&challenge.token, thumbprint)?;
         }
@@ -64,8 +65,8 @@ pub(super) fn open(challenges: &[Challenge], map: Option<&Arc<Reference>>) -> Re
 fn handshake(challenge: &Challenge) -> Result<Arc<ServerConfig>, String> {
     let said = |error: acme::key::KeyError| error.to_string();
     let key = Key::generate(KeyKind::Ecdsa(Curve::P256)).map_err(said)?;
-    let (subject, proof) = (&challenge.subject, &challenge.proof);
-    let pem = certificate::proving(&key, subject, proof, now().unsigned_abs()).map_err(said)?;
+    let (subject, proof) = (&challenge.subject, &challenge.key_authorization);
+    let pem = certificate::tls_alpn(&key, subject, proof, now().unsigned_abs()).map_err(said)?;
     let settings = ServerTls { alpn: vec![PROTOCOL.to_vec()], ..ServerTls::default() };
     tls::only(&settings, pem.as_bytes())
 }
@@ -97,7 +98,7 @@ pub(crate) fn page(request: &Head) -> Option<Vec<u8>> {
     let found = find(|it| {
         it.challenge.kind == ChallengeKind::Http && it.challenge.token.as_bytes() == token
     })?;
-    Some(found.challenge.proof.clone().into_bytes())
+    Some(found.challenge.key_authorization.clone().into_bytes())
 }
 
 /// Makes the head of the response to a request for a token, and returns its body. `None`: the token is not known.

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use acme::{Answer, Request};
+use acme::{Request, Response};
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::acme::Authority;
 use haproxy_cfg::model::bind::Verify;
@@ -82,13 +82,15 @@ impl Client {
     ///
     /// # Errors
     /// There is no answer.
-    pub(super) async fn ask(&self, request: &Request) -> Result<Answer, String> {
+    pub(super) async fn send(&self, request: &Request) -> Result<Response, String> {
         let url = Url::parse(&request.url);
-        let url = url.ok_or_else(|| format!("'{}' is no URL", request.url))?;
+        let url = url.ok_or_else(|| format!("'{}' is not an HTTP or HTTPS URL", request.url))?;
         match timeout(PATIENCE, self.exchange(&url, request)).await {
             Ok(Ok(answer)) => Ok(answer),
             Ok(Err(error)) => Err(format!("{}: {error}", url.authority)),
-            Err(_) => Err(format!("{}: no answer in {} s", url.authority, PATIENCE.as_secs())),
+            Err(_) => {
+                Err(format!("{}: no response within {} s", url.authority, PATIENCE.as_secs()))
+            }
         }
     }
 
@@ -120,13 +122,13 @@ impl Client {
         }
         Err(failure.unwrap_or_else(|| {
             io::Error::other(match section.servers.is_empty() {
-                true => "no address: there is no name server in 'resolvers default'",
-                false => "the name servers have no address for it (a reload reads their list anew)",
+                true => "cannot resolve the name: 'resolvers default' has no name server",
+                false => "cannot resolve the name (reload if the list of name servers has changed)",
             })
         }))
     }
 
-    async fn exchange(&self, url: &Url<'_>, request: &Request) -> io::Result<Answer> {
+    async fn exchange(&self, url: &Url<'_>, request: &Request) -> io::Result<Response> {
         let socket = self.connect(url.host, url.port).await?;
         socket.set_nodelay(true)?;
         let socket = Socket::from(socket);
@@ -152,7 +154,7 @@ impl Client {
         let (head, body) = ask::answer(&mut side, method, LARGEST, None).await?;
         let field =
             |name: &[u8]| head.get(name).map(|value| String::from_utf8_lossy(value).into_owned());
-        Ok(Answer {
+        Ok(Response {
             status: head.status(),
             nonce: field(b"replay-nonce"),
             location: field(b"location"),

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-use acme::key::External;
-use acme::{Challenge, ChallengeKind, KeyKind, Order, Schedule, Subject};
+use acme::key::ExternalAccount;
+use acme::{Challenge, ChallengeKind, KeyKind, Leaf, Order, Schedule, Subject};
 use haproxy_cfg::model::acme::{Authority, Managed, Ready};
 use haproxy_cfg::model::{Config, Name};
 use tokio::sync::Notify;
@@ -42,7 +42,7 @@ struct Wish {
     challenge: ChallengeKind,
     ready: Ready,
     contact: Option<String>,
-    external: Option<External>,
+    external: Option<ExternalAccount>,
     profile: Option<String>,
     key: KeyKind,
 }
@@ -119,7 +119,7 @@ impl State {
         // That of an authority for trials is worth nothing, however long it lasts.
         let is_wanted = other_origin(&pem, directory).is_none();
         Self {
-            schedule: Schedule::new(dates.filter(|_| is_wanted)),
+            schedule: Schedule::new(Leaf::from_pem(&pem).filter(|_| dates.is_some() && is_wanted)),
             managed,
             pem,
             dates,
@@ -152,14 +152,13 @@ impl State {
         self.replaced.push(before);
         // Its own names count: an authority that leaves one out would be asked without end.
         self.dates = dates(pem.as_bytes(), &[]);
-        let (from, until) = self.dates.unwrap_or_default();
-        self.schedule.succeeded(from, until, now());
+        self.schedule.succeeded(Leaf::from_pem(pem.as_bytes()), now());
     }
 
     /// Whether a certificate that the disk has not taken yet is to serve instead of what a reload has found. The one
     /// that fits better does. If both fit, one that we have not replaced is the administrator's choice, unless it is due.
     fn prevails_over(&self, found: &[u8], wish: &Wish) -> bool {
-        let is_due = |pem| Schedule::new(dates(pem, &[])).next() <= now();
+        let is_due = |pem| Leaf::from_pem(pem).is_none_or(|it| it.default_renewal() <= now());
         self.unsaved.is_some()
             && match wish.rank(&self.pem).cmp(&wish.rank(found)) {
                 Ordering::Equal => {
@@ -245,7 +244,7 @@ impl ManagedCertificates {
             return Err(format!("An ACME task is already running for certificate '{name}'.\n"));
         }
         state.ordered = true;
-        state.schedule.hurry(now());
+        state.schedule.renew_now(now());
         certificate.soon.notify_one();
         Ok(())
     }
@@ -255,7 +254,9 @@ impl ManagedCertificates {
     /// # Errors
     /// Nobody waits for it.
     pub(crate) fn ready(&self, name: &str, domain: &str) -> Result<usize, String> {
-        let nobody = || format!("No challenge of '{name}' waits for the domain '{domain}'.\n");
+        let nobody = || {
+            format!("Certificate '{name}' has no pending challenge for the domain '{domain}'.\n")
+        };
         let certificate = self.find(name).ok_or_else(nobody)?;
         let mut state = lock(&certificate.state);
         let before = state.records.len();
@@ -297,39 +298,52 @@ fn remarks(state: &State, directory: &str) -> String {
     for record in &state.records {
         parts.push(format!("waits for TXT {} \"{}\"", record.record(), record.text()));
     }
-    if let Some(failure) = state.schedule.last() {
-        parts.push(format!("attempt {} failed: {failure}", state.schedule.failures()));
-    }
     match state.dates {
         Some(_) => {}
-        None if state.pem.is_empty() => parts.push("a temporary certificate serves".to_owned()),
-        None => parts.push("the present certificate lacks a name".to_owned()),
+        None if state.pem.is_empty() => parts.push("using a temporary certificate".to_owned()),
+        None => {
+            parts.push("the current certificate does not cover all configured names".to_owned())
+        }
     }
     if let Some(origin) = other_origin(&state.pem, directory) {
-        parts.push(format!("the present certificate is from {origin}"));
+        parts.push(format!("the current certificate is from {origin}"));
     }
     if state.unsaved.is_some() {
-        parts.push("not written to the disk yet".to_owned());
+        parts.push("not saved to disk yet".to_owned());
+    }
+    // The failure comes last because it may end with a link.
+    if let Some(failure) = state.schedule.last() {
+        parts.push(format!("attempt {} failed: {failure}", state.schedule.failures()));
     }
     if parts.is_empty() { "-".to_owned() } else { parts.join("; ") }
 }
 
-/// A time as a date and as what is left until then, in two columns.
+/// The UTC date of a Unix time: `2031-08-06`.
+pub(super) fn date(time: i64) -> String {
+    let (year, month, day) = http::date::civil(time.div_euclid(86_400));
+    format!("{year}-{month:02}-{day:02}")
+}
+
+/// A Unix time in RFC 3339 format: `2031-08-06T04:05:06Z`.
+pub(super) fn timestamp(time: i64) -> String {
+    let (hour, minute, second) = clock(time);
+    format!("{}T{hour:02}:{minute:02}:{second:02}Z", date(time))
+}
+
+/// The hours, minutes and seconds beyond whole days.
+fn clock(time: i64) -> (i64, i64, i64) {
+    let seconds = time.rem_euclid(86_400);
+    (seconds / 3600, seconds / 60 % 60, seconds % 60)
+}
+
+/// A time and what is left until then, in two columns.
 fn shown(time: Option<i64>) -> String {
     let Some(time) = time else { return "-\t-".to_owned() };
     // What is due at once has no date of its own.
-    let time = time.max(0).unsigned_abs();
-    let time = if time == 0 { now().unsigned_abs() } else { time };
-    let left = time.saturating_sub(now().unsigned_abs());
-    let (year, month, day) = http::date::civil((time / 86_400) as i64);
-    let clock = |time: u64| (time / 3600 % 24, time / 60 % 60, time % 60);
-    let (hour, minute, second) = clock(time);
+    let time = if time <= 0 { now() } else { time };
+    let left = (time - now()).max(0);
     let (hours, minutes, seconds) = clock(left);
-    format!(
-        "{year}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z\t\
-         {}d {hours}h{minutes:02}m{seconds:02}s",
-        left / 86_400
-    )
+    format!("{}\t{}d {hours}h{minutes:02}m{seconds:02}s", timestamp(time), left / 86_400)
 }
 
 #[cfg(test)]
@@ -349,6 +363,11 @@ mod tests {
         let here = Memory::new().with(&file, text.as_str());
         let config = haproxy_cfg::load(&[file], &Options::default(), &here).config.unwrap();
         World::new(Arc::new(config), Arc::new(Process::new()), None, 1)
+    }
+
+    #[test]
+    fn times_are_shown_in_utc() {
+        assert_eq!(timestamp(1_943_755_506), "2031-08-06T04:05:06Z");
     }
 
     #[test]
@@ -419,7 +438,7 @@ mod tests {
             subject: Subject::Host("a.example".to_owned()),
             kind: ChallengeKind::Dns,
             token: String::new(),
-            proof: String::new(),
+            key_authorization: String::new(),
         });
         certificates.arrange(&world);
         assert_eq!(certificates.ready("/a.pem", "a.example"), Ok(0));

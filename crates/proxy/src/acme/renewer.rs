@@ -1,4 +1,4 @@
-//! The course of one certificate: when it is due, what is asked, where the answer goes.
+//! The task of one certificate: waits until it is due, runs the order, then stores and installs the result.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -7,7 +7,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use acme::{Action, Challenge, ChallengeKind, Failure, Key, Order, Plan};
+use acme::{
+    Action, Challenge, ChallengeKind, Failure, Key, KeyKind, Order, Plan, RenewalInfo, Request,
+    renewal,
+};
+use haproxy_cfg::model::Config;
 use haproxy_cfg::model::acme::Authority;
 use status::Severity;
 use tokio::sync::Semaphore;
@@ -15,7 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::addresses::{Addresses, LOOK};
 use super::client::Client;
-use super::managed::{ManagedCertificate, ORIGIN};
+use super::managed::{ManagedCertificate, ORIGIN, date, timestamp};
 use super::{Keeper, challenges, now};
 use crate::api::{Running, pem_files};
 use crate::events::event;
@@ -24,20 +28,24 @@ use crate::log::level;
 use crate::state::lock;
 use crate::tls;
 
-/// Orders at a time.
+/// Maximum number of concurrent orders, and of concurrent requests for renewal information.
 const MOST: usize = 4;
 /// At least this often we look at the clock, which may have been set.
 const LONGEST: i64 = 3600;
 /// When a file is tried again that could not be written.
 const AGAIN: i64 = 600;
-/// How long somebody may take to put records into a domain: the authority forgets the order then.
-const BY_HAND: Duration = Duration::from_secs(24 * 3600);
+/// How long to wait for TXT records if the CA does not say when the authorizations expire, in seconds.
+const DEFAULT_EXPIRY: i64 = 24 * 3600;
+/// The step before the first request.
+const STARTING: &str = "starting";
 
 /// What all certificates share.
 pub(super) struct Renewer {
     running: Arc<dyn Running>,
     keeper: Option<Arc<dyn Keeper>>,
     places: Semaphore,
+    /// Separate from `places`, so that an order does not queue behind these requests.
+    info_requests: Semaphore,
     /// Keys of accounts that we have made, by their files.
     accounts: RefCell<BTreeMap<PathBuf, Arc<Key>>>,
     addresses: RefCell<Addresses>,
@@ -50,13 +58,23 @@ pub(super) async fn tend(certificate: Arc<ManagedCertificate>, renewer: Rc<Renew
         renewer.save(&certificate);
         renewer.restore(&certificate);
         let stopped = renewer.running.world().config.global.orders_no_certificates;
-        let (due, unsaved, awaits_address) = {
+        let now = now();
+        let (due, info_due, unsaved, awaits_address) = {
             let mut state = lock(&certificate.state);
-            state.schedule.follow_clock(now());
+            state.schedule.follow_clock(now);
             let due = if stopped && !state.ordered { i64::MAX } else { state.schedule.next() };
-            (due, state.unsaved.is_some(), !stopped && state.schedule.awaits_address())
+            let info_due = state.schedule.next_info(now).filter(|_| !stopped).unwrap_or(i64::MAX);
+            (due, info_due, state.unsaved.is_some(), !stopped && state.schedule.awaits_address())
         };
-        let left = due.saturating_sub(now());
+        // The CA's window may move the renewal, so it comes first. `acme renew` does not wait for it.
+        if info_due <= now {
+            tokio::select! {
+                () = renewer.update_renewal_info(&certificate) => {}
+                () = certificate.soon.notified() => {}
+            }
+            continue;
+        }
+        let left = due.min(info_due).saturating_sub(now);
         if left > 0 {
             let most = if unsaved { AGAIN } else { LONGEST };
             let pause = Duration::from_secs(left.min(most).unsigned_abs());
@@ -76,10 +94,21 @@ pub(super) async fn tend(certificate: Arc<ManagedCertificate>, renewer: Rc<Renew
     }
 }
 
+/// The `acme` section of a certificate.
+fn section<'a>(
+    config: &'a Config,
+    certificate: &ManagedCertificate,
+) -> Result<&'a Arc<Authority>, String> {
+    let name = lock(&certificate.state).managed.authority.clone();
+    let found = config.authorities.iter().find(|it| it.name == name);
+    found.ok_or_else(|| format!("the acme section '{name}' no longer exists"))
+}
+
 impl Renewer {
     pub(super) fn new(running: Arc<dyn Running>, keeper: Option<Arc<dyn Keeper>>) -> Self {
         let (places, accounts) = (Semaphore::new(MOST), RefCell::default());
-        Self { running, keeper, places, accounts, addresses: RefCell::default() }
+        let info_requests = Semaphore::new(MOST);
+        Self { running, keeper, places, info_requests, accounts, addresses: RefCell::default() }
     }
 
     fn gains(&self) -> u64 {
@@ -120,7 +149,57 @@ impl Renewer {
         events.tell(|| event(severity, Some(&name), kind, text, None));
     }
 
-    /// One attempt, from the first question to the new certificate in service.
+    /// Asks the CA when to renew (RFC 9773), and updates the schedule.
+    async fn update_renewal_info(&self, certificate: &ManagedCertificate) {
+        let id = lock(&certificate.state).schedule.certificate_id().map(str::to_owned);
+        let Some(id) = id else { return };
+        let result = self.fetch_renewal_info(certificate, &id).await;
+        let (is_changed, due) = {
+            let schedule = &mut lock(&certificate.state).schedule;
+            // A reload may have replaced the certificate meanwhile.
+            if schedule.certificate_id() != Some(&id) {
+                return;
+            }
+            (schedule.handle_info(&result, now()), schedule.next())
+        };
+        let renews = format!("renews on {}", date(due.max(now())));
+        match result {
+            Ok(Some(info)) if is_changed => {
+                let text = format!("{renews}, as the CA suggests");
+                match info.explanation_url {
+                    Some(url) => {
+                        self.say(certificate, level::NOTICE, &format!("{text}; see {url}"))
+                    }
+                    None => self.say(certificate, level::INFO, &text),
+                }
+            }
+            Ok(_) => {}
+            Err(failure) => {
+                let text = format!("{renews}; no renewal information: {}", failure.reason);
+                self.say(certificate, level::INFO, &text);
+            }
+        }
+    }
+
+    async fn fetch_renewal_info(
+        &self,
+        certificate: &ManagedCertificate,
+        id: &str,
+    ) -> Result<Option<RenewalInfo>, Failure> {
+        let _permit = self.info_requests.acquire().await;
+        let failed = |error: String| Failure::temporary(renewal::STEP, error);
+        let (client, request) = {
+            let config = &self.running.world().config;
+            let authority = section(config, certificate).map_err(failed)?;
+            let client = Client::new(config, Arc::clone(authority)).map_err(failed)?;
+            (client, Request::get(&authority.directory))
+        };
+        let directory = client.send(&request).await.map_err(failed)?;
+        let Some(request) = RenewalInfo::request(&directory, id)? else { return Ok(None) };
+        RenewalInfo::parse(&client.send(&request).await.map_err(failed)?).map(Some)
+    }
+
+    /// One attempt, from the first request until the new certificate is in use.
     async fn renew(&self, certificate: &Arc<ManagedCertificate>) {
         let (mut order, since) = {
             let mut state = lock(&certificate.state);
@@ -131,16 +210,16 @@ impl Renewer {
         let is_last_try = std::mem::take(&mut lock(&certificate.state).ordered) && order.is_some();
         let names = {
             let mut state = lock(&certificate.state);
-            state.doing = Some("begins".to_owned());
+            state.doing = Some(STARTING.to_owned());
             let names: Vec<_> = state.managed.subjects.iter().map(ToString::to_string).collect();
-            format!("{} of '{}'", names.join(", "), state.managed.authority)
+            format!("{} from '{}'", names.join(", "), state.managed.authority)
         };
-        let does = if order.is_some() { "asks again for the" } else { "orders a" };
+        let does = if order.is_some() { "resuming the order of a" } else { "ordering a" };
         self.say(certificate, level::NOTICE, &format!("{does} certificate for {names}"));
         let made = self.order(certificate, &mut order).await;
         let made = made.and_then(|pem| {
             let fits = tls::check_pair(pem.as_bytes());
-            fits.map(|()| pem).map_err(|why| Failure::refused("checks the new certificate", why))
+            fits.map(|()| pem).map_err(|why| Failure::refused("checking the new certificate", why))
         });
         {
             let mut state = lock(&certificate.state);
@@ -162,32 +241,29 @@ impl Renewer {
                     121..=7200 => format!("{} min", next / 60),
                     _ => format!("{} h", next / 3600),
                 };
-                self.say(
-                    certificate,
-                    level::ERROR,
-                    &format!("no certificate: {failure}; next attempt in {next}"),
-                );
+                // The failure comes last because it may end with a link.
+                let text = format!("order failed, next attempt in {next}: {failure}");
+                self.say(certificate, level::ERROR, &text);
             }
         }
     }
 
     fn install(&self, certificate: &ManagedCertificate, pem: String) {
-        let until = {
+        let due = {
             let mut state = lock(&certificate.state);
             state.renewed(&pem);
-            state.schedule.next() - now()
+            state.schedule.next()
         };
         // The file comes first: a reload between both finds the new one.
         self.save(certificate);
         match pem_files::install(&*self.running, &certificate.file, &pem) {
             Ok(()) => {
-                let text =
-                    format!("the new certificate serves; it is renewed in {} h", until / 3600);
+                let text = format!("new certificate installed; renews on {}", date(due));
                 self.say(certificate, level::NOTICE, &text);
                 self.tell(certificate, Severity::Info, "certificate-renewed", &text);
             }
             Err(error) => {
-                let text = format!("the new certificate cannot be used: {error}");
+                let text = format!("cannot install the new certificate: {error}");
                 self.say(certificate, level::ERROR, &text);
             }
         }
@@ -199,8 +275,9 @@ impl Renewer {
         match self.keep(&certificate.file, &pem) {
             Ok(()) => lock(&certificate.state).unsaved = None,
             Err(error) => {
-                let text =
-                    format!("{error}; a restart orders it anew, unless this succeeds before");
+                let text = format!(
+                    "{error}; the new certificate is only in memory, and a restart would lose it"
+                );
                 self.say(certificate, level::ERROR, &text);
             }
         }
@@ -215,19 +292,20 @@ impl Renewer {
         };
         let Some(pem) = pem else { return };
         if let Err(error) = pem_files::install(&*self.running, &certificate.file, &pem) {
-            let text = format!("the new certificate cannot be used: {error}");
+            let text = format!("cannot install the new certificate: {error}");
             self.say(certificate, level::ERROR, &text);
         }
     }
 
     fn keep(&self, file: &std::path::Path, pem: &str) -> Result<(), String> {
-        let keeper = self.keeper.as_ref().ok_or("nobody may write files")?;
+        let keeper =
+            self.keeper.as_ref().ok_or("no process is available to write certificate files")?;
         keeper.keep(file, pem).map_err(|error| format!("cannot write {}: {error}", file.display()))
     }
 
     /// The account's key: that of the file, or a new one.
     fn account(&self, authority: &Authority) -> Result<Arc<Key>, Failure> {
-        let failed = |error: String| Failure::refused("opens the account", error);
+        let failed = |error: String| Failure::refused("loading the account key", error);
         let said = |error: acme::key::KeyError| failed(error.to_string());
         if let Some(pem) = &authority.account {
             return Ok(Arc::new(Key::from_pem(pem).map_err(said)?));
@@ -236,10 +314,10 @@ impl Renewer {
         if let Some(known) = self.accounts.borrow().get(file) {
             return Ok(Arc::clone(known));
         }
-        let key = Arc::new(Key::generate(authority.key).map_err(said)?);
+        let key = Arc::new(Key::generate(KeyKind::ACCOUNT).map_err(said)?);
         // Without its file the next start would open another account, and so on.
         self.keep(file, &key.to_pem().map_err(said)?).map_err(failed)?;
-        log::info!("acme: a new account key for '{}' is in {}", authority.name, file.display());
+        log::info!("acme: created the account key of '{}' in {}", authority.name, file.display());
         self.accounts.borrow_mut().insert(file.clone(), Arc::clone(&key));
         Ok(key)
     }
@@ -251,14 +329,14 @@ impl Renewer {
         order: &mut Option<Order>,
     ) -> Result<String, Failure> {
         let world = self.running.world();
-        let (managed, before) = {
+        let (managed, before, replaces) = {
             let state = lock(&certificate.state);
-            (Arc::clone(&state.managed), state.pem().to_vec())
+            let replaces = state.schedule.certificate_id().map(str::to_owned);
+            (Arc::clone(&state.managed), state.pem().to_vec(), replaces)
         };
-        let failed = |error: String| Failure::refused("begins", error);
+        let failed = |error: String| Failure::refused(STARTING, error);
         let mut place = self.places.acquire().await.ok();
-        let authority = world.config.authorities.iter().find(|it| it.name == managed.authority);
-        let authority = authority.ok_or_else(|| failed("its section is gone".to_owned()))?;
+        let authority = section(&world.config, certificate).map_err(failed)?;
         let old = if authority.reuses_key { Key::from_pem(&before).ok() } else { None };
         let key = old.map_or_else(|| Key::generate(authority.key), Ok);
         let client = Client::new(&world.config, Arc::clone(authority)).map_err(failed)?;
@@ -269,28 +347,30 @@ impl Renewer {
             challenge: authority.challenge,
             profile: authority.profile.clone(),
             subjects: managed.subjects.clone(),
+            replaces,
             account: self.account(authority)?,
             key: Arc::new(key.map_err(|error| failed(error.to_string()))?),
         };
         let order = order.get_or_insert_with(|| Order::new(plan));
         let mut _open = None;
         loop {
-            let doing = order.doing();
+            let doing = order.activity();
             lock(&certificate.state).doing = Some(doing.clone());
             match order.action()? {
-                Action::Ask(request) => {
-                    let answer = client.ask(&request).await;
-                    order.answered(&answer.map_err(|error| Failure::temporary(doing, error))?)?;
+                Action::Send(request) => {
+                    let response = client.send(&request).await;
+                    let response = response.map_err(|error| Failure::temporary(doing, error))?;
+                    order.handle_response(&response)?;
                 }
-                Action::Prove(wanted) => {
+                Action::Provision { challenges: wanted, expires } => {
                     let open = challenges::open(&wanted, authority.map.as_ref());
                     _open = Some(open.map_err(|error| Failure::refused(doing, error))?);
                     if authority.challenge == ChallengeKind::Dns {
-                        // That may take a day: others go on.
+                        // This may take days, so other orders must not wait for it.
                         place.take();
-                        self.records(certificate, authority, wanted).await?;
+                        self.await_records(certificate, authority, &wanted, expires).await?;
                     }
-                    order.confirmed();
+                    order.provisioned();
                 }
                 Action::Wait(time) => sleep(time).await,
                 Action::Done(pem) => return Ok(format!("{ORIGIN}{}\n{pem}", authority.directory)),
@@ -298,47 +378,58 @@ impl Renewer {
         }
     }
 
-    /// `dns-01`: waits until the records are there, as `challenge-ready` says.
-    async fn records(
+    /// `dns-01`: waits until the records are ready as `challenge-ready` defines it, but only until the
+    /// authorizations expire. The next order then brings new records.
+    async fn await_records(
         &self,
         certificate: &ManagedCertificate,
         authority: &Authority,
-        wanted: Vec<Challenge>,
+        wanted: &[Challenge],
+        expires: Option<i64>,
     ) -> Result<(), Failure> {
-        let failed = |why: String| Failure::refused("waits for records", why);
-        for it in &wanted {
-            let text = format!("needs the record {} TXT \"{}\"", it.record(), it.text());
+        const STEP: &str = "waiting for the TXT records";
+        let expires = expires.unwrap_or(now() + DEFAULT_EXPIRY);
+        let deadline = timestamp(expires);
+        for it in wanted {
+            let (name, value) = (it.record(), it.text());
+            let text = format!("needs the record {name} TXT \"{value}\" before {deadline}");
             self.say(certificate, level::NOTICE, &text);
         }
-        if authority.ready.told {
-            let command = format!(
-                "'acme challenge_ready {}",
-                lock(&certificate.state).managed.name.display()
-            );
-            let text = format!("waits for {command} domain <domain>' for each of them");
-            self.say(certificate, level::NOTICE, &text);
-            lock(&certificate.state).records.clone_from(&wanted);
-            let told = async {
-                while !lock(&certificate.state).records.is_empty() {
-                    certificate.told.notified().await;
-                }
-            };
-            let in_time = timeout(BY_HAND, told).await;
-            in_time
-                .map_err(|_| failed("nobody has said for a day that they are there".to_owned()))?;
-        }
-        if authority.ready.delayed {
-            sleep(authority.delay).await;
-        }
-        let until = Instant::now() + authority.patience;
-        for it in wanted.iter().filter(|_| authority.ready.seen) {
-            while !names::texts(&authority.resolvers, &it.record()).await.contains(&it.text()) {
-                if Instant::now() + authority.delay > until {
-                    return Err(failed(format!("our name servers do not have {}", it.record())));
-                }
+        let ready = async {
+            if authority.ready.told {
+                self.await_confirmation(certificate, wanted).await;
+            }
+            if authority.ready.delayed {
                 sleep(authority.delay).await;
             }
+            let until = Instant::now() + authority.patience;
+            for it in wanted.iter().filter(|_| authority.ready.seen) {
+                let (name, value) = (it.record(), it.text());
+                while !names::texts(&authority.resolvers, &name).await.contains(&value) {
+                    if Instant::now() + authority.delay > until {
+                        let reason = format!("{name} did not appear in DNS within 'dns-timeout'");
+                        return Err(Failure::refused(STEP, reason));
+                    }
+                    sleep(authority.delay).await;
+                }
+            }
+            Ok(())
+        };
+        let left = Duration::from_secs((expires - now()).max(0).unsigned_abs());
+        timeout(left, ready).await.unwrap_or_else(|_| {
+            Err(Failure::temporary(STEP, format!("the authorization expired at {deadline}")))
+        })
+    }
+
+    /// Waits until `acme challenge_ready` has confirmed each record.
+    async fn await_confirmation(&self, certificate: &ManagedCertificate, wanted: &[Challenge]) {
+        let name = lock(&certificate.state).managed.name.display().to_string();
+        let text =
+            format!("confirm each record with 'acme challenge_ready {name} domain <domain>'");
+        self.say(certificate, level::NOTICE, &text);
+        lock(&certificate.state).records = wanted.to_vec();
+        while !lock(&certificate.state).records.is_empty() {
+            certificate.told.notified().await;
         }
-        Ok(())
     }
 }

@@ -127,9 +127,9 @@ pub(crate) struct Update {
 /// Why nobody can be asked about a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Lack {
-    #[error("the certificate names no responder with 'http://'")]
+    #[error("the certificate has no OCSP responder URL with 'http://'")]
     Responder,
-    #[error("the issuer's certificate is neither in the file nor in one with '.issuer' beside it")]
+    #[error("the issuer certificate is neither in this file nor in its '.issuer' file")]
     Issuer,
 }
 
@@ -439,16 +439,17 @@ impl Question {
     /// How long an answer counts, or why clients must not get it. It came in clear text.
     fn judge(&self, der: &[u8]) -> Result<Duration, &'static str> {
         let parsed = self.parsed().zip(ocsp::Response::parse(der));
-        let ((own, issuer), response) = parsed.ok_or("it refuses, or its answer cannot be read")?;
+        let ((own, issuer), response) =
+            parsed.ok_or("the responder refused the request or sent an invalid response")?;
         if !response.is_for(&own) || sha1(issuer.key_bits) != response.key_hash {
-            return Err("its answer is for another certificate");
+            return Err("the response is for another certificate");
         }
         if !tls::has_answered(&issuer, &response, rustls::pki_types::UnixTime::now()) {
-            return Err("its answer is not signed for the issuer");
+            return Err("the response is not signed by the issuer or its responder");
         }
         let now = now();
         let counts = response.counts().filter(|counts| counts.contains(&now));
-        let counts = counts.ok_or("its answer does not count at this time")?;
+        let counts = counts.ok_or("the response has expired or is not valid yet")?;
         Ok(Duration::from_secs(counts.end.abs_diff(now)))
     }
 
@@ -477,7 +478,7 @@ impl Question {
                 )
             }
         };
-        let mut reached = Err(io::Error::other("its name has no address"));
+        let mut reached = Err(io::Error::other("cannot resolve the responder's name"));
         for address in addresses {
             let connected = timeout(CONNECTING, sys::blocking::connect([address])).await;
             reached = connected.unwrap_or_else(|late| Err(late.into()));

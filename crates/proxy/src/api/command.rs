@@ -186,7 +186,7 @@ static COMMANDS: &[Command] = &[
     command("wait", User, wait::begin, "<delay> [srv-removable <bk>/<srv>]", "pause for a time, or until a server can be deleted"),
     command("acme renew", Admin, acme::renew, "<certfile>", "order a certificate now"),
     command("acme status", Admin, acme::status, "", "when each certificate expires and is renewed"),
-    command("acme challenge_ready", Admin, acme::ready, "<certfile> domain <domain>", "the DNS record is in place: let the authority look"),
+    command("acme challenge_ready", Admin, acme::ready, "<certfile> domain <domain>", "confirm that the TXT record exists, so that the CA can validate it"),
     command("help", User, help, "[<command>]", "this list, or a part of it"),
     command("prompt", User, prompt, "", "keep the connection open and prompt, or stop that"),
     command("quit", User, quit, "", "close this connection"),
