@@ -12,9 +12,9 @@
 mod code;
 pub mod files;
 mod finding;
-pub mod invisible;
 mod language;
 pub mod meant;
+pub mod pasted;
 mod public;
 pub mod render;
 pub mod repeated;

@@ -90,7 +90,6 @@ pub fn ascii_twin(word: &str) -> String {
             'ο' => 'o',
             'α' => 'a',
             'ν' => 'v',
-            '‐' | '‑' | '–' | '—' | '−' => '-',
             '＿' => '_',
             other => other,
         })
@@ -122,6 +121,6 @@ mod tests {
 
     #[test]
     fn foreign_letters_are_seen_through() {
-        assert_eq!(ascii_twin("\u{440}\u{43e}rt\u{2013}1"), "port-1");
+        assert_eq!(ascii_twin("\u{440}\u{43e}rt\u{ff3f}1"), "port_1");
     }
 }

@@ -486,7 +486,7 @@ impl<'a> Context<'a> {
 
     /// The map of a file.
     pub(crate) fn map(&mut self, word: &Word) -> Result<Arc<pattern::Reference>, Fault> {
-        self.compiler.list(&word.text, true).map_err(|error| bad(word, error))
+        self.compiler.map(&word.text).map_err(|error| bad(word, error))
     }
 
     pub(crate) fn net(&mut self, word: &Word) -> Result<pattern::Net, Fault> {
@@ -495,7 +495,7 @@ impl<'a> Context<'a> {
 }
 
 /// The world as the compiler of expressions asks for it.
-pub(crate) struct ExpressionFiles<'a>(pub(crate) &'a dyn Environment);
+pub(crate) struct ExpressionFiles<'a>(pub(crate) &'a Overlay<'a>);
 
 impl sample::Files for ExpressionFiles<'_> {
     fn read(&self, path: &str) -> Result<String, String> {
@@ -507,6 +507,10 @@ impl sample::Files for ExpressionFiles<'_> {
             Ok(text) => Ok(sample::raw::hide(&text)),
             Err(error) => Err(format!("failed to open pattern file <{path}> : {error}")),
         }
+    }
+
+    fn check_entries(&self, path: &str, text: &str, layout: pattern::file::Layout) {
+        crate::side_files::check_list(self.0, path, text, layout);
     }
 
     fn environment(&self, name: &str) -> Option<String> {

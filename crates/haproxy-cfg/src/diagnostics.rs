@@ -18,6 +18,9 @@ findings::family! {
         Conditional = "SH0103" "conditional": "A line that begins with `.` (`.if`, `.elif`, `.else`, `.endif`) is not understood, or not closed.";
         NoFinalNewline = "SH0104" "no-final-newline": "The last line does not end with a newline. The file may have been cut off on its way here, as by a full disk: `maxconn 1` may have been `maxconn 1000`.";
         Empty = "SH0108" "empty-haproxy-cfg": "The file is empty, as after it was saved on a full disk. A proxy that serves refuses it at a reload; after the next start nothing is served.";
+        OddSpace = "SH0120" "odd-space": "A no-break space or another Unicode space outside quotes is read as a normal space. HAProxy takes it for part of a word. `standfast check --fix` replaces it.";
+        PastedCharacter = "SH0121" "pasted-character": "An invisible character, a typographic quote or dash, or a Unicode space inside a value looks like plain text and means something else. They come from web pages and word processors. In keywords, options, patterns and passwords it is an error, and `standfast check --fix` replaces it. In a variable, an unquoted header value or log format, or a map value of one word it is kept, with a warning. Text such as a response body or a description may contain any character. To keep all such characters of a file, add the comment line `# standfast: literal` to it.";
+        EntryEnd = "SH0122" "entry-end": "The end of a line in an ACL list or a map is part of its entry, which then probably never matches. `#` starts a comment only at the start of a line. Trailing blanks count with the methods `beg`, `end`, `sub` and `reg`, and are dropped with all others.";
         OutsideSections = "SH0105" "outside-sections": "A line stands before the first section of its file.";
         Message = "SH0106" "message": "A message of the file itself: `.notice`, `.warning`, `.alert` or `.diag`.";
         Version = "SH0107" "version": "Standfast reads haproxy.cfg as HAProxy 2.6.12 does, unless the variable STANDFAST_HAPROXY_VERSION names another version. A line with `.if` that a later version decides otherwise may leave out a rule that somebody relies on. Write `setenv STANDFAST_HAPROXY_VERSION 3.2` (or whichever version ran this file) as the first line of `global`: HAProxy reads that line too.";
@@ -129,12 +132,14 @@ impl findings::Language for HaProxy {
         WORDS.contains(word)
     }
 
-    /// One names words of the grammar; the other is a text that the file asks to log.
+    /// These name only words of the grammar or characters, or are a text that the file asks to log.
     fn is_logged_whole(code: Code) -> bool {
         matches!(
             code,
             Code::Usage(Usage::NotActedOn | Usage::Unenforced | Usage::UnsetSecret)
-                | Code::Syntax(Syntax::Message)
+                | Code::Syntax(
+                    Syntax::Message | Syntax::OddSpace | Syntax::PastedCharacter | Syntax::EntryEnd
+                )
         )
     }
 

@@ -8,6 +8,8 @@
 //! | part | module |
 //! |---|---|
 //! | quotes, escapes, variables | `lexer` |
+//! | Unicode spaces, typographic quotes and dashes | `pasted` |
+//! | findings in lists, maps and other named files | `side_files` |
 //! | files, `.if`, sections | `reader`, `conditional` |
 //! | the lines that count, for a comparison | `outline` |
 //! | secrets that a variable leaves empty | `unset` |
@@ -59,6 +61,7 @@ pub mod outages;
 mod outline;
 mod overlay;
 mod password;
+mod pasted;
 mod peers;
 mod pem;
 mod proxy;
@@ -69,6 +72,7 @@ mod rule;
 mod saved;
 mod sections;
 mod server;
+mod side_files;
 mod small_sections;
 mod source;
 mod spoe;

@@ -11,6 +11,7 @@ use findings::files::ReadError;
 use crate::Environment;
 use crate::lexer::Word;
 use crate::model::Variables;
+use crate::side_files::SideFiles;
 
 /// Where relative paths begin.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -40,6 +41,8 @@ pub(crate) struct Overlay<'a> {
     pub(crate) has_local_peer: bool,
     /// `nogetaddrinfo`: HAProxy calls `gethostbyname` then, which knows IPv4 alone.
     pub(crate) ipv4_first: Cell<bool>,
+    /// Findings about the files that were read through it.
+    pub(crate) side_files: SideFiles,
     origin: RefCell<Origin>,
     /// The folder of the file that is read.
     folder: RefCell<PathBuf>,
@@ -55,6 +58,7 @@ impl<'a> Overlay<'a> {
             variables: RefCell::new(variables),
             has_local_peer: false,
             ipv4_first: Cell::new(false),
+            side_files: SideFiles::default(),
             origin: RefCell::default(),
             folder: RefCell::default(),
         }

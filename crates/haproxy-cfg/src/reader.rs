@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use findings::files::ReadError;
 use findings::source::{FileId, SourceMap, Span};
-use findings::{Severity, invisible};
+use findings::{Severity, pasted};
 
 use crate::conditional::WRITTEN_FOR;
 use crate::diagnostics::{Finding, HaproxyLevel, Syntax, Usage};
@@ -83,7 +83,7 @@ pub(crate) fn read(paths: &[PathBuf], options: &Options, environment: &dyn Envir
             }
         }
     }
-    let Reader { sources, mut findings, environment, sections, .. } = reader;
+    let Reader { mut sources, mut findings, environment, sections, .. } = reader;
     let named = environment.variable(WRITTEN_FOR);
     if let Some(named) = named.filter(|it| conditional::named_version(it).is_none()) {
         let message = format!("{WRITTEN_FOR} is '{named}': a version such as 3.2 is needed");
@@ -106,9 +106,7 @@ pub(crate) fn read(paths: &[PathBuf], options: &Options, environment: &dyn Envir
         program.environment.clone_from(&config.environment);
     }
     config.sources = sources.clone();
-    for finding in findings.iter_mut().filter(|it| it.class == HaproxyLevel::Alert) {
-        invisible::explain(finding, &sources);
-    }
+    findings.extend(environment.side_files.finish(&mut sources));
     render::sort(&mut findings, &sources);
     // A line of `defaults` may be judged once for each proxy.
     findings.dedup_by(|next, last| next.code == Usage::NotActedOn.into() && next == last);
@@ -196,6 +194,7 @@ impl<'a> Reader<'a> {
     fn text(&mut self, path: &Path, text: &str) {
         let file = self.sources.add_file(path.to_owned(), text.to_owned(), None);
         let mut branches: Vec<Branch> = Vec::new();
+        let is_literal = pasted::is_literal(text);
         let (first, mut start) = (self.sections.len(), 0);
         for (number, whole) in text.split_inclusive('\n').enumerate() {
             let place = span(file, start, start + whole.trim_end_matches(['\n', '\r']).len());
@@ -230,7 +229,12 @@ impl<'a> Reader<'a> {
                 ".SECTION" => Some(section.unwrap_or_default().to_owned()),
                 _ => environment.variable(name),
             };
-            let words = match lexer::split_with_unset(line, place, &variable) {
+            let (line, found) = match is_literal {
+                true => (line.into(), Vec::new()),
+                false => crate::pasted::statement(line, place),
+            };
+            self.findings.extend(found);
+            let words = match lexer::split_with_unset(&line, place, &variable) {
                 Ok((words, unset)) => {
                     let empty = unset.iter().filter_map(|it| crate::unset::secret(&words, it));
                     self.findings.extend(empty);

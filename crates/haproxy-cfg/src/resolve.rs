@@ -2,6 +2,7 @@
 //! is told.
 
 mod logs;
+mod mapped_backends;
 mod names;
 mod servers;
 
@@ -532,7 +533,9 @@ fn switching(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>) 
     }
     for (word, when) in std::mem::take(&mut draft.switches) {
         let to = if word.text.contains('%') {
-            format_of(context, &word).map(BackendChoice::Named)
+            format_of(context, &word)
+                .inspect(|format| mapped_backends::check(format, word.place, backends, context))
+                .map(BackendChoice::Named)
         } else {
             find(&word, "use_backend", "in a 'use_backend' rule", context).map(BackendChoice::Known)
         };

@@ -258,10 +258,12 @@ fn new_agent(filter: &Filter, name: &str) -> Agent {
 fn sections(context: &mut Context<'_>, filter: &Filter) -> Result<Vec<Section>, Fault> {
     let file = &filter.file;
     let text = context.file(file, &file.text)?;
+    let text = String::from_utf8_lossy(&text);
+    let text = crate::side_files::statements(context.overlay, &file.text, &text);
     let wanted = filter.engine.as_ref().map(|engine| engine.text.as_str());
     let (mut scope, mut sections) = (None, Vec::<Section>::new());
     let mut branches: Vec<Branch> = Vec::new();
-    for (at, line) in String::from_utf8_lossy(&text).lines().enumerate() {
+    for (at, line) in text.lines().enumerate() {
         let is_directive = line.trim_start().starts_with('.');
         if !is_directive && !branches.iter().all(|branch| branch.active) {
             continue;

@@ -509,20 +509,6 @@ fn what_the_system_and_its_package_bring_need_not_be_written() {
 }
 
 #[test]
-fn an_error_names_the_invisible_character_of_its_line() {
-    for (text, name, edits) in [
-        ("\u{feff}global", "a byte order mark", vec![""]),
-        ("defaults\n\u{a0} timeout client\u{a0}5s # \u{a0}", "a no-break space", vec![" ", " "]),
-        ("defaults\n timeout client\u{a0}5s", "a no-break space", vec![" "]),
-    ] {
-        let loaded = read(text);
-        assert!(loaded.lines(1).contains(name), "{}", loaded.lines(1));
-        let offered = loaded.findings[0].edits().map(|edit| edit.replacement.as_str());
-        assert_eq!(offered.collect::<Vec<_>>(), edits);
-    }
-}
-
-#[test]
 fn a_capture_may_be_longer_than_any_message() {
     let proxy = listen(
         "declare capture request len 40000000\n capture request header a len 40000000\n \

@@ -2,15 +2,13 @@
 
 use std::sync::Arc;
 
-use findings::invisible::{self, is_odd_space};
 use findings::source::{FileId, Span};
 use smol_str::SmolStr;
 
-use crate::diagnostic::{IntoDiagnostic, Syntax};
 use crate::keywords::{self, Content};
 use crate::lexer::{self, Piece};
 use crate::nesting::{Nesting, child};
-use crate::preprocess::{Is, Line, Plain, Preprocessor, budget, is_space};
+use crate::preprocess::{Is, Line, Plain, Preprocessor, budget};
 use crate::tree::{Item, Script, Token, Tree, Words};
 
 pub(crate) struct Parser<'p, 'f> {
@@ -80,9 +78,6 @@ impl Parser<'_, '_> {
     /// Any line.
     fn line(&mut self, line: &Line) {
         let text = line.text();
-        if !text.is_ascii() {
-            self.odd_spaces(line);
-        }
         let mut at = 0;
         let mut range = 0..0;
         while let Some((piece, next)) = lexer::piece(text, at) {
@@ -183,34 +178,5 @@ impl Parser<'_, '_> {
         };
         let known = self.nesting.kind().and_then(|kind| keywords::block(kind).find(keyword));
         known.is_some() && child(self.nesting.kind(), keyword).is_none() && !closed()
-    }
-
-    /// Characters that look like white space and are none.
-    fn odd_spaces(&mut self, line: &Line) {
-        let text = line.text();
-        let is_bare = |at: usize| text[..at].matches('"').count().is_multiple_of(2);
-        let mut odd = text.char_indices().filter(|(at, c)| is_odd_space(*c) && is_bare(*at));
-        let Some((at, c)) = odd.next() else { return };
-        let span = line.span(at..at + c.len_utf8(), &self.source.sources);
-        let word = text[..at].rfind(is_space).map_or(0, |i| i + 1);
-        let end = text[at..].find(is_space).map_or(text.len(), |i| at + i);
-        let is_keyword = text[..word].chars().all(is_space);
-        let word = line.span(word..end, &self.source.sources);
-        let message = format!("this line holds {}", invisible::name(c));
-        // As the first word it makes the keyword unknown, and that is all there is to say then.
-        let mut diagnostic = if is_keyword {
-            Syntax::OddSpace.error(message).help("the line is not understood like this")
-        } else {
-            Syntax::OddSpace.warning(message).unnoticed()
-        };
-        diagnostic = diagnostic
-            .at(span, "not white space to the parser")
-            .also(word, "so this is one word")
-            .help("replace it by a normal space");
-        for (at, c) in std::iter::once((at, c)).chain(odd) {
-            let span = line.span(at..at + c.len_utf8(), &self.source.sources);
-            diagnostic = diagnostic.suggest(span, invisible::replacement(c));
-        }
-        diagnostic.report_to(self.source);
     }
 }

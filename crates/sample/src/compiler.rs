@@ -11,6 +11,7 @@ use crate::convert::{self, json::PublicKeys};
 use crate::error::{Error, Result};
 use crate::expression::{Expression, Needs, Program};
 use crate::format::{Format, Makes};
+use crate::pattern::file::{self, Layout};
 use crate::pattern::{Method, Net, Patterns, Reference, path_in};
 use crate::script;
 use crate::users::UserList;
@@ -24,6 +25,9 @@ pub trait Files {
     /// # Errors
     /// Why it cannot be read.
     fn read(&self, path: &str) -> Result<String, String>;
+
+    /// Receives the text of each list or map that was read, to report doubtful entries.
+    fn check_entries(&self, _path: &str, _text: &str, _layout: Layout) {}
 
     /// A variable of the environment, for `env()`.
     fn environment(&self, _name: &str) -> Option<String> {
@@ -85,8 +89,8 @@ pub struct Compiler<'a> {
     /// Those of [`PREDEFINED`] that the proxy has used.
     predefined: BTreeMap<&'static str, Arc<Acl>>,
     lists: Vec<Arc<Reference>>,
-    /// Those of them that came from a file, by its path and whether it is a map.
-    loaded: BTreeMap<(String, bool), Arc<Reference>>,
+    /// Those of them that came from a file, by its path and each layout that gives the same entries.
+    loaded: BTreeMap<(String, Layout), Arc<Reference>>,
     /// Those in which addresses have replaced the file's names of hosts, by its path. They are only for ACLs of
     /// addresses: others need the names.
     resolved: BTreeMap<String, Arc<Reference>>,
@@ -162,8 +166,11 @@ impl<'a> Compiler<'a> {
     /// The same, with lists that were read before.
     #[must_use]
     pub fn with_lists(mut self, lists: Vec<Arc<Reference>>) -> Self {
-        let named = |it: &Arc<Reference>| Some(((it.file.clone()?, it.is_map), Arc::clone(it)));
-        self.loaded = lists.iter().filter_map(named).collect();
+        for list in &lists {
+            let Some(path) = &list.file else { continue };
+            let layouts = if list.is_map { &[Layout::Map][..] } else { &Layout::OF_LISTS };
+            self.loaded.extend(layouts.iter().map(|it| ((path.clone(), *it), Arc::clone(list))));
+        }
         self.lists = lists;
         self
     }
@@ -482,7 +489,8 @@ impl<'a> Compiler<'a> {
         fold &= method != Method::Ip && users.is_none();
         let (mut lists, mut origins) = (Vec::new(), Vec::new());
         for (file, place) in files {
-            let list = self.load(file, as_map, resolve && method == Method::Ip && !as_map);
+            let layout = if as_map { Layout::Map } else { Layout::of_list(method) };
+            let list = self.load(file, layout, resolve && method == Method::Ip && !as_map);
             let list = list.map_err(|e| Error::new(0..file.len(), e).in_word(place))?;
             if let Some(users) = &users {
                 for entry in list.entries() {
@@ -601,19 +609,24 @@ impl<'a> Compiler<'a> {
         (!nets.is_empty()).then_some(nets)
     }
 
-    /// The list in a file, read when it is first named.
+    /// The map in a file, read when it is first named.
     ///
     /// # Errors
     /// Why the file cannot be read.
-    pub fn list(&mut self, path: &str, is_map: bool) -> Result<Arc<Reference>, String> {
-        self.load(path, is_map, false)
+    pub fn map(&mut self, path: &str) -> Result<Arc<Reference>, String> {
+        self.load(path, Layout::Map, false)
     }
 
-    /// The same; `resolve`: it has addresses, and names of hosts stand for theirs.
-    fn load(&mut self, name: &str, is_map: bool, resolve: bool) -> Result<Arc<Reference>, String> {
+    /// A map or a list; `resolve`: it has addresses, and names of hosts stand for theirs.
+    fn load(
+        &mut self,
+        name: &str,
+        layout: Layout,
+        resolve: bool,
+    ) -> Result<Arc<Reference>, String> {
         let path = path_in(name);
         let known = self.resolved.get(path).filter(|_| resolve).or_else(|| {
-            let written = self.loaded.get(&(path.to_owned(), is_map));
+            let written = self.loaded.get(&(path.to_owned(), layout));
             written.filter(|list| !resolve || list.has_only_addresses())
         });
         if let Some(list) = known {
@@ -623,28 +636,20 @@ impl<'a> Compiler<'a> {
             Err(_) if name.starts_with("opt@") => String::new(),
             read => read?,
         };
-        // As in HAProxy these end a line. Scripts append to lines of Windows, and a crash leaves zeros.
-        let lines = text.lines().filter_map(|line| line.split(['\r', '\0']).next());
-        let lines = lines.map(|line| line.trim_start_matches([' ', '\t']));
-        let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
+        self.files.check_entries(path, &text, layout);
+        let lines = file::lines(&text, layout);
+        let is_map = layout == Layout::Map;
         let kind = if is_map { "map" } else { "acl" };
         let about = format!("pattern loaded from file '{path}' used by {kind}");
         let file = Some(path.to_owned());
-        let pattern = |line: &str| match is_map {
-            true => {
-                let (key, value) = line.split_once([' ', '\t']).unwrap_or((line, ""));
-                (key.to_owned(), Some(value.trim_matches([' ', '\t']).to_owned()))
-            }
-            false => (line.to_owned(), None),
-        };
         // One at a time: there may be millions.
-        let patterns = lines.clone().map(pattern);
+        let patterns = lines.clone().map(|it| (it.key().to_owned(), it.value().map(str::to_owned)));
         let mut list = Reference::new(None, file.clone(), about.clone(), is_map, patterns);
         // Few files have names of hosts. The index of all others is made here, and the ACL finds it.
         let has_names = resolve && !list.has_only_addresses();
         if has_names {
             let mut patterns = Vec::new();
-            for line in lines {
+            for line in lines.map(|line| line.key()) {
                 let wrong =
                     || format!("'{line}' is not a valid IPv4 or IPv6 address (in file '{path}')");
                 let nets = self.nets(line).ok_or_else(wrong)?;
@@ -655,8 +660,11 @@ impl<'a> Compiler<'a> {
         let list = Arc::new(list);
         if has_names {
             self.resolved.insert(path.to_owned(), Arc::clone(&list));
+        } else if !is_map && file::suits_all_methods(&text) {
+            self.loaded
+                .extend(Layout::OF_LISTS.map(|it| ((path.to_owned(), it), Arc::clone(&list))));
         } else {
-            self.loaded.insert((path.to_owned(), is_map), Arc::clone(&list));
+            self.loaded.insert((path.to_owned(), layout), Arc::clone(&list));
         }
         self.lists.push(Arc::clone(&list));
         Ok(list)

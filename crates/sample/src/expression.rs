@@ -7,7 +7,7 @@ use crate::args::Arg;
 use crate::convert::Converter;
 use crate::fetch::Source;
 use crate::inputs::Inputs;
-use crate::pattern::TooManySteps;
+use crate::pattern::{Reference, TooManySteps};
 use crate::value::{Found, Type, Value};
 
 bitflags::bitflags! {
@@ -124,6 +124,17 @@ impl Expression {
     pub fn look_up<'a>(&'a self, key: &'a [u8]) -> Result<Option<Value<'a>>, TooManySteps> {
         let args = self.0.steps.first().map_or(&[][..], |step| &step.args);
         crate::convert::look_up(Value::text(key), args)
+    }
+
+    /// The map and its default value, if the last converter returns one of their values.
+    pub(crate) fn final_map(&self) -> Option<(&Reference, Option<&[u8]>)> {
+        let step = self.0.steps.last().filter(|step| step.converter.returns_map_value())?;
+        let Some(Arg::Map(patterns, _)) = step.args.first() else { return None };
+        let default = match step.args.get(1) {
+            Some(Arg::Text(default)) => Some(&**default),
+            _ => None,
+        };
+        Some((patterns.lists().next()?, default))
     }
 
     /// Gives all values to `visit` until it says `true`: conditions look at each field of a name, while

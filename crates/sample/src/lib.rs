@@ -47,7 +47,7 @@ pub use convert::json::PublicKeys;
 pub use date::{http_date, log_date};
 pub use error::Error;
 pub use expression::{Expression, Needs};
-pub use format::{Format, Makes, decimal, ip};
+pub use format::{Format, Lookup, Makes, decimal, ip};
 pub use inputs::Inputs;
 pub use names::{converter_called, fetch_called};
 pub use value::{Found, Type, Value, whole_address};

@@ -326,7 +326,7 @@ impl Compiler<'_> {
             },
             Kind::Regex => Arg::Regex(Regex::new(text, fold).map_err(|error| (error, None))?),
             Kind::Map(method, kind) => {
-                let list = self.list(text, true).map_err(|error| (error, None))?;
+                let list = self.map(text).map_err(|error| (error, None))?;
                 let patterns = Patterns::of_lists(method, false, vec![Arc::clone(&list)]);
                 let patterns = patterns.map_err(|(_, entry, error)| {
                     (format!("{error} (entry {} of file '{text}')", entry + 1), None)

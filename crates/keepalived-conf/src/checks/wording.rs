@@ -201,7 +201,7 @@ fn placeholder_in(word: &str, signs: Signs, value: bool) -> Option<&str> {
 }
 
 fn foreign(word: &Token, found: &mut Vec<Diagnostic>) {
-    const SIGNS: &str = "，：；“”‘’（）＝。！、＃｛｝";
+    const SIGNS: &str = "，：；（）＝。！、＃｛｝";
     if let Some(sign) = word.chars().find(|c| SIGNS.contains(*c)) {
         Wording::Fullwidth
             .warning(format!("`{sign}` is not an ASCII sign"))

@@ -96,7 +96,7 @@ findings::family! {
         Homoglyph = "SF0802" "foreign-letters":
             "A word mixes Latin letters with letters of another alphabet that look the same, as happens when text is copied or the keyboard is switched. To the program it is another word.";
         Fullwidth = "SF0803" "foreign-punctuation":
-            "A punctuation mark of another script, such as a full-width comma or colon or a typographic quote, became part of a word. Only ASCII signs mean something here.";
+            "A punctuation mark of another script, such as a full-width comma or colon, became part of a word. Only ASCII signs mean something here.";
         Punctuation = "SF0804" "trailing-punctuation":
             "A word ends with `;`, `,` or `=`, as in other configuration languages. Here it becomes part of the value.";
         SeveralKeywords = "SF0805" "keywords-on-one-line":

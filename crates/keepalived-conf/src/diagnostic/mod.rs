@@ -88,6 +88,11 @@ impl findings::Language for Keepalived {
         !crate::keywords::blocks_with(word).is_empty()
     }
 
+    /// These name only a character.
+    fn is_logged_whole(code: Code) -> bool {
+        matches!(code, Code::Syntax(Syntax::OddSpace | Syntax::PastedCharacter))
+    }
+
     fn password(line: &str) -> Option<Range<usize>> {
         password::of(line)
     }

@@ -20,7 +20,9 @@ findings::family! {
         NulByte = "SF0108" "nul-byte":
             "A line holds a NUL byte. Keepalived drops the rest of such a line, and so do we. The file is probably UTF-16, binary or damaged.";
         OddSpace = "SF0109" "odd-space":
-            "A character that looks like a space or is invisible, such as a no-break space, is not white space to Keepalived: it becomes part of the word beside it. They come from web pages and word processors. Replace it by a normal space.";
+            "A no-break space or another Unicode space outside quotes is read as a normal space. Keepalived takes it for part of a word and usually ignores the line, so nodes of a mixed pair may disagree. `standfast check --fix` replaces it; do that on all nodes.";
+        PastedCharacter = "SF0120" "pasted-character":
+            "An invisible character, a typographic quote or dash, or a Unicode space inside a value looks like plain text and means something else. They come from web pages and word processors. In keywords, options, patterns and passwords it is an error, and `standfast check --fix` replaces it. `auth_pass` and the keys of `auth_hmac` keep their bytes as in Keepalived, with a warning: change them on all nodes at once. So does an argument in single quotes within a quoted command. To keep all such characters of a file, add the comment line `# standfast: literal` to it.";
         GluedComment = "SF0110" "glued-comment":
             "A comment starts directly behind a word without a space. It works, since `#` and `!` start a comment anywhere outside double quotes; if the sign belongs to the value, as in a password, the value is cut short. Write a space before the comment, or put the value in double quotes.";
     }

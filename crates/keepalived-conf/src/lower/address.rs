@@ -2,7 +2,6 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use findings::invisible::is_odd_space;
 use findings::source::Span;
 use routing::{AddressFlags, FOREVER};
 
@@ -76,8 +75,6 @@ impl Context<'_> {
         match parse_network(token) {
             Ok(found) => Some(found),
             Err(NetworkError::Prefix { .. }) => self.network(token, "the address"),
-            // The parser has said what is wrong with the line.
-            Err(NetworkError::Address) if token.contains(is_odd_space) => None,
             Err(NetworkError::Address) => {
                 Language::BadAddress
                     .error(format!("`{}` is not an IP address", &**token))

@@ -1,7 +1,6 @@
 //! Looks up the words that lines begin with, and their options, and reports those that are unknown,
 //! deprecated or without effect.
 
-use findings::invisible::is_odd_space;
 use findings::source::Span;
 
 use super::context::Context;
@@ -68,10 +67,6 @@ impl Context<'_> {
 
     fn unknown_keyword(&mut self, at: BlockId, item: &Item) {
         let word = &*item.keyword;
-        // The parser has said what is wrong with the line.
-        if !item.keyword.quoted && word.contains(is_odd_space) {
-            return;
-        }
         let place = match at {
             BlockId::Root => "at the top level".to_owned(),
             _ => format!("in `{}`", block(at).title),

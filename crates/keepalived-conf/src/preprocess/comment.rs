@@ -41,7 +41,7 @@ pub(super) fn strip(line: &str) -> Stripped {
             }
             b'#' | b'!' if open_quote.is_none() => {
                 end = i;
-                if i > 0 && !is_space_byte(bytes[i - 1]) {
+                if line[..i].ends_with(|c: char| !c.is_whitespace()) {
                     glued = Some(i);
                 }
                 break;

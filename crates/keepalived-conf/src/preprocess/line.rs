@@ -108,6 +108,12 @@ impl Line {
             })
     }
 
+    /// Replaces the text by one of the same length, whose bytes have the same origins.
+    pub(super) fn overwrite(&mut self, text: String) {
+        debug_assert_eq!(text.len(), self.text.len());
+        self.text = text;
+    }
+
     /// Keeps only `range`.
     pub(crate) fn keep(&mut self, range: std::ops::Range<usize>) {
         if range == (0..self.text.len()) {

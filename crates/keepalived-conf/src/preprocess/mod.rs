@@ -19,6 +19,7 @@ mod expand;
 pub(crate) mod include;
 mod insert;
 mod line;
+mod pasted;
 mod read;
 mod repeat;
 mod rounds;
@@ -118,6 +119,8 @@ pub(crate) struct Preprocessor<'a> {
     /// The files that were opened so far.
     opened: HashSet<PathBuf>,
     budget: Budget,
+    /// For each file with pasted characters: whether it declares them literal.
+    literal_files: HashMap<FileId, bool>,
 }
 
 impl Collector<Keepalived> for Preprocessor<'_> {
@@ -152,6 +155,7 @@ impl<'a> Preprocessor<'a> {
             random: options.seed,
             opened: HashSet::new(),
             budget: Budget::default(),
+            literal_files: HashMap::new(),
         };
         match crate::files::read_main(files, path) {
             Ok(bytes) => this.push_file(path, bytes, None),
@@ -195,6 +199,7 @@ impl<'a> Preprocessor<'a> {
     fn process(&mut self, line: &mut Line) -> bool {
         let mut condition_seen = false;
         loop {
+            self.resolve_pasted(line);
             let text = line.text();
             match text.as_bytes().first() {
                 None => return false,
@@ -243,6 +248,7 @@ impl<'a> Preprocessor<'a> {
             }
             match self.expand(line) {
                 Expanded::Done => {
+                    self.resolve_pasted(line);
                     let text = line.text();
                     let trimmed = comment::trim(text, 0..text.len());
                     line.keep(trimmed);

@@ -106,6 +106,15 @@ impl Converter {
         }
     }
 
+    /// Whether its result is a value of a map, unchanged. Keys and values with regex groups are not.
+    pub(crate) fn returns_map_value(self) -> bool {
+        let Self::Row(Row { names: [name, ..], args: [Kind::Map(_, Type::Text), ..], .. }) = self
+        else {
+            return false;
+        };
+        *name != "map_regm" && !name.ends_with("_key")
+    }
+
     pub(crate) fn decides(self) -> bool {
         matches!(self, Self::Row(row) if row.decides)
     }

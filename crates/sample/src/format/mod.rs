@@ -14,6 +14,7 @@ use crate::compiler::{Compiler, NoFiles};
 use crate::error::{Error, Result};
 use crate::expression::{Expression, Needs};
 use crate::inputs::Inputs;
+use crate::pattern::Reference;
 use crate::value::{Found, Type, Value};
 use alias::Alias;
 
@@ -58,6 +59,19 @@ pub enum Makes {
     Id,
     /// A variable, or the data of a check: values as they are, in quotes if these are wanted.
     Value,
+}
+
+/// A format that is one map look-up between fixed texts: `be_%[req.hdr(host),map(hosts.map,other)]`.
+#[derive(Clone, Copy, Debug)]
+pub struct Lookup<'f> {
+    /// The text before the value.
+    pub before: &'f [u8],
+    /// The map.
+    pub map: &'f Reference,
+    /// The value for keys that the map lacks.
+    pub default: Option<&'f [u8]>,
+    /// The text after the value.
+    pub after: &'f [u8],
 }
 
 /// A compiled log-format string. Copies share it.
@@ -153,6 +167,21 @@ impl Format {
             Part::Expression(expression, _) => Some(expression),
             _ => None,
         })
+    }
+
+    /// Its parts, if all its results can be listed from one map.
+    pub fn lookup(&self) -> Option<Lookup<'_>> {
+        let (before, rest): (&[u8], _) = match &self.0.parts[..] {
+            [Part::Text(text), rest @ ..] => (text, rest),
+            all => (&[], all),
+        };
+        let (expression, after): (_, &[u8]) = match rest {
+            [Part::Expression(expression, _)] => (expression, &[]),
+            [Part::Expression(expression, _), Part::Text(text)] => (expression, text),
+            _ => return None,
+        };
+        let (map, default) = expression.final_map()?;
+        Some(Lookup { before, map, default, after })
     }
 
     /// Compiles a string; `expression` reads one from the beginning of a text, and says where it ends.

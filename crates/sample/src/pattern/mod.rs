@@ -1,6 +1,7 @@
 //! Patterns that values are compared with: matching methods, lists, files and maps.
 
 mod entries;
+pub mod file;
 mod index;
 mod net;
 mod parts;

@@ -1,0 +1,107 @@
+//! The rule of [`findings::pasted`] for lines of haproxy.cfg: which arguments are text, and which are passwords.
+
+use std::borrow::Cow;
+
+use findings::Severity;
+use findings::pasted::{Pasted, Role, Roles, Syntax as Quoting, Words};
+use findings::source::Span;
+
+use crate::diagnostics::{Finding, HaproxyLevel, Syntax};
+use crate::password;
+
+const STATEMENT: Quoting = Quoting { quotes: &['"', '\''], comments: &['#'] };
+
+/// The words that may follow the body of a response.
+const AFTER_BODY: &[&str] = &["if", "unless", "status", "deny_status", "content-type", "hdr"];
+
+/// A statement as the lexer is to read it, and the findings about it. `place` is the whole line.
+pub(crate) fn statement(line: &str, place: Span) -> (Cow<'_, str>, Vec<Finding>) {
+    let pasted = Pasted::new(line, STATEMENT, roles);
+    (pasted.line(), findings(&pasted, place))
+}
+
+/// The findings about a line of any file. `place` is the whole line.
+pub(crate) fn findings(pasted: &Pasted<'_>, place: Span) -> Vec<Finding> {
+    let codes = [Syntax::OddSpace.into(), Syntax::PastedCharacter.into()];
+    let mut found: Vec<Finding> = pasted.findings(|it| place.part(it.start, it.len()), codes);
+    // HAProxy has no such warning, so `zero-warning` must not count it.
+    for warning in found.iter_mut().filter(|it| it.severity == Severity::Warning) {
+        warning.class = HaproxyLevel::Notice;
+    }
+    found
+}
+
+fn roles(words: &Words<'_>) -> Roles {
+    let (texts, places) = (words.texts(), words.places());
+    let between = |first: usize, last: usize| places[first].start..places[last].end;
+    if let Some(password) = password::of(words.line())
+        && let Some(first) = places.iter().position(|word| word.end >= password.end)
+    {
+        return vec![(between(first, words.last_joined(first, &["groups"])), Role::Value)];
+    }
+    let keywords = match texts {
+        ["description" | ".diag" | ".notice" | ".warning" | ".alert", _, ..] => 1,
+        ["stats", "show-desc" | "realm", _, ..] => 2,
+        _ => 0,
+    };
+    if keywords > 0 {
+        return vec![(between(keywords, texts.len() - 1), Role::Text)];
+    }
+    let (mut roles, mut at) = (Roles::new(), 0);
+    while let Some(&word) = texts.get(at).filter(|word| !matches!(**word, "if" | "unless")) {
+        let Some((distance, argument)) = argument(texts, word) else {
+            at += 1;
+            continue;
+        };
+        at += distance;
+        let Some(text) = texts.get(at) else { break };
+        let (last, role) = match argument {
+            Argument::Body => (words.last_joined(at, AFTER_BODY), Role::Text),
+            Argument::Message => (at, Role::Text),
+            Argument::Output if text.starts_with(STATEMENT.quotes) => (at, Role::Text),
+            Argument::Output | Argument::Variable => (at, Role::Kept),
+        };
+        roles.push((between(at, last), role));
+        at = last + 1;
+    }
+    roles
+}
+
+/// An argument that may be typographic.
+#[derive(Clone, Copy)]
+enum Argument {
+    /// The body of a response.
+    Body,
+    /// Another text for people.
+    Message,
+    /// What is sent or logged. Without straight quotes around it, typographic ones may have been meant as quotes.
+    Output,
+    /// The value of a variable, which may become text, a pattern or a password.
+    Variable,
+}
+
+/// The free-form argument of `word` in `line`, and how many words further it is.
+fn argument(line: &[&str], word: &str) -> Option<(usize, Argument)> {
+    let keyword = line[0];
+    let is_check = matches!(keyword, "http-check" | "tcp-check");
+    let is_http = keyword == "stats" || keyword.starts_with("http-") && !is_check;
+    let is_rule = keyword.starts_with("http-") || keyword.starts_with("tcp-");
+    Some(match word {
+        "string" | "lf-string" if is_http => (1, Argument::Body),
+        "realm" | "reason" if is_http => (1, Argument::Message),
+        "comment" | "on-error" | "on-success" if is_check => (1, Argument::Message),
+        "log-format" | "log-format-sd" | "error-log-format" if word == keyword => {
+            (1, Argument::Output)
+        }
+        "body" | "body-lf" if is_check => (1, Argument::Output),
+        "send" | "send-lf" if keyword == "tcp-check" => (1, Argument::Output),
+        "hdr" if line.get(1) == Some(&"expect") => return None,
+        "hdr" | "add-header" | "set-header" if is_rule => (2, Argument::Output),
+        "replace-header" | "replace-value" if is_rule => (3, Argument::Output),
+        "setenv" | "presetenv" | "set-var" | "set-var-fmt" if word == keyword => {
+            (2, Argument::Variable)
+        }
+        _ if is_rule && word.starts_with("set-var") => (1, Argument::Variable),
+        _ => return None,
+    })
+}
