@@ -119,7 +119,6 @@ fn chunks_go_on_without_doubt() {
         ("3;x=y\r\nabc\r\n0;a\r\n\r\n", plain),
         ("3 \r\nabc\r\n0\r\n\r\n", plain),
         ("3\t;x\r\nabc\r\n0\r\n\r\n", plain),
-        ("3\nabc\n0\n\n", plain),
         ("00000000000000000000003\r\nabc\r\n0\r\n\r\n", plain),
         ("3\r\nabc\r\n0\r\nX: y\r\nContent-Length: 9\r\n\r\n", "3\r\nabc\r\n0\r\nx: y\r\n\r\n"),
     ] {
@@ -142,6 +141,8 @@ fn broken_chunks_are_refused() {
         "3x",
         "3\rx",
         "3;a\rb",
+        "3\nabc\r\n3",
+        "3;a\nabc\r\n3",
         "10000000000000",
         "8000000000000000",
         "10000000000000003",
@@ -151,6 +152,8 @@ fn broken_chunks_are_refused() {
     for rest in [
         "abcd\r\n0\r\n\r\n",
         "abcXX0\r\n\r\n",
+        "abc\n0\r\n\r\n",
+        "abc\r\n0\n\r\n",
         "abc\rX0\r\n\r\n",
         "abc\r\n0\r\nX : y\r\n\r\n",
         "abc\r\n0\r\nX\r\n\r\n",

@@ -18,6 +18,10 @@ const USUAL_TRAILERS: usize = 16384;
 /// The same for this process.
 static LONGEST_TRAILERS: AtomicUsize = AtomicUsize::new(USUAL_TRAILERS);
 
+/// Chunk lines end with CRLF (RFC 9112, section 7.1). A proxy in front may take a bare LF for part of a chunk extension,
+/// and would then see the request end elsewhere.
+const BARE_LINE_FEED: &str = "a chunk line ends with LF instead of CRLF";
+
 /// No chunk is as large: HAProxy's limit, far from where any parser's number overflows.
 const LARGEST: u64 = 1 << 52;
 
@@ -160,10 +164,7 @@ impl Body {
                     self.state = State::EndLineFeed;
                     Ok(Piece { consumed: 1, ..Piece::default() })
                 }
-                b'\n' => {
-                    self.state = State::Size;
-                    Ok(Piece { consumed: 1, data: 0..0, instead: Some(b"\r\n".to_vec()) })
-                }
+                b'\n' => Err(Malformed::new(BARE_LINE_FEED, 0)),
                 _ => Err(Malformed::new("a chunk is longer than its size", 0)),
             },
             State::EndLineFeed if input[0] == b'\n' => {
@@ -267,10 +268,10 @@ impl Body {
 
 /// The size in a line, and whether the line is nothing but that size.
 fn size_line(line: &[u8]) -> Result<(u64, bool), Malformed> {
-    let text = line.strip_suffix(b"\n").unwrap_or(line);
-    let (text, mut plain) = match text.strip_suffix(b"\r") {
-        Some(text) => (text, true),
-        None => (text, false),
+    let text = match line {
+        [text @ .., b'\r', b'\n'] | [text @ .., b'\r'] => text,
+        [.., b'\n'] => return Err(Malformed::new(BARE_LINE_FEED, line.len() - 1)),
+        incomplete => incomplete,
     };
     let digits = text.iter().take_while(|byte| byte.is_ascii_hexdigit()).count();
     if digits == 0 {
@@ -284,7 +285,7 @@ fn size_line(line: &[u8]) -> Result<(u64, bool), Malformed> {
         }
     }
     let rest = list::trim(&text[digits..]);
-    plain &= digits == text.len() && digits <= 16;
+    let plain = digits == text.len() && digits <= 16;
     if !(rest.is_empty() || rest[0] == b';') || text.contains(&b'\r') {
         return Err(Malformed::new("more than a size in the line of a chunk", digits));
     }
