@@ -19,7 +19,7 @@ pub use headers::replace_fields;
 
 use crate::arguments::{Args, Fault, bad};
 use crate::context::Context;
-use crate::keyword::{Keyword, Table, ignored, similar};
+use crate::keyword::{Keyword, Table, ignored, reason, similar};
 use crate::model::Name;
 use crate::model::action::{AuthRequest, Redirect, Reply, Set};
 use crate::model::proxy::BandwidthLimit;
@@ -170,7 +170,7 @@ pub(crate) static ACTIONS: Table<Option<Action>> = &[
     settings::ROWS,
     SERVICES,
     patterns::ROWS,
-    &[IGNORED],
+    IGNORED,
 ];
 
 /// Actions that answer, or end a connection or a list.
@@ -204,17 +204,17 @@ static ANSWERS: &[Row] = &[
 
 /// Actions that keep something of a connection or a message.
 static VARIABLES: &[Row] = &[
-    action!("set-var", "<expression>", ALL, |context, args| {
+    action!("set-var", "(<variable>[,<condition>…]) <expression>", ALL, |context, args| {
         let (name, when) = variable(context, args)?;
         let value = context.next_expression(args)?;
         Ok(Action::SetVariable(name, Set::Expression(value), when))
     }),
-    action!("set-var-fmt", "<format>", ALL, |context, args| {
+    action!("set-var-fmt", "(<variable>[,<condition>…]) <format>", ALL, |context, args| {
         let (name, when) = variable(context, args)?;
         let value = context.next_value_format(args)?;
         Ok(Action::SetVariable(name, Set::Format(value), when))
     }),
-    action!("unset-var", "", ALL, |context, args| {
+    action!("unset-var", "(<variable>)", ALL, |context, args| {
         Ok(Action::UnsetVariable(variable(context, args)?.0))
     }),
     action!("capture", "<expression> len <length> | id <slot>", HTTP | list::CONTENT, capture),
@@ -228,8 +228,11 @@ static VARIABLES: &[Row] = &[
             table = Some(context.name.clone());
         }
         Ok(Action::Track { counter, key, table })
-    }),
+    })
+    .note("append the counter's number to the name, as in track-sc0"),
 ];
+
+const RESOLVE: &str = "(<variable>,<resolvers>[,ipv4|ipv6]) <expression>";
 
 /// Actions for which the proxy waits or asks somebody.
 static SERVICES: &[Row] = &[
@@ -271,15 +274,15 @@ static SERVICES: &[Row] = &[
             name if name.starts_with("lua.") => lua_files::service(context, word),
             "prometheus-exporter" if context.list == REQUEST => Ok(Action::Prometheus),
             "prometheus-exporter" => {
-                Err(bad(word, "this service speaks HTTP: write 'http-request use-service'"))
+                Err(bad(word, "this service needs HTTP: use 'http-request use-service'"))
             }
             name => {
-                let message = format!("'use-service' : service '{name}' is not here");
+                let message = format!("'use-service' : unknown service '{name}'");
                 Err(Box::new(similar(message, word, ["prometheus-exporter"])))
             }
         }
     }),
-    action!("do-resolve", "<expression>", REQUEST | list::CONTENT, |context, args| {
+    action!("do-resolve", RESOLVE, REQUEST | list::CONTENT, |context, args| {
         let arguments = inside(args)?;
         let mut parts = arguments.text.split(',');
         let (name, resolvers) =
@@ -308,7 +311,7 @@ static SERVICES: &[Row] = &[
                     let word = args.need("a method")?;
                     method = word.text.clone();
                     if !method.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
-                        return Err(bad(word, format!("'{method}' is no method")));
+                        return Err(bad(word, format!("'{method}' is not a valid method")));
                     }
                 } else if args.flag("take") {
                     taken.extend(header_names(args)?);
@@ -325,7 +328,8 @@ static SERVICES: &[Row] = &[
             let asked = AuthRequest { backend, path, method, taken, given, trusts, goes_on };
             Ok(Action::AskService(Box::new(asked)))
         }
-    ),
+    )
+    .note("exists only in Standfast"),
     action!("cache-use", "<cache>", REQUEST, |context, args| {
         cache::named(context, args).map(Action::UseCache)
     }),
@@ -345,18 +349,14 @@ static SERVICES: &[Row] = &[
 ];
 
 /// Known, and without effect here.
-const IGNORED: Row = ignored(
-    &[
-        "attach-srv",
-        "del-headers-bin",
-        "do-log",
-        "ot-group",
-        "sc-set-gpc",
-        "set-headers-bin",
-        "add-headers-bin",
-    ],
-    ALL,
-);
+static IGNORED: &[Row] = &[
+    ignored(&["attach-srv"], ALL).because(reason::REVERSE_HTTP),
+    ignored(&["do-log"], ALL).because(reason::LOG_PROFILE),
+    ignored(&["ot-group"], ALL).because("OpenTracing is not supported"),
+    ignored(&["sc-set-gpc"], ALL).because("use sc-add-gpc, sc-inc-gpc or sc-set-gpt"),
+    ignored(&["add-headers-bin", "del-headers-bin", "set-headers-bin"], ALL)
+        .because("binary header lists are not supported; use add-header, del-header or set-header"),
+];
 
 /// A list with commas.
 fn header_names(args: &mut Args<'_>) -> Result<Vec<String>, Fault> {

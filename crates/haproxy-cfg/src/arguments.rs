@@ -307,7 +307,8 @@ impl<'l> Args<'l> {
         let finding = Finding::error(Usage::Arguments, message).at(word.place, "");
         Err(Box::new(match form().as_str() {
             "" => finding.help("it takes no argument"),
-            form => finding.help(format!("its form is: {} {form}", self.keyword)),
+            form if form.starts_with('(') => finding.help(format!("usage: {}{form}", self.keyword)),
+            form => finding.help(format!("usage: {} {form}", self.keyword)),
         }))
     }
 

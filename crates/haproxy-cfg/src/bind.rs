@@ -13,11 +13,12 @@ use crate::algorithms::List;
 use crate::arguments::{Args, Fault, bad, unenforced};
 use crate::context::Context;
 use crate::diagnostics::{Finding, Usage};
-use crate::keyword::{Keyword, Table, field, ignored_option, option, options};
+use crate::keyword::{Keyword, Table, field, ignored_option, option, options, reason};
 use crate::lexer::Word;
 use crate::model::bind::{
     Bind, Certificate, Congestion, Endpoint, Quic, ServerTls, TicketKeys, Verify, Versions,
 };
+use crate::reference::Support;
 use crate::tls;
 use crate::value::{
     CHOICE, COUNT, Choice as _, FILE, LIMIT, NAME, NUMBER, OFF, ON, PROTOCOLS, TIME, put, range,
@@ -25,6 +26,7 @@ use crate::value::{
 };
 
 /// A line while it is read.
+#[derive(Default)]
 pub(crate) struct Draft {
     bind: Bind,
     /// `ssl`
@@ -81,13 +83,14 @@ static OPTIONS: &[Keyword<Draft>] = &[
         Ok(())
     }),
     field("expose-fd", words(&[("listeners", true)]), |it| &mut it.bind.expose_listeners),
-    option("proto", "h1|h2", |context, it, args| {
+    option("proto", "h1|h2", |context, it: &mut Draft, args| {
         set(&mut it.bind.protocol, protocol(context, args))
-    }),
+    })
+    .note("other protocols have no effect"),
     md5_signature(),
     // ---- HTTP/3 -------------------------------------------------------------------------------
     field("quic-force-retry", ON, |it| &mut it.quic.proof),
-    option("quic-cc-algo", "cubic|newreno|bbr[(<window>)]", |context, it, args| {
+    option("quic-cc-algo", "cubic|newreno|bbr[(<window>)]", |context, it: &mut Draft, args| {
         let mut word = args.need("an algorithm")?.clone();
         if let Some((name, _)) = word.text.split_once('(') {
             context.not_acted_on("the window of quic-cc-algo", word.place);
@@ -95,7 +98,8 @@ static OPTIONS: &[Keyword<Draft>] = &[
         }
         let mut name = Args::new(&args.keyword, args.place, slice::from_ref(&word), args.prefix);
         put(&mut it.quic.congestion, name.choice(Congestion::WORDS)?)
-    }),
+    })
+    .note("the window has no effect"),
     // ---- TLS ----------------------------------------------------------------------------------
     field("ssl", ON, |it| &mut it.ssl),
     option("crt", "<file or folder> [acme <name> domains <domains>]", |context, it, args| {
@@ -160,31 +164,34 @@ static OPTIONS: &[Keyword<Draft>] = &[
     }),
     field("prefer-client-ciphers", ON, |it| &mut it.tls.client_order),
     // ---- known, and without effect here -------------------------------------------------------
-    ignored_option("nice", "<number>"),
-    ignored_option("process", "<set>"),
-    ignored_option("thread", "<set>"),
-    ignored_option("shards", "<number>"),
-    ignored_option("npn", "<protocols>"),
-    ignored_option("allow-0rtt", ""),
-    ignored_option("ca-sign-pass", "<password>"),
+    ignored_option("nice", "<number>").because("connections have no scheduling priority"),
+    ignored_option("process", "<set>").because(reason::ONE_PROCESS),
+    ignored_option("thread", "<set>").because(reason::THREADS),
+    ignored_option("shards", "<number>").because(reason::THREADS),
+    ignored_option("npn", "<protocols>").because(reason::NPN),
+    ignored_option("allow-0rtt", "").because(reason::EARLY_DATA),
+    ignored_option("ca-sign-pass", "<password>")
+        .because("encrypted private keys are not supported"),
     ignored_option("ca-sign-use-chain", ""),
-    ignored_option("cc", "<algorithm>"),
-    ignored_option("ech", "<folder>"),
-    ignored_option("guid-prefix", "<prefix>"),
-    ignored_option("idle-ping", "<time>"),
-    ignored_option("ktls", "<on>"),
+    ignored_option("cc", "<algorithm>").because(reason::CONGESTION),
+    ignored_option("ech", "<folder>").because(reason::ECH),
+    ignored_option("guid-prefix", "<prefix>").because(reason::GUID),
+    ignored_option("idle-ping", "<time>").because(reason::IDLE_PING),
+    ignored_option("ktls", "<on>").because(reason::KTLS),
     ignored_option("label", "<text>"),
-    ignored_option("nbconn", "<number>"),
-    ignored_option("ocsp-update", "<on>"),
-    ignored_option("quic-socket", "<mode>"),
-    ignored_option("tcp-ss", "<number>"),
+    ignored_option("nbconn", "<number>").because(reason::REVERSE_HTTP),
+    ignored_option("ocsp-update", "<on>").because(
+        "set it in a crt-list or crt-store, or use ocsp-update.mode in the global section",
+    ),
+    ignored_option("quic-socket", "<mode>").because("QUIC connections share the listening socket"),
+    ignored_option("tcp-ss", "<number>").because("SYN packets are not saved"),
 ];
 
 /// `tcp-md5sig` of `bind` and `server` lines.
 pub(crate) const fn md5_signature<T>() -> Keyword<T> {
-    option("tcp-md5sig", "<key>", |_, _, args| {
-        Err(unenforced("tcp-md5sig", args.place, "TCP segments are neither signed nor verified"))
-    })
+    const REASON: &str = "TCP segments are neither signed nor verified";
+    option("tcp-md5sig", "<key>", |_, _, args| Err(unenforced("tcp-md5sig", args.place, REASON)))
+        .with_support(Support::Refused(REASON))
 }
 
 /// `all`, or OpenSSL's numbers of errors.

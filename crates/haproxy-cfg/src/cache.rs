@@ -10,6 +10,7 @@ use crate::keyword::{Table, field, key, place::ANY};
 use crate::lexer::Word;
 use crate::model::section::Cache;
 use crate::reader::Section;
+use crate::reference::{Entry, entries};
 use crate::small_sections::lines;
 use crate::value::{NUMBER, put, range};
 
@@ -106,4 +107,9 @@ pub(crate) fn named(context: &Context<'_>, args: &mut Args<'_>) -> Result<Arc<st
             Err(fault)
         }
     }
+}
+
+/// The section's keywords, for the reference.
+pub(crate) fn reference() -> Vec<Entry> {
+    entries(KEYWORDS, None, &[])
 }

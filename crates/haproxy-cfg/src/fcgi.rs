@@ -16,6 +16,7 @@ use crate::model::log::Logging;
 use crate::model::proxy::{Kind, Mode};
 use crate::proxy::Draft;
 use crate::reader::Section;
+use crate::reference::{Entry, entries};
 use crate::rule::list;
 use crate::value::{SWITCH, text};
 
@@ -211,4 +212,9 @@ pub(crate) fn finish(draft: &mut Draft, context: &mut Context<'_>) {
     if !draft.names_said {
         proxy.options.restrict_names = Some(false);
     }
+}
+
+/// The section's keywords, for the reference.
+pub(crate) fn reference() -> Vec<Entry> {
+    entries(KEYWORDS, None, &[])
 }

@@ -1,6 +1,6 @@
 //! The keywords of `global`.
 
-mod without_effect;
+pub(crate) mod without_effect;
 
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -8,17 +8,17 @@ use std::time::Duration;
 
 use sample::variables::{Conditions, Name, Scope};
 
-use self::without_effect::{IDLE, SATISFIED};
 use crate::algorithms::{self, List};
 use crate::arguments::{Args, Fault, bad, unenforced};
 use crate::context::Context;
 use crate::diagnostics::{Finding, Usage};
-use crate::keyword::{Keyword, done, field, ignored, key, listed, place::ANY};
+use crate::keyword::{Keyword, done, field, key, listed, place::ANY};
 use crate::model::Global;
 use crate::model::action::Set;
 use crate::model::bind::Versions;
 use crate::model::global::Capability;
 use crate::overlay::Origin;
+use crate::reference::Support;
 use crate::rule::conditional_variable;
 use crate::value::{
     AMOUNT, COUNT, Choice as _, DELAY, FILE, FOLDER, LIMIT, NAME, NUMBER, ON, ON_OFF, SECONDS,
@@ -31,6 +31,8 @@ const WINDOW: Value = range(0, i32::MAX as u64);
 
 /// `on` or `off`, for a field that says that something is off.
 const OFF_ON: Value = words(&[("on", false), ("off", true)]);
+
+const CIPHERS: &str = "only ECDHE with AES-GCM or ChaCha20-Poly1305; other ciphers have no effect";
 
 /// One row for each keyword.
 pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
@@ -57,7 +59,8 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
         let finding = Finding::deprecated(Usage::Removed, message).at(args.place, "");
         context.findings.push(if number == 1 { finding.help("remove this line") } else { finding });
         Ok(())
-    }),
+    })
+    .with_support(Support::NoEffect("there is only one worker process; use nbthread")),
     field("ulimit-n", LIMIT, |it| &mut it.descriptors),
     field("uid", NUMBER, |it| &mut it.uid),
     field("gid", NUMBER, |it| &mut it.gid),
@@ -66,7 +69,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     key("setcap", "<capability>[,…]", ANY, |context, it, args| {
         let word = args.need("a list of capabilities")?;
         if let Some(more) = args.rest().first() {
-            context.not_acted_on("setcap behind a blank", more.place);
+            context.not_acted_on("setcap arguments after a space", more.place);
         }
         for name in word.text.split_terminator(',') {
             let name = [word.with_text(name)];
@@ -281,15 +284,17 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     }),
     key("issuers-chain-path", "<folder>", ANY, |context, _, args| {
         let word = args.need("a folder with certificate chains")?;
-        let environment = context.environment;
-        context.extras.read_chains(Path::new(&word.text), environment).ok_or_else(|| {
+        let entries = context.environment.folder(Path::new(&word.text)).ok_or_else(|| {
             bad(word, format!("'issuers-chain-path' : '{}' is no folder", word.text))
-        })
+        })?;
+        context.extras.chains = crate::pem::found_files(context, word, entries)?;
+        Ok(())
     }),
     key("ssl-default-bind-ciphers", "<ciphers>", ANY, |context, _, args| {
         let list = List::Ciphers.read(args, &mut context.default_tls_warnings[0]);
         set(&mut context.bind_tls.versions.ciphers, list)
-    }),
+    })
+    .note(CIPHERS),
     key("ssl-default-bind-ciphersuites", "<ciphers>", ANY, |context, _, args| {
         let list = List::Suites.read(args, &mut context.default_tls_warnings[0]);
         set(&mut context.bind_tls.versions.suites, list)
@@ -329,7 +334,8 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     key("ssl-default-server-ciphers", "<ciphers>", ANY, |context, _, args| {
         let list = List::Ciphers.read(args, &mut context.default_tls_warnings[1]);
         set(&mut context.server_versions.ciphers, list)
-    }),
+    })
+    .note(CIPHERS),
     key("ssl-default-server-ciphersuites", "<ciphers>", ANY, |context, _, args| {
         let list = List::Suites.read(args, &mut context.default_tls_warnings[1]);
         set(&mut context.server_versions.suites, list)
@@ -363,7 +369,8 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
         let level = args.number(0..=5)?;
         let what = format!("ssl-security-level {level}");
         algorithms::security_level(level, &what, args.place, &mut context.findings)
-    }),
+    })
+    .note("the level is always 2: a lower one has no effect, a higher one is an error"),
     key("ssl-provider", "<name>", ANY, |context, _: &mut Global, args| {
         if joined(args).to_ascii_lowercase().contains("fips") {
             return Err(unenforced(&args.keyword, args.place, "there is no FIPS mode"));
@@ -371,6 +378,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
         context.not_acted_on(&args.keyword, args.place);
         Ok(())
     })
+    .because("OpenSSL is not used; a value that asks for FIPS is an error")
     .also(&["ssl-propquery"]),
     field("tune.ssl.cachesize", NUMBER, |it| &mut it.tls.sessions),
     key("tune.ssl.capture-buffer-size", "<bytes>", ANY, |context, _: &mut Global, args| {
@@ -484,7 +492,8 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
         };
         if let Some(unknown) = named.iter().find(|name| !lua::LIBRARIES.contains(name)) {
             let known = listed(&lua::LIBRARIES);
-            return Err(bad(word, format!("'tune.lua.openlibs' knows {known} (got '{unknown}')")));
+            let message = format!("'tune.lua.openlibs' supports {known} (got '{unknown}')");
+            return Err(bad(word, message));
         }
         it.lua.closed = lua::LIBRARIES.into_iter().filter(|name| !named.contains(name)).collect();
         Ok(())
@@ -498,9 +507,6 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     field("tune.lua.task-timeout", TIMEOUT, |it| &mut it.lua.task),
     // ---- dealt with while the text is read ----------------------------------------------------
     done(&["setenv", "presetenv", "unsetenv", "resetenv"], ANY),
-    done(SATISFIED, ANY).negatable(),
-    // ---- known, and without effect here -------------------------------------------------------
-    ignored(IDLE, ANY),
 ];
 
 /// The variable of `set-var`, with its conditions.
@@ -535,7 +541,7 @@ fn codes(set: &mut Vec<(RangeInclusive<u16>, bool)>, args: &mut Args<'_>) -> Res
                 (Ok(low @ 100..), Ok(high @ ..600)) if low <= high => {
                     set.push((low..=high, !word.text.starts_with('-')));
                 }
-                _ => return Err(bad(word, format!("'{range}' is no range within 100-599"))),
+                _ => return Err(bad(word, format!("'{range}' is not a range within 100-599"))),
             }
         }
     }

@@ -1,15 +1,18 @@
 //! Tables of keywords: a row names the keyword, where it may stand, its arguments, and the function
 //! that puts it into the model. Everything known of a keyword stands in its row.
 
+pub(crate) mod reason;
+
 use findings::source::Span;
 use findings::{Severity, meant};
 use rustc_hash::FxHashMap;
 
-use crate::arguments::{Args, Fault};
+use crate::arguments::{Args, Fault, no_effect};
 use crate::context::Context;
 use crate::diagnostics::{Finding, Usage};
 use crate::lexer::Word;
 use crate::reader::{Line, Prefix};
+use crate::reference::Support;
 use crate::value::{Field, Value};
 
 /// Sections and lines in which keywords stand, as bits.
@@ -62,6 +65,8 @@ pub(crate) struct Keyword<T: 'static> {
     pub(crate) negatable: bool,
     /// What becomes of it.
     pub(crate) with: Handling<T>,
+    /// What the keyword reference says about it.
+    pub(crate) support: Support,
 }
 
 impl<T> Keyword<T> {
@@ -81,6 +86,30 @@ impl<T> Keyword<T> {
         self.others = others;
         self
     }
+
+    /// Why it has no effect. The warning and the reference show the reason.
+    pub(crate) const fn because(self, reason: &'static str) -> Self {
+        self.with_support(Support::NoEffect(reason))
+    }
+
+    /// An exception or addition that the reference shows.
+    pub(crate) const fn note(self, text: &'static str) -> Self {
+        self.with_support(Support::Note(text))
+    }
+
+    /// Sets what the reference says about it.
+    pub(crate) const fn with_support(mut self, support: Support) -> Self {
+        self.support = support;
+        self
+    }
+
+    /// The warning that it has no effect. `written`: the keyword as the message names it.
+    pub(crate) fn warning(&self, written: &str, place: Span) -> Finding {
+        match self.support {
+            Support::NoEffect(reason) => no_effect(written, place).help(reason),
+            _ => no_effect(written, place),
+        }
+    }
 }
 
 /// A keyword whose value goes into a field, whatever section it stands in.
@@ -97,7 +126,7 @@ pub(crate) const fn field_in<T>(
 ) -> Keyword<T> {
     let negatable = value.is_switch();
     let with = Handling::Field(target, value);
-    Keyword { name, others: &[], arguments: "", places, negatable, with }
+    Keyword { name, others: &[], arguments: "", places, negatable, with, support: Support::Full }
 }
 
 /// A keyword with arguments of its own kind.
@@ -107,17 +136,44 @@ pub(crate) const fn key<T>(
     places: u8,
     read: Read<T>,
 ) -> Keyword<T> {
-    Keyword { name, others: &[], arguments, places, negatable: false, with: Handling::Read(read) }
+    Keyword {
+        name,
+        others: &[],
+        arguments,
+        places,
+        negatable: false,
+        with: Handling::Read(read),
+        support: Support::Full,
+    }
 }
+
+/// The reason of a keyword without effect whose row gives none.
+const UNIMPLEMENTED: Support = Support::NoEffect("Standfast does not implement it");
 
 /// Keywords that are known and have no effect here.
 pub(crate) const fn ignored<T>(others: &'static [&'static str], places: u8) -> Keyword<T> {
-    Keyword { name: "", others, arguments: "…", places, negatable: true, with: Handling::Ignored }
+    Keyword {
+        name: "",
+        others,
+        arguments: "…",
+        places,
+        negatable: true,
+        with: Handling::Ignored,
+        support: UNIMPLEMENTED,
+    }
 }
 
 /// Keywords that were dealt with while the text was read.
 pub(crate) const fn done<T>(others: &'static [&'static str], places: u8) -> Keyword<T> {
-    Keyword { name: "", others, arguments: "…", places, negatable: false, with: Handling::Done }
+    Keyword {
+        name: "",
+        others,
+        arguments: "…",
+        places,
+        negatable: false,
+        with: Handling::Done,
+        support: Support::Full,
+    }
 }
 
 /// Names of a table's keywords, and whether they are acted on.
@@ -184,6 +240,9 @@ pub(crate) fn apply<T>(
     target: &mut T,
     line: &Line,
 ) {
+    if context.findings.is_stopped() {
+        return;
+    }
     let first = line.words.first().map_or("", |word| &word.text);
     let second = line.words.get(1).map_or("", |word| &word.text);
     let Some((row, name)) = find(table, &mut context.indexes, first, second) else {
@@ -221,7 +280,7 @@ pub(crate) fn apply<T>(
     match row.with {
         Handling::Done => {}
         Handling::Ignored if line.prefix == Prefix::No => {}
-        Handling::Ignored => context.not_acted_on(name, head),
+        Handling::Ignored => context.findings.push(row.warning(name, head)),
         Handling::Field(field, value) => {
             let field = field(target);
             let result = field.set(context, &mut args, value);
@@ -462,7 +521,7 @@ pub(crate) fn options<T>(
             let message = format!("{what} : unknown keyword '{}'", word.text);
             let finding = similar(message, word, names.iter().copied());
             return Err(Box::new(match names.len() {
-                ..=FEW => finding.help(format!("it is one of {}", listed(&names))),
+                ..=FEW => finding.help(format!("valid keywords: {}", listed(&names))),
                 _ => finding,
             }));
         };
@@ -475,7 +534,7 @@ pub(crate) fn options<T>(
                 for _ in 0..row.arguments.split_whitespace().count() {
                     args.need("an argument")?;
                 }
-                context.not_acted_on(row.name, word.place);
+                context.findings.push(row.warning(row.name, word.place));
             }
         }
     }
@@ -491,6 +550,7 @@ pub(crate) const fn ignored_option<T>(name: &'static str, arguments: &'static st
         places: place::ANY,
         negatable: false,
         with: Handling::Ignored,
+        support: UNIMPLEMENTED,
     }
 }
 

@@ -16,6 +16,7 @@
 //! | OpenSSL's names of ciphers, curves and signatures | `algorithms` |
 //! | times, sizes, addresses | `arguments`, `address` |
 //! | what a row of a table is, and how lines are read by it | `keyword` |
+//! | the keyword reference, generated from the tables | `reference` |
 //! | plain settings: how the value of a field is read | `value` |
 //! | the tables: one for each kind of line | `global`, `proxy`, `option`, `stats`, `bind`, `server`, `action`, `check`, `small_sections`, `cache`, `fcgi`, `spoe` |
 //! | what tables share: expressions, files, users | `context` |
@@ -66,6 +67,7 @@ mod peers;
 mod pem;
 mod proxy;
 mod reader;
+pub mod reference;
 mod reply;
 mod resolve;
 mod rule;

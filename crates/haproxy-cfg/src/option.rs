@@ -3,9 +3,10 @@
 use crate::arguments::{Args, Fault, bad};
 use crate::diagnostics::{Finding, Usage};
 use crate::keyword::place::{ALL, BACK, FRONT, FRONTEND};
-use crate::keyword::{Keyword, SectionInfo, done, field_in, ignored, key, misplaced};
+use crate::keyword::{Keyword, SectionInfo, done, field_in, ignored, key, misplaced, reason};
 use crate::model::proxy::{ConnectionMode, Dispatch, Forwarded, ForwardedFor, Timeouts, Told};
 use crate::proxy::{Draft, LogFormat};
+use crate::reference::Support;
 use crate::value::{SWITCH, TIMEOUT, put};
 
 /// An option that is on or off.
@@ -52,6 +53,7 @@ macro_rules! removed {
             draft.proxy.timeouts.$field = args.time_or_never()?;
             Ok(())
         })
+        .with_support(Support::Deprecated($now))
     };
 }
 
@@ -62,9 +64,9 @@ pub(crate) static OPTIONS: &[Keyword<Draft>] = &[
     mode!("option http-server-close", ConnectionMode::ServerClose),
     mode!("option httpclose", ConnectionMode::Close),
     mode!("option forceclose", ConnectionMode::Close),
-    mode!("option http-tunnel", ConnectionMode::KeepAlive),
-    // Data is never delayed.
-    done(&["option http-no-delay"], ALL).negatable(),
+    mode!("option http-tunnel", ConnectionMode::KeepAlive)
+        .note("the same as option http-keep-alive"),
+    done(&["option http-no-delay"], ALL).note("not needed: data is never delayed").negatable(),
     switch!("option http-pretend-keepalive", BACK, pretend_keep_alive),
     switch!("option http-buffer-request", ALL, buffer_request),
     switch!("option http-ignore-probes", FRONT, ignore_probes),
@@ -195,9 +197,12 @@ pub(crate) static OPTIONS: &[Keyword<Draft>] = &[
     removed!("clitimeout", FRONT, "timeout client", client),
     removed!("srvtimeout", BACK, "timeout server", server),
     // ---- known, and without effect here -------------------------------------------------------
-    ignored(&["option log-steps", "option use-small-buffers"], ALL),
-    ignored(&["option splice-auto", "option splice-request", "option splice-response"], ALL),
-    ignored(&["option tcp-smart-connect"], BACK),
+    ignored(&["option log-steps"], ALL).because(reason::LOG_PROFILE),
+    ignored(&["option use-small-buffers"], ALL).because("it tunes HAProxy's memory management"),
+    ignored(&["option splice-auto", "option splice-request", "option splice-response"], ALL)
+        .because("kernel splicing is not used"),
+    ignored(&["option tcp-smart-connect"], BACK)
+        .because("the last ACK of the TCP handshake is not delayed"),
 ];
 
 /// The parameters of `option forwarded`.

@@ -5,10 +5,11 @@ use findings::source::Span;
 use crate::arguments::{Args, Fault};
 use crate::context::Context;
 use crate::diagnostics::{Consistency, Finding};
-use crate::keyword::{Keyword, field, ignored, key, place::ANY};
+use crate::keyword::{Keyword, field, ignored, key, place::ANY, reason};
 use crate::lexer::Word;
 use crate::model::section::Peers;
 use crate::reader::{Prefix, Section};
+use crate::reference::{Entry, entries};
 use crate::value::{OFF, ON};
 use crate::{bind, server, small_sections, stick_table};
 
@@ -57,7 +58,8 @@ static PEERS: &[&[Keyword<Draft>]] = &[&[
     }),
     field("disabled", ON, |it| &mut it.peers.disabled),
     field("enabled", OFF, |it| &mut it.peers.disabled),
-    ignored(&["log", "shards"], ANY),
+    ignored(&["log"], ANY).because("a peers section has no log of its own"),
+    ignored(&["shards"], ANY).because(reason::SHARDS),
 ]];
 
 /// Reads a section.
@@ -111,4 +113,9 @@ fn peer(context: &mut Context<'_>, it: &mut Draft, args: &mut Args<'_>) -> Resul
     }
     it.peers.peers.push(server);
     Ok(())
+}
+
+/// The section's keywords, for the reference.
+pub(crate) fn reference() -> Vec<Entry> {
+    entries(PEERS, None, &[])
 }

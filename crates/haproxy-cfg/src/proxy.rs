@@ -12,10 +12,11 @@ use crate::context::Context;
 use crate::diagnostics::{Consistency, Finding, Usage};
 use crate::global::joined;
 use crate::keyword::place::{ALL, BACK, FRONT, OWN};
-use crate::keyword::{Keyword, field_in, ignored, key};
+use crate::keyword::{Keyword, field_in, ignored, key, reason};
 use crate::lexer::Word;
 use crate::model::proxy::{Capture, Dispatch, EmailAlert, Kind, Mode, ServerState};
 use crate::model::{Name, Proxy, When};
+use crate::reference::Support;
 use crate::rule::{self, list};
 use crate::source::source;
 use crate::value::{
@@ -152,12 +153,13 @@ macro_rules! gone {
             );
             Err(Box::new(Finding::error(Usage::Removed, message).at(args.place, "")))
         })
+        .with_support(Support::Refused(concat!("HAProxy 2.1 removed it; use ", $now)))
     };
 }
 
 /// One row for each keyword.
 pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
-    key("mode", "tcp|http|udp", ALL, |context, draft, args| {
+    key("mode", "tcp|http|udp|log|spop", ALL, |context, draft: &mut Draft, args| {
         let word = args.need("a mode: 'tcp' or 'http'")?;
         draft.proxy.takes_logs = word.text == "log";
         draft.proxy.mode = match word.text.as_str() {
@@ -178,13 +180,15 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
             }
         };
         Ok(())
-    }),
-    key("bind", "<address>[,…] [<option>…]", FRONT & OWN, |context, draft, args| {
+    })
+    .note("udp exists only in Standfast; health and haterm have no effect and mean tcp"),
+    key("bind", "<address>[,…] [<option>…]", FRONT & OWN, |context, draft: &mut Draft, args| {
         draft.has_bind = true;
         let bind = bind::line(context, args)?;
         draft.proxy.binds.push(bind);
         Ok(())
-    }),
+    })
+    .note("mptcp@ is plain TCP; rhttp@ has no effect"),
     key("ssl-f-use", "crt <file> [<option>…]", FRONT & OWN, |context, _, args| {
         crate::tls::of_frontend(context, args)
     }),
@@ -269,15 +273,16 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     key("monitor fail", "if|unless <condition>", FRONT & OWN, |context, draft, args| {
         push(&mut draft.monitor.1, needed_condition(context, args))
     }),
-    key("stick-table", stick_table::ARGUMENTS, OWN, |context, draft, args| {
+    key("stick-table", stick_table::ARGUMENTS, OWN, |context, draft: &mut Draft, args| {
         if draft.proxy.stick_table.is_some() {
-            let message = format!("stick-table: '{}' has one already", draft.proxy.name);
+            let message = format!("stick-table: '{}' already has a stick table", draft.proxy.name);
             return Err(Box::new(
                 Finding::error(Consistency::Duplicate, message).at(args.place, ""),
             ));
         }
         set(&mut draft.proxy.stick_table, stick_table::table(context, args))
-    }),
+    })
+    .note("write-to, glitch_cnt and glitch_rate have no effect"),
     key(
         "stick",
         "on|match|store-request|store-response <expression> [table <table>] [if|unless <condition>]",
@@ -285,11 +290,15 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
         |context, draft, args| push(&mut draft.proxy.stick_rules, stick_table::rule(context, args)),
     ),
     // ---- choosing a server --------------------------------------------------------------------
-    key("balance", balancing::ARGUMENTS, BACK, |context, draft, args| {
+    key("balance", balancing::ARGUMENTS, BACK, |context, draft: &mut Draft, args| {
         draft.proxy.places.balance = Some(args.place);
         draft.proxy.balance = balancing::balance(context, args)?;
         Ok(())
-    }),
+    })
+    .note(
+        "leasttime exists only in Standfast; log-hash has no effect; sticky means first, except \
+         in mode log",
+    ),
     key(
         "hash-type",
         "map-based|consistent [sdbm|djb2|wt6|crc32|none] [avalanche]",
@@ -320,9 +329,10 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     }),
     field_in("max-session-srv-conns", FRONT, AMOUNT, |it| &mut it.proxy.own_connections),
     field_in("retries", BACK, AMOUNT, |it| &mut it.proxy.retries),
-    key("retry-on", "<event>…", BACK, |context, draft, args| {
+    key("retry-on", "<event>…", BACK, |context, draft: &mut Draft, args| {
         put(&mut draft.proxy.retry_on, balancing::retry_on(context, args)?)
-    }),
+    })
+    .note("0rtt-rejected has no effect"),
     field_in("http-reuse", BACK, CHOICE, |it| &mut it.proxy.reuse),
     field_in("fullconn", BACK, UNSIGNED.or_none(), |it| &mut it.proxy.fullconn),
     key("max-keep-alive-queue", "<number>", BACK, |_, draft, args| {
@@ -372,6 +382,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     key("log", log::ARGUMENTS, ALL, |context, draft: &mut Draft, args| {
         log::line(context, args, &mut draft.proxy.logs.targets, &mut draft.log_global)
     })
+    .note("profile has no effect")
     .negatable(),
     key("log-format", "<format>", ALL, |_, draft, args| {
         let word = args.need("an argument")?;
@@ -460,17 +471,19 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
         Ok(())
     }),
     // ---- removed ------------------------------------------------------------------------------
-    key("reqadd", "<header> [if|unless <condition>]", ALL, |context, draft, args| {
+    key("reqadd", "<header> [if|unless <condition>]", ALL, |context, draft: &mut Draft, args| {
         let rule = added(context, args, "http-request add-header")?;
         draft.proxy.request_rules.push(rule);
         Ok(())
-    }),
-    key("rspadd", "<header> [if|unless <condition>]", ALL, |context, draft, args| {
+    })
+    .with_support(Support::Deprecated("http-request add-header")),
+    key("rspadd", "<header> [if|unless <condition>]", ALL, |context, draft: &mut Draft, args| {
         let rule = added(context, args, "http-response add-header")?;
         draft.proxy.response_rules.push(rule);
         Ok(())
-    }),
-    key("block", "if|unless <condition>", OWN, |context, draft, args| {
+    })
+    .with_support(Support::Deprecated("http-response add-header")),
+    key("block", "if|unless <condition>", OWN, |context, draft: &mut Draft, args| {
         args.warnings.push(
             Finding::deprecated(Usage::Removed, "The 'block' directive is not supported anymore since HAProxy 2.1. Use 'http-request deny'")
                 .at(args.place, "")
@@ -488,7 +501,8 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
             takes: Vec::new(),
         });
         Ok(())
-    }),
+    })
+    .with_support(Support::Deprecated("http-request deny")),
     gone!(
         "reqrep",
         "'http-request replace-path', 'http-request replace-uri' or 'http-request replace-header' instead"
@@ -529,7 +543,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     }),
     key("filter fcgi-app", "<name>", OWN, |context, draft, args| fcgi::used(context, draft, args)),
     // The first row that fits counts: this one stands behind all other filters.
-    key("filter", "<name> …", OWN, |context, draft, args| {
+    key("filter", "lua.<name> …", OWN, |context, draft: &mut Draft, args| {
         let word = args.need("the name of a filter")?;
         if word.text.starts_with("lua.") {
             if draft.proxy.script_filters.is_empty() {
@@ -543,10 +557,16 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
             return Err(bad(word, format!("'filter' : unknown keyword '{}'", word.text)));
         }
         Ok(())
-    }),
+    })
+    .note("the filters comp-req, opentracing and trace have no effect"),
     key("use-fcgi-app", "<name>", ALL, |context, draft, args| fcgi::used(context, draft, args)),
     // ---- known, and without effect here -------------------------------------------------------
-    ignored(&["bind-process", "crt", "filter-sequence", "grace", "guid", "log-steps"], ALL),
+    ignored(&["bind-process"], ALL).because(reason::ONE_PROCESS),
+    ignored(&["crt"], ALL).because("use ssl-f-use, or crt on the bind line"),
+    ignored(&["filter-sequence"], ALL).because("the order of filters cannot be changed with it"),
+    ignored(&["grace"], ALL).because("use grace in the global section"),
+    ignored(&["guid"], ALL).because(reason::GUID),
+    ignored(&["log-steps"], ALL).because(reason::LOG_PROFILE),
 ];
 
 impl Draft {

@@ -87,7 +87,7 @@ pub(crate) fn rule(
     let mut rows = ACTIONS.iter().copied().flatten().filter(allowed);
     let Some(row) = rows.clone().find(known) else {
         let names: Vec<&str> = rows.by_ref().flat_map(Keyword::names).collect();
-        let message = format!("'{keyword}' does not know the action '{}'", word.text);
+        let message = format!("'{keyword}' does not support the action '{}'", word.text);
         return Err(Box::new(similar(message, word, names)));
     };
     args.begin(&format!("{keyword} {name}"), args.place.to(word.place));
@@ -108,7 +108,7 @@ fn complete(context: &mut Context<'_>, args: &mut Args<'_>, row: &Row) -> Result
     match row.with {
         Handling::Read(read) => read(context, &mut action, args)?,
         Handling::Field(..) | Handling::Ignored | Handling::Done => {
-            context.not_acted_on(&args.keyword, args.place);
+            context.findings.push(row.warning(&args.keyword, args.place));
             args.rest();
             return Ok(None);
         }

@@ -9,7 +9,7 @@ use findings::source::{SourceMap, Span};
 use crate::arguments::Args;
 use crate::context::{Context, ExpressionFiles};
 use crate::defaults::{Defaults, is_unused};
-use crate::diagnostics::{Consistency, Finding, HaproxyLevel, Usage};
+use crate::diagnostics::{Consistency, Finding, Findings, HaproxyLevel, Usage};
 use crate::keyword::{SectionInfo, apply, place};
 use crate::lexer::Word;
 use crate::model::proxy::Kind;
@@ -23,7 +23,8 @@ use crate::{
     lua_files, option, peers, proxy, resolve, small_sections, stats, users,
 };
 
-pub(crate) static GLOBAL: &[&[crate::keyword::Keyword<Global>]] = &[global::KEYWORDS];
+pub(crate) static GLOBAL: &[&[crate::keyword::Keyword<Global>]] =
+    &[global::KEYWORDS, global::without_effect::KEYWORDS];
 pub(crate) static PROXY: &[&[crate::keyword::Keyword<Draft>]] =
     &[proxy::KEYWORDS, option::OPTIONS, crate::check::OPTIONS, stats::KEYWORDS];
 
@@ -40,10 +41,11 @@ pub(crate) fn configuration(
     sections: &[Section],
     options: &Options,
     (environment, sources): (&Overlay<'_>, &SourceMap),
-    findings: &mut Vec<Finding>,
+    findings: &mut Findings,
 ) -> Config {
     let outside = ExpressionFiles(environment);
     let mut context = Context::new(environment, &outside, options);
+    context.findings = std::mem::take(findings);
     let file = |section: &Section| sources.file(section.head.words[0].place.file).path();
     let mut config = Config::default();
     config.global.strict_limits = true;
@@ -103,6 +105,10 @@ pub(crate) fn configuration(
     let mut defaults = Vec::new();
     let mut names = Names::default();
     for (place, section) in entered().enumerate() {
+        if context.findings.is_stopped() {
+            *findings = context.findings;
+            return config;
+        }
         let later = &sections[place + 1..];
         if let Some(draft) = one(section, later, &mut context, &mut defaults, &mut names) {
             drafts.push(draft);
@@ -142,7 +148,7 @@ pub(crate) fn configuration(
         Some(_) => sample::Needs::all(),
         None => context.compiler.needs(),
     };
-    findings.append(&mut context.findings);
+    *findings = context.findings;
     config
 }
 

@@ -11,7 +11,7 @@ use crate::address::{self, Host, Port};
 use crate::arguments::{Args, Fault, bad};
 use crate::context::Context;
 use crate::diagnostics::{Consistency, Finding};
-use crate::keyword::{Keyword, Table, field, ignored_option, option, options, similar};
+use crate::keyword::{Keyword, Table, field, ignored_option, option, options, reason, similar};
 use crate::lexer::Word;
 use crate::model::bind::{Verify, Versions};
 use crate::model::check::Agent;
@@ -228,9 +228,10 @@ static OPTIONS: &[Keyword<Draft>] = &[
     option("namespace", "<name>|*", |context, it, args| {
         set(&mut it.server.namespace, context.namespace(args))
     }),
-    option("proto", "h1|h2|fcgi", |context, it, args| {
+    option("proto", "h1|h2|fcgi", |context, it: &mut Draft, args| {
         set(&mut it.server.protocol, crate::bind::protocol(context, args))
-    }),
+    })
+    .note("other protocols have no effect"),
     field("pool-conn-name", EXPRESSION, |it| &mut it.server.pool_name),
     option("ws", "auto|h1|h2", |_, it, args| {
         it.server.websocket = args.choice(&[
@@ -325,22 +326,24 @@ static OPTIONS: &[Keyword<Draft>] = &[
     field("ssl-reuse", OFF, |it| &mut it.tls.no_reuse),
     field("no-tls-tickets", ON, |it| &mut it.no_tickets),
     field("tls-tickets", OFF, |it| &mut it.no_tickets),
-    // The TLS library never renegotiates.
-    option("no-renegotiate", "", |_, _, _| Ok(())),
+    option("no-renegotiate", "", |_, _, _| Ok(())).note("not needed: TLS is never renegotiated"),
     crate::bind::md5_signature(),
     // ---- known, and without effect here -------------------------------------------------------
-    ignored_option("allow-0rtt", ""),
-    ignored_option("cc", "<algorithm>"),
-    ignored_option("check-pool-conn-name", "<name>"),
-    ignored_option("check-reuse-pool", ""),
-    ignored_option("ech", "<file>"),
-    ignored_option("idle-ping", "<time>"),
-    ignored_option("ktls", "<on>"),
+    ignored_option("allow-0rtt", "").because(reason::EARLY_DATA),
+    ignored_option("cc", "<algorithm>").because(reason::CONGESTION),
+    ignored_option("check-pool-conn-name", "<name>")
+        .because("health checks always open their own connection"),
+    ignored_option("check-reuse-pool", "")
+        .because("health checks always open their own connection"),
+    ignored_option("ech", "<file>").because(reason::ECH),
+    ignored_option("idle-ping", "<time>").because(reason::IDLE_PING),
+    ignored_option("ktls", "<on>").because(reason::KTLS),
     ignored_option("log-bufsize", "<size>"),
-    ignored_option("no-check-reuse-pool", ""),
-    ignored_option("npn", "<protocols>"),
-    ignored_option("renegotiate", ""),
-    ignored_option("shard", "<number>"),
+    ignored_option("no-check-reuse-pool", "")
+        .because("health checks always open their own connection"),
+    ignored_option("npn", "<protocols>").because(reason::NPN),
+    ignored_option("renegotiate", "").because("TLS renegotiation is not supported"),
+    ignored_option("shard", "<number>").because(reason::SHARDS),
 ];
 
 impl Draft {

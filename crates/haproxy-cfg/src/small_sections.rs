@@ -87,7 +87,8 @@ pub(crate) fn lines<T>(
 
 /// `resolvers`
 pub(crate) static RESOLVERS: &[&[Keyword<Resolvers>]] = &[&[
-    key("nameserver", "<id> <address>[:<port>] [<option>…]", ANY, name_server),
+    key("nameserver", "<id> <address>[:<port>] [<option>…]", ANY, name_server)
+        .note("options need tcp@; only source and the TLS options apply"),
     key("parse-resolv-conf", "", ANY, |context, it, args| {
         let found = system_servers(context);
         it.servers.extend(found.ok_or_else(|| args.missing("/etc/resolv.conf to be readable"))?);
@@ -208,9 +209,12 @@ pub(crate) static RING: &[&[Keyword<Ring>]] = &[&[
     field("size", SIZE, |it| &mut it.size),
     field("format", CHOICE, |it| &mut it.format),
     field("maxlen", COUNT, |it| &mut it.length),
-    key("server", "<name> <address> [log-proto legacy|octet-count] [<option>…]", ANY, ring_server),
+    key("server", "<name> <address> [log-proto legacy|octet-count] [<option>…]", ANY, ring_server)
+        .note("only log-proto, source and the TLS options apply"),
     done(&["description"], ANY),
-    ignored(&["backing-file", "timeout connect", "timeout server", "timeout client"], ANY),
+    ignored(&["backing-file"], ANY).because("rings are kept only in memory"),
+    ignored(&["timeout connect", "timeout server", "timeout client"], ANY)
+        .because("the timeouts of a ring's servers are fixed"),
 ]];
 
 /// A `server` of a `ring`.
@@ -289,7 +293,7 @@ pub(crate) static LOG_FORWARD: &[&[Keyword<Forward>]] = &[&[
         it.section.binds.push(bind::line(context, args)?);
         Ok(())
     }),
-    key("dgram-bind", "<address>[,…] [<option>…]", ANY, |context, it, args| {
+    key("dgram-bind", "<address>[,…] [<option>…]", ANY, |context, it: &mut Forward, args| {
         let mut bind = bind::line(context, args)?;
         if bind.tls.is_some() {
             return Err(unenforced("ssl", bind.place, "there is no TLS for datagrams"));
@@ -301,7 +305,8 @@ pub(crate) static LOG_FORWARD: &[&[Keyword<Forward>]] = &[&[
         }
         it.section.binds.push(bind);
         Ok(())
-    }),
+    })
+    .note("ssl is an error; a unix socket has no effect"),
     key("log", log::ARGUMENTS, ANY, |context, it: &mut Forward, args| {
         log::line(context, args, &mut it.section.targets, &mut it.log_global)
     })

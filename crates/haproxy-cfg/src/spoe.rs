@@ -18,7 +18,8 @@ use crate::log;
 use crate::model::Name as Named;
 use crate::model::proxy::Kind;
 use crate::model::spoe::{Engine, Event, Message};
-use crate::reader::{Branch, Line, Prefix, directive};
+use crate::reader::{Branch, Line, Prefix, directive, is_active};
+use crate::reference::{Entry, entries};
 use crate::value::{LIMIT, SWITCH, TIMEOUT, put, range, text};
 
 /// A `filter spoe` line.
@@ -98,7 +99,8 @@ static AGENT: &[&[Keyword<Agent>]] = &[&[
     key("max-waiting-frames", "<number>", ANY, |_, it, args| {
         put(&mut it.engine.most_waiting, args.number(1..=u32::MAX)? as usize)
     }),
-    ignored(&["option async"], ANY),
+    ignored(&["option async"], ANY)
+        .because("an agent must reply on the connection that carried the request"),
     key("register-var-names", "<name> …", ANY, |_, it, args| {
         it.engine.registered.extend(args.rest().iter().map(|word| word.text.as_str().into()));
         Ok(())
@@ -265,7 +267,7 @@ fn sections(context: &mut Context<'_>, filter: &Filter) -> Result<Vec<Section>, 
     let mut branches: Vec<Branch> = Vec::new();
     for (at, line) in text.lines().enumerate() {
         let is_directive = line.trim_start().starts_with('.');
-        if !is_directive && !branches.iter().all(|branch| branch.active) {
+        if !is_directive && !is_active(&branches) {
             continue;
         }
         let wrong = |message: &str| bad(file, format!("[{}:{}] {message}", file.text, at + 1));
@@ -349,4 +351,9 @@ pub(crate) fn check(context: &mut Context<'_>, engine: &Engine, http: Option<boo
         None => format!("unknown backend '{name}' of the agent '{}'", engine.agent),
     };
     context.findings.push(Finding::error(Consistency::Undefined, message).at(place, ""));
+}
+
+/// The keywords of `spoe-agent`, `spoe-message` and `spoe-group`, for the reference.
+pub(crate) fn reference() -> [Vec<Entry>; 3] {
+    [entries(AGENT, None, &[]), entries(MESSAGE, None, &[]), entries(GROUP, None, &[])]
 }

@@ -4,7 +4,7 @@ use crate::arguments::{Args, Fault};
 use crate::diagnostics::{Consistency, Finding, Usage};
 use crate::global::joined;
 use crate::keyword::place::ALL;
-use crate::keyword::{Keyword, field_in, ignored, key};
+use crate::keyword::{Keyword, field_in, ignored, key, reason};
 use crate::model::action::{Action, Rule};
 use crate::model::proxy::{Algorithm, Compression, Stats};
 use crate::proxy::Draft;
@@ -159,14 +159,9 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
             context.not_acted_on("compression direction request", args.place);
         }
         Ok(())
-    }),
-    ignored(
-        &[
-            "compression algo-req",
-            "compression type-req",
-            "compression minsize-req",
-            "stats bind-process",
-        ],
-        ALL,
-    ),
+    })
+    .note("request has no effect: requests are not compressed"),
+    ignored(&["compression algo-req", "compression type-req", "compression minsize-req"], ALL)
+        .because("requests are not compressed"),
+    ignored(&["stats bind-process"], ALL).because(reason::ONE_PROCESS),
 ];

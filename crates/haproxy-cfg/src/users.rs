@@ -1,5 +1,7 @@
 //! `userlist`: users with their passwords and groups.
 
+use std::collections::{HashMap, HashSet};
+
 use sample::users::{Hash, Password, User, UserList};
 
 use crate::arguments::{Args, Fault};
@@ -8,13 +10,18 @@ use crate::diagnostics::{Consistency, Finding, HaproxyLevel, Usage};
 use crate::keyword::{Keyword, key, listed, place::ANY, similar};
 use crate::lexer::Word;
 use crate::reader::Section;
+use crate::reference::{Entry, entries};
 use crate::small_sections;
 
 /// What is read of a list.
+#[derive(Default)]
 struct Draft {
     list: UserList,
     /// `group … users …`
     groups: Vec<(String, Vec<String>)>,
+    group_names: HashSet<String>,
+    /// The index of each user in the list.
+    users: HashMap<String, usize>,
 }
 
 impl Draft {
@@ -31,7 +38,7 @@ static KEYWORDS: &[&[Keyword<Draft>]] = &[&[
     key("group", "<name> [users <u>,…]", ANY, |_, it, args| {
         let name = args.text("a name")?;
         let users = if args.flag("users") { parts(args) } else { Vec::new() };
-        if it.groups.iter().any(|(known, _)| *known == name) {
+        if !it.group_names.insert(name.clone()) {
             it.duplicate("group", &name, args);
         } else {
             it.groups.push((name, users));
@@ -79,9 +86,10 @@ fn user(context: &mut Context<'_>, it: &mut Draft, args: &mut Args<'_>) -> Resul
             }
         }
     }
-    if it.list.users.iter().any(|known| known.name == user.name) {
+    if it.users.contains_key(&user.name) {
         it.duplicate("user", &user.name, args);
     } else {
+        it.users.insert(user.name.clone(), it.list.users.len());
         it.list.users.push(user);
     }
     Ok(())
@@ -98,7 +106,7 @@ pub(crate) fn empty_password(word: &Word) -> Finding {
 pub(crate) fn list(section: &Section, later: &[Section], context: &mut Context<'_>) -> UserList {
     let name = section.head.words.get(1).map_or("", |word| word.text.as_str());
     let list = UserList { name: name.to_owned(), ..UserList::default() };
-    let mut draft = Draft { list, groups: Vec::new() };
+    let mut draft = Draft { list, ..Draft::default() };
     let lists = later.iter().filter(|it| it.head.words[0].text == "userlist");
     let more = lists.take_while(|it| it.head.words.get(1).is_some_and(|word| word.text == name));
     for section in std::iter::once(section).chain(more) {
@@ -108,12 +116,12 @@ pub(crate) fn list(section: &Section, later: &[Section], context: &mut Context<'
     let groups =
         list.users.iter().flat_map(|user| user.groups.iter().map(move |it| (&user.name, it)));
     let lost = groups
-        .filter(|(_, group)| draft.groups.iter().all(|(name, _)| name != *group))
+        .filter(|(_, group)| !draft.group_names.contains(*group))
         .map(|(user, group)| format!("no such group '{group}' specified in user '{user}'"));
     let users =
         draft.groups.iter().flat_map(|(group, users)| users.iter().map(move |it| (group, it)));
     let unknown = users
-        .filter(|(_, user)| list.users.iter().all(|it| it.name != **user))
+        .filter(|(_, user)| !draft.users.contains_key(*user))
         .map(|(group, user)| format!("no such user '{user}' specified in group '{group}'"));
     for what in lost.chain(unknown) {
         let message = format!("userlist '{}': {what}", list.name);
@@ -121,12 +129,18 @@ pub(crate) fn list(section: &Section, later: &[Section], context: &mut Context<'
         context.findings.push(Finding::error(Consistency::Undefined, message).at(place, ""));
     }
     for (group, users) in draft.groups {
-        for user in &mut draft.list.users {
-            if users.contains(&user.name) && !user.groups.contains(&group) {
+        for index in users.iter().filter_map(|name| draft.users.get(name)) {
+            let user = &mut draft.list.users[*index];
+            if !user.groups.contains(&group) {
                 user.groups.push(group.clone());
             }
         }
         draft.list.groups.push(group);
     }
     draft.list
+}
+
+/// The section's keywords, for the reference.
+pub(crate) fn reference() -> Vec<Entry> {
+    entries(KEYWORDS, None, &[])
 }

@@ -81,7 +81,7 @@ pub(crate) const EXPRESSION: Value = Value::new(Kind::Own("<expression>"));
 /// Names of protocols for ALPN.
 pub(crate) const PROTOCOLS: Value = Value::new(Kind::Own("<protocols>"));
 /// One of the words that the type of the field knows.
-pub(crate) const CHOICE: Value = Value::new(Kind::Own(""));
+pub(crate) const CHOICE: Value = Value::new(Kind::Own("<choice>"));
 
 /// Text: its form for people, and what is missing where there is none.
 pub(crate) const fn text(form: &'static str, what: &'static str) -> Value {
@@ -115,7 +115,7 @@ impl Value {
     }
 
     /// How it is written, for people.
-    fn form(self) -> String {
+    pub(crate) fn form(self) -> String {
         match self.kind {
             Kind::Flag(_) | Kind::Switch => String::new(),
             Kind::Words(words) => words.iter().map(|it| it.0).collect::<Vec<_>>().join("|"),
@@ -249,7 +249,7 @@ impl Read for Duration {
         let place = args.place;
         let time = if matches!(value.kind, Kind::Seconds) { args.seconds() } else { args.time() }?;
         if matches!(value.kind, Kind::Delay) && time.is_zero() {
-            let message = format!("'{}' : 0 is no delay", args.keyword);
+            let message = format!("'{}' : the delay must be greater than 0", args.keyword);
             return Err(Box::new(Finding::error(Usage::Value, message).at(place, "")));
         }
         Ok(time)

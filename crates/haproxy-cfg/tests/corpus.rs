@@ -1,5 +1,5 @@
 //! Real files, and what HAProxy 2.6.12 made of them: nothing crashes or hangs, and the verdict is the
-//! same or differs for a reason that docs/compatibility.md tells.
+//! same or differs for a reason that docs/differences-haproxy.md tells.
 //!
 //! The files are not part of the repository: `STANDFAST_CONFIGS` names their folder.
 
@@ -58,7 +58,7 @@ impl Environment for Machine {
     }
 }
 
-/// Files that we judge otherwise, and why. The reasons stand in docs/compatibility.md.
+/// Files that we judge otherwise, and why. The reasons stand in docs/differences-haproxy.md.
 const DIFFERENT: &[(&str, u8, &str)] = &[
     ("068.cfg", 0, "the cipher list PROFILE=SYSTEM"),
     ("069.cfg", 0, "the cipher list PROFILE=SYSTEM"),

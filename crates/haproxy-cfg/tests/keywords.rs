@@ -1,10 +1,23 @@
-//! No keyword is forgotten: what HAProxy knows works here, gets a warning, or is listed in docs/compatibility.md with
-//! its reason.
+//! The keyword reference: it covers every keyword that HAProxy lists, agrees with the parser, and is up to date.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::process::Command;
 
-/// The keyword of a line of HAProxy's list, and where it stands among ours.
+use haproxy_cfg::diagnostics::Usage;
+use haproxy_cfg::reference::{Entry, Support, groups, page};
+use haproxy_cfg::{Loaded, Memory, Options};
+
+fn load(text: &str) -> Loaded {
+    let files = Memory::new().with("/cfg", text.to_owned());
+    haproxy_cfg::load(&["/cfg".into()], &Options::default(), &files)
+}
+
+fn entries(group: &str) -> Vec<Entry> {
+    groups().into_iter().find(|it| it.name == group).expect("a group").entries
+}
+
+/// The keyword of a line of HAProxy's list, and its group in the reference. Empty: any group.
 fn registered(line: &str) -> Option<(String, &'static str)> {
     let words: Vec<&str> = line.split_whitespace().collect();
     let plain = |word: &str| word.trim_end_matches('*').to_owned();
@@ -13,10 +26,10 @@ fn registered(line: &str) -> Option<(String, &'static str)> {
         ["server", _, _, "usesrc" | "log-proto", ..] => return None,
         ["bind", _, "ssl", word, ..] | ["bind", _, word, ..] => (plain(word), "bind"),
         ["server", _, _, word, ..] => (plain(word), "server"),
-        ["option", word, ..] => (format!("option {word}"), "defaults"),
-        ["tcp-request" | "tcp-response", _, word] => (plain(word), "tcp-request"),
+        ["option", word, ..] => (format!("option {word}"), "proxies"),
+        ["tcp-request" | "tcp-response", _, word] => (plain(word), "actions"),
         ["http-request" | "http-response" | "http-after-response", word] => {
-            (plain(word), "tcp-request")
+            (plain(word), "actions")
         }
         ["http-check" | "tcp-check", ..] => return None,
         [word] => (plain(word), ""),
@@ -30,13 +43,11 @@ fn what_haproxy_knows_works_or_has_a_reason() {
     let program = std::env::var_os("HAPROXY").unwrap_or("/usr/sbin/haproxy".into());
     let printed = Command::new(&program).args(["-dKall", "-c", "-f", "/dev/null"]).output();
     let printed = printed.unwrap_or_else(|error| panic!("{}: {error}", program.display()));
-    let page = include_str!("../../../docs/compatibility.md");
-    let explained: BTreeSet<&str> = page.split('`').skip(1).step_by(2).collect();
-    let own = haproxy_cfg::keywords();
-    let works = |word: &str, place: &str| {
-        let tables = own.iter().filter(|(name, _)| name.starts_with(place));
-        let mut names = tables.flat_map(|(_, names)| names);
-        names.any(|(name, _)| *name == word || name.split(' ').next() == Some(word))
+    let groups = groups();
+    let is_listed = |word: &str, group: &str| {
+        let groups = groups.iter().filter(|it| group.is_empty() || it.name == group);
+        let mut names = groups.flat_map(|it| &it.entries).map(|entry| entry.name.as_str());
+        names.any(|name| name == word || name.split(' ').next() == Some(word))
     };
     let mut missing = BTreeSet::new();
     let mut part = "";
@@ -51,45 +62,92 @@ fn what_haproxy_knows_works_or_has_a_reason() {
             continue;
         }
         let name = |text: &str| text.split(['(', ':', ' ']).next().unwrap_or_default().to_owned();
-        let (word, is_known) = match part {
-            "keywords:" if line.starts_with('\t') => {
-                let Some((word, place)) = registered(line) else { continue };
-                let works = works(&word, place) || word.starts_with("track-sc");
-                (word, works)
-            }
-            "converter" => {
-                let word = name(line);
-                let works = sample::converter_called(&word).is_some();
-                (word, works)
-            }
-            "fetch" => {
-                let word = name(line.split_once("] ").map_or("", |(_, rest)| rest));
-                let works = sample::fetch_called(&word).is_some();
-                (word, works)
-            }
+        let (word, group) = match part {
+            "keywords:" if line.starts_with('\t') => match registered(line) {
+                Some((word, group)) if word.starts_with("track-sc") => ("track-sc".into(), group),
+                Some(found) => found,
+                None => continue,
+            },
+            "converter" => (name(line), "converters"),
+            "fetch" => (name(line.split_once("] ").map_or("", |(_, rest)| rest)), "fetches"),
             _ => continue,
         };
-        let short = word.strip_prefix("option ").unwrap_or(&word);
-        if !is_known && !explained.contains(word.as_str()) && !explained.contains(short) {
+        if !is_listed(&word, group) {
             missing.insert(word);
         }
     }
     let missing: Vec<String> = missing.into_iter().collect();
-    assert!(missing.is_empty(), "neither there nor explained: {}", missing.join(", "));
+    assert!(missing.is_empty(), "not in the reference: {}", missing.join(", "));
 }
 
 #[test]
-fn the_start_names_what_has_no_effect() {
-    for (line, told) in [
-        ("http-request deny if { fc_glitches gt 9 }", "'fc_glitches (it is always 0)'"),
+fn the_reference_page_is_up_to_date() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/keywords-haproxy.md");
+    let page = page();
+    if std::env::var_os("STANDFAST_WRITE_DOCS").is_some() {
+        std::fs::write(&path, &page).unwrap();
+    }
+    let written = std::fs::read_to_string(&path).unwrap_or_default();
+    assert!(
+        written == page,
+        "docs/keywords-haproxy.md is outdated; its introduction has the command"
+    );
+}
+
+/// A table with a `CHOICE` field shows this placeholder if the reference reads it without a model.
+#[test]
+fn choices_are_listed_with_their_words() {
+    for entry in groups().iter().flat_map(|group| &group.entries) {
+        assert_ne!(entry.arguments, "<choice>", "{}", entry.name);
+    }
+}
+
+#[test]
+fn the_parser_warns_or_refuses_as_the_reference_says() {
+    for (group, before, after) in [
+        ("sections", "", " x"),
+        ("global", "global\n ", " 1"),
+        ("proxies", "listen l\n ", " 1"),
+        ("bind", "listen l\n bind :1 ", " 1"),
+        ("server", "listen l\n server s 192.0.2.1:1 ", " 1"),
+        ("actions", "listen l\n mode http\n http-request ", " 1"),
+        ("fetches", "listen l\n bind :1\n log stdout daemon\n log-format %[", "]"),
+        ("converters", "listen l\n bind :1\n log stdout daemon\n log-format %[src,", "]"),
+    ] {
+        for entry in entries(group) {
+            let text = format!("{before}{}{after}\n", entry.name);
+            let loaded = load(&text);
+            let has = |code: Usage| loaded.findings.iter().any(|it| it.code == code.into());
+            let messages = ["", "http-request "]
+                .map(|rules| format!("'{rules}{}' has no effect here", entry.name));
+            let warns = loaded.findings.iter().any(|it| messages.contains(&it.message));
+            let agrees = match entry.support {
+                Support::Full => !warns,
+                Support::Note(_) => true,
+                Support::Deprecated(_) => has(Usage::Removed),
+                Support::NoEffect(_) => warns || has(Usage::Removed),
+                Support::Refused(_) => loaded.config.is_none(),
+            };
+            assert!(agrees, "{entry:?}\n{text}\n{}", loaded.lines(1));
+        }
+    }
+}
+
+#[test]
+fn a_warning_names_what_has_no_effect_and_why() {
+    for (line, expected) in [
+        ("http-request deny if { fc_glitches gt 9 }", "protocol glitches are not counted"),
+        ("http-request deny if { ssl_fc_npn spdy/3 }", "'ssl_fc_npn' has no effect"),
+        ("http-request ot-group a", "has no effect here\n   | OpenTracing is not supported"),
+        ("bind :81 npn spdy/3", "'npn' has no effect here\n   | NPN is obsolete; use alpn"),
+        ("bind-process 1", "has no effect here\n   | there is only one worker process"),
         ("stick-table type ip size 9 store glitch_rate(1m)", "'store glitch_rate(1m)'"),
         ("http-request set-nice 9", "'set-nice'"),
         ("log ring@gone local0", "unknown ring named 'gone'"),
         ("http-request set-var(txn.a) src,debug(a,gone)", "unknown ring named 'gone'"),
     ] {
-        let text = format!("frontend f\n mode http\n bind :80\n {line}\n");
-        let here = haproxy_cfg::Memory::new().with("/cfg", text);
-        let loaded = haproxy_cfg::load(&["/cfg".into()], &haproxy_cfg::Options::default(), &here);
-        assert!(loaded.config.is_some() && loaded.lines(1).contains(told), "{line}");
+        let loaded = load(&format!("frontend f\n mode http\n bind :80\n {line}\n"));
+        let lines = loaded.lines(1);
+        assert!(loaded.config.is_some() && lines.contains(expected), "{line}\n{lines}");
     }
 }

@@ -212,7 +212,7 @@ fn metrics_are_no_service_of_tcp() {
     listen("http-request use-service prometheus-exporter");
     let loaded = read("listen a\n bind :80\n tcp-request content use-service prometheus-exporter");
     assert!(loaded.config.is_none());
-    assert!(loaded.lines(1).contains("write 'http-request use-service'"), "{}", loaded.lines(1));
+    assert!(loaded.lines(1).contains("use 'http-request use-service'"), "{}", loaded.lines(1));
 }
 
 #[test]
@@ -426,7 +426,7 @@ fn certificates_of_authorities_need_no_file_yet() {
     for (text, said) in [
         (format!("{bind} a.example\n"), "no 'LE' section exists"),
         (format!("{section}{bind} *.a.example\n"), "needs 'challenge dns-01'"),
-        (format!("{section}{bind} a.example crt a.pem acme LE domains b\n"), "and not alike"),
+        (format!("{section}{bind} a.example crt a.pem acme LE domains b\n"), "has conflicting"),
         (format!("{section}{}", bind.replace("domains", "\n")), "no 'domains'"),
         ("acme LE\n contact a@b.example\n".to_owned(), "No directory defined"),
     ] {
@@ -645,10 +645,10 @@ fn a_check_may_set_a_variable_of_its_session() {
 }
 
 #[test]
-fn a_line_of_a_list_ends_at_a_return_or_a_zero() {
+fn a_line_of_a_list_ends_at_a_return() {
     let world = Memory::new()
         .with("a.cfg", "backend a\n acl a path -f list\n")
-        .with("list", "/a\r # note\n/b\r \n\0\0");
+        .with("list", "/a\r # note\n/b\r \n");
     let config = load(&["a.cfg".into()], &Options::default(), &world).config.unwrap();
     let keys = config.lists[0].entries().into_iter().map(|entry| entry.key.clone());
     assert_eq!(keys.collect::<Vec<_>>(), ["/a", "/b"]);

@@ -26,6 +26,22 @@ pub trait Files {
     /// Why it cannot be read.
     fn read(&self, path: &str) -> Result<String, String>;
 
+    /// The text of a list named with `opt@`; empty if it cannot be opened.
+    ///
+    /// # Errors
+    /// The file is there, and is refused.
+    fn read_optional(&self, path: &str) -> Result<String, String> {
+        Ok(self.read(path).unwrap_or_default())
+    }
+
+    /// The PEM text of a public key; `None` if `path` names no file.
+    ///
+    /// # Errors
+    /// The file is there, and is not PEM.
+    fn read_key(&self, path: &str) -> Result<Option<Vec<u8>>, String> {
+        Ok(self.read(path).ok().map(String::into_bytes))
+    }
+
     /// Receives the text of each list or map that was read, to report doubtful entries.
     fn check_entries(&self, _path: &str, _text: &str, _layout: Layout) {}
 
@@ -64,10 +80,8 @@ pub enum Mention {
     Server(Arc<str>, Arc<str>),
     /// A ring.
     Ring(Arc<str>),
-    /// A fetch that never finds anything here.
-    Idle(Arc<str>),
-    /// A fetch of something that is not counted here.
-    Uncounted(Arc<str>),
+    /// A fetch whose value is constant or missing, with the reason.
+    NoEffect(Arc<str>, &'static str),
     /// A criterion whose method HAProxy forgets, since a converter follows: `path_beg,lower`.
     ForgottenMethod(Arc<str>),
     /// A criterion that needs patterns, with nothing behind it.
@@ -632,9 +646,9 @@ impl<'a> Compiler<'a> {
         if let Some(list) = known {
             return Ok(Arc::clone(list));
         }
-        let text = match self.files.read(path) {
-            Err(_) if name.starts_with("opt@") => String::new(),
-            read => read?,
+        let text = match name.starts_with("opt@") {
+            true => self.files.read_optional(path)?,
+            false => self.files.read(path)?,
         };
         self.files.check_entries(path, &text, layout);
         let lines = file::lines(&text, layout);

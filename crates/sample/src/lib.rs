@@ -31,6 +31,7 @@ mod parse;
 pub mod pattern;
 pub mod raw;
 pub mod record;
+pub mod reference;
 mod script;
 #[cfg(test)]
 mod tests;

@@ -14,7 +14,7 @@ use crate::script;
 use crate::variables::Name;
 
 /// Fetches of which ACLs know names with a method behind them, such as `hdr_beg`.
-const WITH_METHODS: &[&str] = &[
+pub(crate) const WITH_METHODS: &[&str] = &[
     "base",
     "cook",
     "hdr",
@@ -32,7 +32,7 @@ const WITH_METHODS: &[&str] = &[
 ];
 
 /// The methods that such names end on.
-const METHODS: [(&str, Method); 7] = [
+pub(crate) const METHODS: [(&str, Method); 7] = [
     ("_beg", Method::Beg),
     ("_end", Method::End),
     ("_sub", Method::Sub),
@@ -80,27 +80,24 @@ impl Compiler<'_> {
         let source = source.or(is_script.then_some(Source::Script));
         let Some(source) = source else {
             let place = 0..name.len().max(1).min(text.len());
-            if fetch::UNSUPPORTED.contains(&name) {
-                return Err(Error::new(
-                    place,
-                    format!("fetch method '{name}' is not supported yet"),
-                ));
+            if let Some((_, reason)) = fetch::UNSUPPORTED.iter().find(|it| it.0 == name) {
+                let message = format!("fetch method '{name}' is not supported");
+                return Err(Error::new(place, message).help(*reason));
             }
             let message = format!("unknown fetch method '{name}'");
             let scripts = self.scripts.fetches.iter().map(|known| format!("lua.{known}"));
             let known: Vec<String> = fetch::names().map(str::to_owned).chain(scripts).collect();
             return Err(Error::new(place, message).meant(name, known.iter().map(String::as_str)));
         };
-        if fetch::is_idle(name) {
-            // A log can do without it; `deny unless` would turn everybody away.
-            if in_acl {
-                let message = format!("fetch method '{name}' is not supported in ACLs");
-                return Err(Error::new(0..name.len(), message).help("it never finds anything"));
-            }
-            self.mentions.push(Mention::Idle(name.into()));
+        // A log can do without the value, but `deny unless` would refuse every request.
+        if in_acl && fetch::is_idle(name) {
+            let message = format!("fetch method '{name}' is not supported in ACLs");
+            return Err(Error::new(0..name.len(), message).help("it never returns a value"));
         }
-        if matches!(name, "fc_glitches" | "bc_glitches") {
-            self.mentions.push(Mention::Uncounted(name.into()));
+        if let Source::Row(row) = source
+            && let Some(reason) = row.no_effect
+        {
+            self.mentions.push(Mention::NoEffect(name.into(), reason));
         }
         let (kinds, required) = source.wants();
         let what = format!("fetch method '{name}'");
@@ -137,9 +134,9 @@ impl Compiler<'_> {
             let is_script = self.scripts.converters.iter().any(|known| known == function);
             let found = convert::find(name).or(is_script.then_some(Converter::Script));
             let Some(converter) = found else {
-                if convert::UNSUPPORTED.contains(&name) {
-                    let message = format!("converter '{name}' is not supported yet");
-                    return Err(Error::new(place, message));
+                if let Some((_, reason)) = convert::UNSUPPORTED.iter().find(|it| it.0 == name) {
+                    let message = format!("converter '{name}' is not supported");
+                    return Err(Error::new(place, message).help(*reason));
                 }
                 let message = format!("unknown converter '{name}'");
                 return Err(Error::new(place, message).meant(name, convert::names()));
@@ -291,9 +288,9 @@ impl Compiler<'_> {
                 None => {
                     let secret = show(text.as_bytes());
                     if self.keys.find(&secret).is_none()
-                        && let Ok(pem) = self.files.read(text)
+                        && let Some(pem) = self.files.read_key(text).map_err(|why| (why, None))?
                     {
-                        self.keys.add(&secret, pem.as_bytes());
+                        self.keys.add(&secret, &pem);
                     }
                     Arg::Text(secret.into())
                 }

@@ -9,26 +9,26 @@ use crate::arguments::{Args, Fault};
 use crate::rule::index;
 use crate::rule::list::ALL;
 
-const NUMBER: &str = "<number or expression>";
+const INDEXED_VALUE: &str = "(<index>,<counter>) <number or expression>";
 
 pub(super) static ROWS: &[Row] = &[
-    action!("sc-inc-gpc0", "", ALL, |_, args| add(counter(args)?, Data::Gpc0, 0, None)),
-    action!("sc-inc-gpc1", "", ALL, |_, args| add(counter(args)?, Data::Gpc1, 0, None)),
-    action!("sc-inc-gpc", "", ALL, |_, args| add(
+    action!("sc-inc-gpc0", "(<counter>)", ALL, |_, args| add(counter(args)?, Data::Gpc0, 0, None)),
+    action!("sc-inc-gpc1", "(<counter>)", ALL, |_, args| add(counter(args)?, Data::Gpc1, 0, None)),
+    action!("sc-inc-gpc", "(<index>,<counter>)", ALL, |_, args| add(
         index(args, 1)?,
         Data::Gpc,
         index(args, 0)?,
         None
     )),
-    action!("sc-add-gpc", NUMBER, ALL, |context, args| {
+    action!("sc-add-gpc", INDEXED_VALUE, ALL, |context, args| {
         let by = context.number(args.need("a number or an expression")?)?;
         add(index(args, 1)?, Data::Gpc, index(args, 0)?, Some(by))
     }),
-    action!("sc-set-gpt0", NUMBER, ALL, |context, args| {
+    action!("sc-set-gpt0", "(<counter>) <number or expression>", ALL, |context, args| {
         let value = context.number(args.need("a number or an expression")?)?;
         set_tag(counter(args)?, Data::Gpt0, 0, value)
     }),
-    action!("sc-set-gpt", NUMBER, ALL, |context, args| {
+    action!("sc-set-gpt", INDEXED_VALUE, ALL, |context, args| {
         let value = context.number(args.need("a number or an expression")?)?;
         set_tag(index(args, 1)?, Data::Gpt, index(args, 0)?, value)
     }),

@@ -16,7 +16,7 @@ use crate::rule::inside;
 use crate::rule::list::HTTP;
 
 pub(super) static ROWS: &[Row] = &[
-    action!("set-map", "<key> <value>", HTTP, |context, args| {
+    action!("set-map", "(<file>) <key> <value>", HTTP, |context, args| {
         let target = Target::new(context, args)?;
         let key = context.format(args.need("a key")?)?;
         let value = context.format(args.need("a value")?)?;
@@ -30,8 +30,8 @@ pub(super) static ROWS: &[Row] = &[
             Ok(())
         })
     }),
-    action!("del-map", "<key>", HTTP, delete),
-    action!("add-acl", "<key>", HTTP, |context, args| {
+    action!("del-map", "(<file>) <key>", HTTP, delete),
+    action!("add-acl", "(<file>) <key>", HTTP, |context, args| {
         let target = Target::new(context, args)?;
         let key = context.format(args.need("a key")?)?;
         edit(move |message| {
@@ -42,7 +42,7 @@ pub(super) static ROWS: &[Row] = &[
             Ok(())
         })
     }),
-    action!("del-acl", "<key>", HTTP, delete),
+    action!("del-acl", "(<file>) <key>", HTTP, delete),
 ];
 
 /// The file that a rule changes. The rule does not read it: ACLs and maps do, also in later lines.

@@ -62,12 +62,12 @@ pub(super) static ROWS: &[Row] = &[
         let retries = context.number(args.need("a number or an expression")?)?;
         set(retries, |it, number| it.retries = number.try_into().ok())
     }),
-    // There is no scheduler whose order it could change.
     action!("set-nice", "<-1024..1024>", COUNTING & !(CONNECTION | SESSION), |context, args| {
         args.number(i32::MIN..=i32::MAX)?;
         context.not_acted_on("set-nice", args.place);
         edit(|_| Ok(()))
-    }),
+    })
+    .because("requests have no scheduling priority"),
     action!("set-priority-class", EXPRESSION, REQUEST | CONTENT, |context, args| {
         set(context.next_expression(args)?, |it, number| {
             it.priority.0 = number.clamp(-2047, 2047) as i32;

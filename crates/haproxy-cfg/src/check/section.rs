@@ -10,6 +10,7 @@ use crate::keyword::{Keyword, SectionInfo, Table, apply, key};
 use crate::model::check::Checks;
 use crate::proxy::Draft;
 use crate::reader::{Line, Section};
+use crate::reference::{Entry, entries};
 
 static TABLES: Table<Draft> = &[OPTIONS, STEPS];
 
@@ -50,4 +51,10 @@ pub(crate) fn named(context: &Context<'_>, args: &mut Args<'_>) -> Result<Arc<Ch
     let word = args.need("a 'healthcheck' section")?;
     let found = context.health_checks.get(&word.text).cloned();
     found.ok_or_else(|| bad(word, format!("unknown healthcheck section '{}'", word.text)))
+}
+
+/// The section's keywords, for the reference.
+pub(crate) fn reference() -> Vec<Entry> {
+    let renamed = |entry: Entry| Entry { name: entry.name.replace("option ", "type "), ..entry };
+    entries(TABLES, None, &[]).into_iter().map(renamed).collect()
 }

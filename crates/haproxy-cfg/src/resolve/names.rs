@@ -1,10 +1,13 @@
 //! Tables, servers and sections that rules and servers name must be there.
 
+use std::collections::HashMap;
+
 use balance::stick::KeyType;
 use findings::source::Span;
 use sample::{Expression, Mention, Type};
 
 use super::wrong;
+use crate::arguments::no_effect;
 use crate::context::Context;
 use crate::diagnostics::{Consistency, Finding, HaproxyLevel, Usage};
 use crate::model::action::Action;
@@ -15,9 +18,12 @@ use crate::model::{Config, Proxy};
 /// Tells what is named and missing.
 pub(super) fn check(context: &mut Context<'_>, config: &Config) {
     let has = |name: &str| table_named(config, name).is_some();
-    let has_proxy = |name: &str, fits: fn(Kind) -> bool| {
-        config.proxies.iter().any(|it| *it.name == *name && fits(it.kind))
-    };
+    let mut proxies: HashMap<&str, Vec<&Proxy>> = HashMap::new();
+    for proxy in &config.proxies {
+        proxies.entry(&proxy.name).or_default().push(proxy);
+    }
+    let named = |name: &str| proxies.get(name).into_iter().flatten();
+    let has_proxy = |name: &str, fits: fn(Kind) -> bool| named(name).any(|it| fits(it.kind));
     if let Some((name, place)) = &config.global.own_resolvers
         && name != "default"
         && config.resolvers_of_own_requests().is_none()
@@ -33,12 +39,8 @@ pub(super) fn check(context: &mut Context<'_>, config: &Config) {
     }
     for (place, mention) in std::mem::take(&mut context.mentions) {
         let (is_there, what) = match &mention {
-            Mention::Idle(name) => {
-                context.not_acted_on(&format!("{name} (it finds nothing)"), place);
-                continue;
-            }
-            Mention::Uncounted(name) => {
-                context.not_acted_on(&format!("{name} (it is always 0)"), place);
+            Mention::NoEffect(name, reason) => {
+                context.findings.push(no_effect(name, place).help(*reason));
                 continue;
             }
             Mention::ForgottenMethod(criterion) => {
@@ -82,8 +84,7 @@ pub(super) fn check(context: &mut Context<'_>, config: &Config) {
                 (has_proxy(name, Kind::is_backend), format!("backend '{name}'"))
             }
             Mention::Server(backend, name) => {
-                let named = config.proxies.iter().filter(|it| it.name == *backend);
-                let found = named.flat_map(|it| &it.servers).any(|it| it.name == *name);
+                let found = named(backend).flat_map(|it| &it.servers).any(|it| it.name == *name);
                 (found, format!("server '{backend}/{name}'"))
             }
         };

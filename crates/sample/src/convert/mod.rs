@@ -70,21 +70,28 @@ pub(crate) enum Converter {
     Script,
 }
 
+pub(crate) fn all_rows() -> impl Iterator<Item = &'static Row> {
+    rows::ROWS.iter().chain(rows::MAPS)
+}
+
 /// The converter of this name.
 pub(crate) fn find(name: &str) -> Option<Converter> {
-    let all = rows::ROWS.iter().chain(rows::MAPS);
-    let row = all.into_iter().find(|row| row.names.contains(&name)).map(Converter::Row);
+    let row = all_rows().find(|row| row.names.contains(&name)).map(Converter::Row);
     row.or_else(|| Counter::converter(name).map(Converter::Counter))
 }
 
 /// All names, for "did you mean".
 pub(crate) fn names() -> impl Iterator<Item = &'static str> {
-    let all = rows::ROWS.iter().chain(rows::MAPS).flat_map(|row| row.names).copied();
+    let all = all_rows().flat_map(|row| row.names).copied();
     all.chain(["table_http_req_rate", "table_conn_rate", "table_conn_cnt", "table_gpc0"])
 }
 
-/// Converters of HAProxy that are not here: docs/compatibility.md says why.
-pub(crate) const UNSUPPORTED: &[&str] = &["51d.single", "da-csv-conv", "iif_fmt"];
+/// Converters that are errors, with the reason.
+pub(crate) const UNSUPPORTED: &[(&str, &str)] = &[
+    ("51d.single", "device detection is not supported"),
+    ("da-csv-conv", "device detection is not supported"),
+    ("iif_fmt", "Standfast does not implement it; use iif"),
+];
 
 impl Converter {
     /// Its arguments, and how many of them must be there.

@@ -11,6 +11,7 @@ use super::state::{clock, here};
 use crate::args::{Arg, Args, Kind};
 use crate::expression::Needs;
 use crate::inputs::Inputs;
+use crate::reference::Support;
 use crate::value::{Type, Value};
 
 #[derive(Clone, Copy, Debug)]
@@ -139,6 +140,28 @@ impl Counter {
     pub(crate) fn converter(name: &str) -> Option<Self> {
         let whose = Whose::Value;
         Some(Self { whose, what: What::from_name(name.strip_prefix("table_")?, whose)? })
+    }
+
+    /// Every combination of a prefix and a suffix. [`Self::from_name`] and [`Self::converter`] accept a subset.
+    pub(crate) fn candidates() -> impl Iterator<Item = String> {
+        let stored = Data::ALL.iter().flat_map(|data| {
+            ["", "get_", "inc_", "clr_"].map(|operation| format!("{operation}{}", data.word()))
+        });
+        let derived =
+            ["kbytes_in", "kbytes_out", "updt_conn_cnt", "trackers", "tracked", "idle", "expire"];
+        stored.chain(derived.map(str::to_owned)).flat_map(|suffix| {
+            ["sc", "sc0", "sc1", "sc2", "src", "table"].map(|prefix| format!("{prefix}_{suffix}"))
+        })
+    }
+
+    /// Its status in the keyword reference.
+    pub(crate) fn support(self) -> Support {
+        match self.what {
+            What::Read(Data::GlitchCount | Data::GlitchRate) => {
+                Support::Note("Standfast does not count protocol glitches")
+            }
+            _ => Support::Full,
+        }
     }
 
     /// Arguments: the number of a value where there are several, then whose, then the table.

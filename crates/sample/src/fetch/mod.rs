@@ -28,7 +28,7 @@ type Each = for<'a> fn(&Inputs<'a>, &'a [Arg], &mut dyn FnMut(Value<'a>) -> bool
 /// A keyword.
 pub(crate) struct Row {
     /// Its names: the present one first.
-    names: &'static [&'static str],
+    pub(crate) names: &'static [&'static str],
     /// Its arguments, and how many of them must be there.
     args: &'static [Kind],
     required: usize,
@@ -38,12 +38,14 @@ pub(crate) struct Row {
     get: Get,
     /// For conditions, which look at all values of a name.
     each: Option<Each>,
+    /// Why its value is constant or missing. Using it is a warning.
+    pub(crate) no_effect: Option<&'static str>,
 }
 
 impl Row {
     const fn new(names: &'static [&'static str], kind: Type, get: Get) -> Self {
         let (args, needs): (&[Kind], _) = (&[], Needs::empty());
-        Self { names, args, required: 0, kind: Some(kind), needs, get, each: None }
+        Self { names, args, required: 0, kind: Some(kind), needs, get, each: None, no_effect: None }
     }
 
     const fn args(mut self, required: usize, args: &'static [Kind]) -> Self {
@@ -59,6 +61,11 @@ impl Row {
 
     const fn each(mut self, each: Each) -> Self {
         self.each = Some(each);
+        self
+    }
+
+    const fn no_effect(mut self, reason: &'static str) -> Self {
+        self.no_effect = Some(reason);
         self
     }
 
@@ -79,7 +86,7 @@ pub(crate) enum Source {
     Script,
 }
 
-fn rows() -> impl Iterator<Item = &'static Row> {
+pub(crate) fn rows() -> impl Iterator<Item = &'static Row> {
     let tables =
         [message::ROWS, connection::ROWS, state::ROWS, payload::ROWS, record::ROWS, tls_keys::ROWS];
     tables.into_iter().chain(tls::TABLES).flatten().chain(IDLE)
@@ -104,24 +111,26 @@ pub(crate) fn names() -> impl Iterator<Item = &'static str> {
     rows().flat_map(|row| row.names).copied().chain(counters)
 }
 
-/// Fetches of HAProxy that are not here: docs/compatibility.md says why.
-pub(crate) const UNSUPPORTED: &[&str] = &[
-    "internal.htx.data",
-    "internal.htx.free",
-    "internal.htx.free_data",
-    "internal.htx.has_eom",
-    "internal.htx.nbblks",
-    "internal.htx.size",
-    "internal.htx.used",
-    "internal.htx_blk.data",
-    "internal.htx_blk.hdrname",
-    "internal.htx_blk.hdrval",
-    "internal.htx_blk.size",
-    "internal.htx_blk.start_line",
-    "internal.htx_blk.type",
+/// Fetches of HAProxy that are errors, with the reason.
+pub(crate) const UNSUPPORTED: &[(&str, &str)] = &[
+    ("internal.htx.data", INTERNAL),
+    ("internal.htx.free", INTERNAL),
+    ("internal.htx.free_data", INTERNAL),
+    ("internal.htx.has_eom", INTERNAL),
+    ("internal.htx.nbblks", INTERNAL),
+    ("internal.htx.size", INTERNAL),
+    ("internal.htx.used", INTERNAL),
+    ("internal.htx_blk.data", INTERNAL),
+    ("internal.htx_blk.hdrname", INTERNAL),
+    ("internal.htx_blk.hdrval", INTERNAL),
+    ("internal.htx_blk.size", INTERNAL),
+    ("internal.htx_blk.start_line", INTERNAL),
+    ("internal.htx_blk.type", INTERNAL),
 ];
 
-/// Fetches of what is not known here. They stand in formats of logs, which is no reason not to start.
+const INTERNAL: &str = "it reads HAProxy's internal message buffers";
+
+/// Fetches that never return a value. They are common in log formats, so only an ACL refuses them.
 static IDLE: &[Row] = &[
     idle(&["ssl_fc_unique_id", "ssl_bc_unique_id"], Type::Binary),
     idle(&["term_events", "waiting_entity"], Type::Text),
@@ -134,12 +143,15 @@ static IDLE: &[Row] = &[
 
 const fn idle(names: &'static [&'static str], kind: Type) -> Row {
     Row::new(names, kind, |_, _| Found::Nothing)
+        .no_effect("Standfast does not record this value; the fetch returns nothing, and is an error in an ACL")
 }
 
 /// Whether the fetch of this name never finds anything.
 pub(crate) fn is_idle(name: &str) -> bool {
     IDLE.iter().any(|row| row.names.contains(&name))
 }
+
+const NO_GLITCHES: &str = "protocol glitches are not counted, so the value is always 0";
 
 impl Source {
     /// Its arguments, and how many of them must be there.

@@ -12,6 +12,9 @@ use crate::inputs::{Connection, Inputs, Tls, Verified};
 use crate::value::Type::{Binary, Bool, Int, Text};
 use crate::value::{Found, Value};
 
+const NO_NPN: &str =
+    "NPN is obsolete, so the fetch returns nothing; use ssl_fc_alpn or ssl_bc_alpn";
+
 const TLS: Needs = Needs::TLS;
 const SERVER: Needs = Needs::SERVER;
 const NAME: &[Kind] = &[Kind::Text, Kind::Int, Kind::Text];
@@ -223,9 +226,8 @@ static REST: [Row; 18] = [
     Row::new(&["ssl_c_ca_err"], Int, |inputs, _| verified(inputs, |it| it.authority)).needs(TLS),
     Row::new(&["ssl_c_ca_err_depth"], Int, |inputs, _| verified(inputs, |it| it.depth.into()))
         .needs(TLS),
-    // Nobody speaks it any more: ALPN has taken its place.
-    Row::new(&["ssl_fc_npn"], Text, |_, _| Found::Nothing).needs(TLS),
-    Row::new(&["ssl_bc_npn"], Text, |_, _| Found::Nothing).needs(SERVER),
+    Row::new(&["ssl_fc_npn"], Text, |_, _| Found::Nothing).needs(TLS).no_effect(NO_NPN),
+    Row::new(&["ssl_bc_npn"], Text, |_, _| Found::Nothing).needs(SERVER).no_effect(NO_NPN),
     // Of clients those that came with the client's own, of servers all.
     Row::new(&["ssl_c_chain_der"], Binary, |inputs, _| {
         chain(client(inputs).and_then(|it| it.peer.get(1..)))
