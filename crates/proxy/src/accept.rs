@@ -24,7 +24,6 @@ use tokio::sync::Notify;
 
 pub(crate) use self::counters::SocketCounters;
 use crate::client_list::Served;
-use crate::clock;
 use crate::datagrams::Talk;
 use crate::h2::upstream;
 use crate::listen::{Listeners, persist};
@@ -32,6 +31,7 @@ use crate::session::{self, Accepted, BindState, is_session_at_once};
 use crate::state::{Counted, NOBODY, Process, ProxyState, World, count, lock};
 use crate::stream::{self, Stream};
 use crate::worker::{BoundSocket, Order, Worker, here};
+use crate::{clock, memory};
 
 /// A connection on its way to its thread.
 #[derive(Debug)]
@@ -429,9 +429,10 @@ pub(crate) fn give_up(front: &ProxyState, world: &World, listeners: &Listeners) 
     }
 }
 
-/// Tells the journal if a `maxconn` keeps clients out. `fate`: what they do then.
+/// Reports that a `maxconn` or the memory limit keeps clients out. `fate`: what they do then.
 pub(crate) fn tell_limit(context: &ListenerContext, fate: &str) {
     let (process, front) = (&context.world.process, &context.bound.front);
+    memory::report_if_full(process);
     let of_process = (process.connections.load(Ordering::Relaxed), process.places());
     let of_front = (front.front.places_taken(), front.maxconn.load(Ordering::Relaxed));
     let limits =
@@ -471,8 +472,9 @@ pub(crate) fn free_places(context: &ListenerContext) -> u32 {
         return 0;
     }
     let secured = world.config.global.max_tls_connections.filter(|_| is_secured);
+    let open = process.connections.load(Ordering::Relaxed);
     [
-        (process.connections.load(Ordering::Relaxed), process.places()),
+        (open, process.places()),
         (stream::SECURED.load(Ordering::Relaxed), secured.unwrap_or(0)),
         (front.front.places_taken(), front.maxconn.load(Ordering::Relaxed)),
         (bound.connections.load(Ordering::Relaxed), bound.bind_state.bind.maxconn.unwrap_or(0)),
@@ -480,8 +482,7 @@ pub(crate) fn free_places(context: &ListenerContext) -> u32 {
     .into_iter()
     .filter(|(_, most)| *most > 0)
     .map(|(now, most)| most.saturating_sub(now))
-    .min()
-    .unwrap_or(u32::MAX)
+    .fold(memory::free_connections(open), u32::min)
 }
 
 fn deal(

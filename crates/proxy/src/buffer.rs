@@ -15,6 +15,7 @@ use tokio::io::{AsyncRead as _, ReadBuf};
 use tokio::task::coop::unconstrained;
 
 use crate::stream::Stream;
+use crate::{guarded, memory};
 
 /// Room of a buffer: as large as is worth it for long bodies.
 const ROOM: usize = 65536;
@@ -43,6 +44,23 @@ fn give_back<T>(spares: &'static LocalKey<Spares<T>>, one: T) {
             spares.push(one);
         }
     });
+}
+
+/// Frees this thread's unused buffers.
+pub(crate) fn free_spares() {
+    BUFFERS.with_borrow_mut(Vec::clear);
+    SMALL_BUFFERS.with_borrow_mut(Vec::clear);
+    TEXTS.with_borrow_mut(Vec::clear);
+}
+
+/// Decides whether a read gets a buffer while memory is short. Health checks, peers and the runtime API always do.
+#[cold]
+fn admit_read() -> io::Result<()> {
+    free_spares();
+    if guarded::is_serving() && memory::refuses_buffer() {
+        return Err(io::ErrorKind::OutOfMemory.into());
+    }
+    Ok(())
 }
 
 /// Where unused buffers of this size wait.
@@ -184,6 +202,9 @@ impl Buffer {
         context: &mut Context<'_>,
         stream: &mut Stream,
     ) -> Poll<io::Result<usize>> {
+        if memory::is_short() && self.data.is_empty() {
+            admit_read()?;
+        }
         self.make_room();
         let room = self.data.len();
         if self.start > 0 && room - self.end < room / 4 {

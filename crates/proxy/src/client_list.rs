@@ -131,6 +131,11 @@ impl ClientList {
         lock(self.part(served.number)).remove(&served.number);
     }
 
+    /// How many connections and streams there are.
+    pub(crate) fn count(&self) -> usize {
+        self.parts.iter().map(|part| lock(part).len()).sum()
+    }
+
     /// One of them.
     pub fn get(&self, number: u64) -> Option<Arc<Served>> {
         lock(self.part(number)).get(&number).map(|it| Arc::clone(&it.0))

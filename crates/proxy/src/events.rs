@@ -232,6 +232,7 @@ fn what_to_do(kind: &str) -> Option<&'static str> {
         "maxconn-reached" => {
             "a larger `maxconn`, or shorter time-outs: `standfast top` has the numbers"
         }
+        "memory-reached" => "raise the memory limit and restart the proxy, or lower `maxconn`",
         "certificate-expiring" => "renew it and reload the proxy: clients refuse it after its end",
         _ => return None,
     })

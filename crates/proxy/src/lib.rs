@@ -62,6 +62,7 @@ mod link;
 pub mod listen;
 pub mod log;
 mod malformed;
+mod memory;
 mod meter;
 pub mod netscaler;
 mod outage;

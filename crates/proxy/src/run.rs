@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
 use haproxy_cfg::model::Config;
+use sys::memory_limits::Limits;
 
 use crate::accept::SocketCounters;
 use crate::acme::{Authorities, Keeper, stapling};
@@ -22,7 +23,9 @@ use crate::retired::{self, Retired};
 use crate::session::BindState;
 use crate::state::{Process, World, lock};
 use crate::worker::{self, BoundSocket, Order, Worker, runtime};
-use crate::{accept, api, clock, guarded, health, peers, reload, restore, script, tls, watchers};
+use crate::{
+    accept, api, clock, guarded, health, memory, peers, reload, restore, script, tls, watchers,
+};
 
 /// What the command line and the system say.
 #[derive(Clone, Debug, Default)]
@@ -31,6 +34,8 @@ pub struct Options {
     pub maxconn: u32,
     /// `-m`, in megabytes.
     pub memory: Option<u64>,
+    /// The memory limits of the process, with that of `-m`.
+    pub memory_limits: Option<Arc<Limits>>,
     /// `-q`
     pub quiet: bool,
     /// What the process that ended in our place had told [`Proxy::keep_states`] last. For the servers that it
@@ -87,6 +92,7 @@ struct Shared {
     peers: Mutex<Option<peers::Peers>>,
     succeeds: bool,
     has_master: bool,
+    memory_limits: Option<Arc<Limits>>,
     authorities: Mutex<Option<Authorities>>,
     keeper: Option<Arc<dyn Keeper>>,
     talkers: Mutex<talk::Talkers>,
@@ -136,12 +142,15 @@ impl Proxy {
             peers: Mutex::default(),
             succeeds: options.succeeds,
             has_master: options.has_master,
+            memory_limits: options.memory_limits,
             authorities: Mutex::default(),
             keeper: options.keeper,
             talkers: Mutex::default(),
             states: OnceLock::new(),
         });
         let _ = world.process.orders.0.set(Arc::new(Handle(Arc::clone(&shared))));
+        // Clients may be waiting already.
+        shared.measure_memory();
         // A task must not put another configuration in force before this one is.
         let alone = lock(&shared.changing);
         let hold = script::task::begin(&world);
@@ -180,6 +189,11 @@ impl Proxy {
             self.0.process.room.notify_waiters();
         }
         Ok(())
+    }
+
+    /// Derives the memory budget again. Call this when the start is complete and its temporary memory is freed.
+    pub fn measure_memory(&self) {
+        self.0.measure_memory();
     }
 
     /// Whether a thread that serves clients stands still for so long from now on.
@@ -362,6 +376,12 @@ impl Shared {
         Arc::clone(&self.world.read().unwrap_or_else(PoisonError::into_inner))
     }
 
+    fn measure_memory(&self) {
+        if let Some((limit, left)) = self.memory_limits.as_ref().and_then(|it| it.tightest()) {
+            memory::set_budget(&self.process, limit, left);
+        }
+    }
+
     /// Changes the configuration in force; nobody else changes it meanwhile.
     fn amend(self: &Arc<Self>, change: &mut dyn FnMut(&mut Config)) -> Result<(), String> {
         let _alone = lock(&self.changing);
@@ -477,7 +497,9 @@ impl Shared {
             let running = Arc::new(Handle(Arc::clone(self)));
             match Authorities::start(running, self.keeper.clone()) {
                 Ok(begun) => *authorities = Some(begun),
-                Err(error) => log::error!("no certificates by acme, and no ocsp-update: {error}"),
+                Err(error) => {
+                    log::error!("cannot start the thread for ACME and ocsp-update: {error}");
+                }
             }
         }
         if let Some(authorities) = &*authorities {
@@ -580,18 +602,28 @@ fn entrances(config: &Config) -> Result<Vec<(usize, Arc<BindState>)>, String> {
     for (place, proxy) in config.proxies.iter().enumerate().filter(|(_, proxy)| !proxy.disabled) {
         for server in &proxy.servers {
             if let Some(settings) = server.tls_in_use() {
-                tls::connecting(settings)
-                    .map_err(|error| format!("server {}/{}: {error}", proxy.name, server.name))?;
+                tls::connecting(settings).map_err(|error| {
+                    let line = if server.added { String::new() } else { at(config, server.place) };
+                    format!("server {}/{}: {error}{line}", proxy.name, server.name)
+                })?;
             }
         }
         for bind in &proxy.binds {
             let tls = bind.tls.as_ref().map(|settings| tls::Acceptor::new(settings)).transpose();
-            let tls = tls.map_err(|error| format!("proxy {}: bind: {error}", proxy.name))?;
+            let tls = tls.map_err(|error| {
+                format!("proxy {}: bind: {error}{}", proxy.name, at(config, bind.place))
+            })?;
             let (bind, tls) = (bind.clone(), tls.map(Arc::new));
             all.push((place, Arc::new(BindState { bind, tls })));
         }
     }
     Ok(all)
+}
+
+/// The file and line of the configuration, for the end of a message.
+fn at(config: &Config, place: findings::source::Span) -> String {
+    let file = config.sources.file(place.file).path().display();
+    format!(" [{file}:{}]", config.sources.location(place).line)
 }
 
 /// Whether the settings of TLS can be used that `resolvers`, `ring`, `log-forward` and `peers` have.
@@ -608,15 +640,18 @@ fn check_sections(config: &Config) -> Result<(), String> {
     }
     let peers = || config.peers.iter().filter(|it| it.is_active());
     for it in peers() {
-        let all = it.peers.iter().filter_map(|peer| peer.tls.as_ref());
-        for settings in all.filter(|tls| tls.traffic) {
-            tls::connecting(settings).map_err(|error| format!("peers {}: {error}", it.name))?;
+        for peer in &it.peers {
+            let Some(settings) = peer.tls.as_ref().filter(|tls| tls.traffic) else { continue };
+            tls::connecting(settings)
+                .map_err(|error| format!("peers {}: {error}{}", it.name, at(config, peer.place)))?;
         }
     }
     let forwards = config.forwards.iter().map(|it| ("log-forward", &it.name, &it.binds));
     for (kind, name, binds) in forwards.chain(peers().map(|it| ("peers", &it.name, &it.binds))) {
-        for settings in binds.iter().filter_map(|bind| bind.tls.as_ref()) {
-            tls::Acceptor::new(settings).map_err(|error| format!("{kind} {name}: {error}"))?;
+        for bind in binds {
+            let Some(settings) = &bind.tls else { continue };
+            tls::Acceptor::new(settings)
+                .map_err(|error| format!("{kind} {name}: {error}{}", at(config, bind.place)))?;
         }
     }
     Ok(())

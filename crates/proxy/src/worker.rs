@@ -6,7 +6,7 @@ use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd, RawFd};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU32;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
@@ -19,7 +19,9 @@ use tokio::task::AbortHandle;
 use crate::accept::{self, Admitted, Arrival, ListenerContext, SharedContext};
 use crate::session::BindState;
 use crate::state::{Listening, ProxyState, World};
-use crate::{background, clock, datagrams, idle, outbox, own, profile, script, slot, spoe};
+use crate::{
+    background, buffer, clock, datagrams, idle, memory, outbox, own, profile, script, slot, spoe,
+};
 
 /// A thread as others see it.
 #[derive(Debug)]
@@ -89,6 +91,7 @@ pub(crate) fn start(number: u32, config: &Config) -> io::Result<Worker> {
     let processors = config.global.processors.of(number + 1);
     background::spawn(format!("proxy {number}"), move || {
         WORKER.set(number);
+        sys::heap::count_in_batches();
         let bound = processors.map(|processors| sys::sched::set_affinity(&processors));
         if let Some(Err(error)) = bound {
             log::warn!("cpu-map: thread {}: {error}", number + 1);
@@ -211,6 +214,11 @@ impl Work {
                 self.period = clock::now();
                 crate::failures::next_period(world);
             }
+        }
+        if memory::free_connections(world.process.connections.load(Ordering::Relaxed)) == 0
+            || memory::is_short()
+        {
+            buffer::free_spares();
         }
         slot::warm_up_awaited();
         idle::purge();

@@ -14,6 +14,7 @@
 //! | end when anything panics | [`panics`] |
 //! | talk and share memory between our processes | [`channel`], [`memfd`] |
 //! | change what we may and how we are scheduled | [`caps`], [`sched`], [`limits`], [`memory`], [`netns`] |
+//! | know how much memory is left | [`memory_limits`], [`heap`] |
 //! | read and write kernel settings | [`sysctl`] |
 //! | have interfaces that vanish with us | [`tun`] |
 //! | ask a driver for its link | [`link_state`] |
@@ -37,6 +38,7 @@ pub mod disk;
 pub mod event_loop;
 mod ffi;
 pub mod fsafe;
+pub mod heap;
 pub mod inherited;
 pub mod init;
 pub mod limits;
@@ -45,6 +47,7 @@ pub mod logging;
 pub mod memberships;
 pub mod memfd;
 pub mod memory;
+pub mod memory_limits;
 mod mmsg;
 pub mod netns;
 pub mod null;

@@ -1,4 +1,8 @@
-//! Handles large, short-lived memory needs.
+//! Tunes the C library's allocator: for large, short-lived needs, and for a limited address space.
+
+use nix::sys::resource::Resource;
+
+use crate::memory_limits::rlimit;
 
 /// Size of a text or model from which [`LargeSteps`] is worthwhile: its structures take some
 /// megabytes.
@@ -22,10 +26,13 @@ pub struct LargeSteps {
 }
 
 impl LargeSteps {
-    /// Enables them if the text to be read is large enough.
+    /// Enables them if the text to be read is large enough. Under an rlimit they stay off: an allocation fails if a
+    /// whole step does not fit.
     #[must_use]
     pub fn to_read(bytes: usize) -> Option<Self> {
-        (bytes >= LARGE).then(|| Self {
+        let is_unlimited = |resource| rlimit(resource).is_none();
+        let limits = [Resource::RLIMIT_AS, Resource::RLIMIT_DATA];
+        (bytes >= LARGE && limits.into_iter().all(is_unlimited)).then(|| Self {
             #[cfg(target_env = "gnu")]
             huge: take_large_step(),
         })
@@ -96,14 +103,32 @@ pub fn join_freed_pieces() {
 
 /// Up to so many threads have a heap each. By default there are eight heaps for a processor, and a real-time thread
 /// that shares its own waits for whoever has lost the processor in the middle of an allocation.
+/// [`fit_address_space`] takes precedence.
 pub fn separate_heaps(threads: u8) {
+    set_heaps(threads.min(heaps_within_limit().unwrap_or(u8::MAX)));
+}
+
+/// Limits the number of heaps under `RLIMIT_AS`; call this before a second thread exists. glibc reserves 64 MiB of
+/// address space for the heap of each thread, which leaves none for stacks and buffers.
+pub fn fit_address_space() {
+    if let Some(heaps) = heaps_within_limit() {
+        set_heaps(heaps);
+    }
+}
+
+/// One heap for each GiB of address space.
+fn heaps_within_limit() -> Option<u8> {
+    rlimit(Resource::RLIMIT_AS).map(|bytes| u8::try_from(bytes >> 30).unwrap_or(u8::MAX).max(1))
+}
+
+fn set_heaps(count: u8) {
     #[cfg(target_env = "gnu")]
     // SAFETY: no pointers; glibc takes its own locks.
     unsafe {
-        libc::mallopt(libc::M_ARENA_MAX, threads.into());
+        libc::mallopt(libc::M_ARENA_MAX, count.into());
     }
     #[cfg(not(target_env = "gnu"))]
-    let _ = threads;
+    let _ = count;
 }
 
 /// Returns freed memory to the kernel. Otherwise the allocator would keep the memory that a large
