@@ -129,7 +129,7 @@ impl Event {
             }
             EventKind::TwoOwners { .. } => "only one router may have priority 255",
             EventKind::SamePriority { .. } => {
-                "give each node a priority of its own, and `state MASTER` to one of them only"
+                "give each node a different priority, and set `state MASTER` on only one of them"
             }
             EventKind::PossibleLoop { .. } => {
                 "either another machine has this address, or the network returns our own packets"

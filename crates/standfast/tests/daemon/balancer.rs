@@ -308,7 +308,7 @@ fn alone(stage: &mut Stage) {
     assert!(!stage.exists("/run/vrrp.pid"));
     let status = stage.run("standfast", &["status"]);
     let told = text(&status.stdout);
-    assert!(told.contains("[198.51.100.100]:tcp:80") && told.contains("configuration 1"), "{told}");
+    assert!(told.contains("[198.51.100.100]:tcp:80") && told.contains("(generation 1,"), "{told}");
     assert!(!told.contains("vrrp_instance"), "{told}");
     // A machine without IPVS, or with one: nothing of it ends the daemon.
     wait_real(stage, SICK, |r| r["state"] == "DOWN");

@@ -88,7 +88,7 @@ pub(super) const PASSWORDS: Scenario = Scenario {
     ],
 };
 
-const OWN: &str = "a priority of its own";
+const OWN: &str = "a different priority";
 
 pub(super) const PRIORITIES: Scenario = Scenario {
     name: "priorities",
