@@ -64,11 +64,15 @@ impl<L: Language> Finding<L> {
     /// A finding without a place yet.
     #[must_use]
     pub fn new(severity: Severity, code: impl Into<L::Code>, message: impl Into<String>) -> Self {
+        Self::of(severity, code.into(), message.into())
+    }
+
+    pub(crate) fn of(severity: Severity, code: L::Code, message: String) -> Self {
         Self {
-            code: code.into(),
+            code,
             severity,
             class: severity.into(),
-            message: message.into(),
+            message,
             primary: None,
             secondary: Vec::new(),
             help: Vec::new(),

@@ -13,6 +13,7 @@ mod code;
 pub mod files;
 mod finding;
 mod language;
+pub mod limits;
 pub mod meant;
 pub mod pasted;
 mod public;

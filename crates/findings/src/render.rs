@@ -126,14 +126,17 @@ fn fits(label: &Label, sources: &SourceMap, width: usize) -> bool {
     label.text.is_empty() || end + label.text.chars().count() + MARGIN <= width
 }
 
-/// The lines that the labels are on, one snippet per file, the primary one's first.
+/// The labels of one file, each with its kind, span and text.
+type Marks<'a> = Vec<(AnnotationKind, Span, Cow<'a, str>)>;
+
+/// The lines that the labels are on, the primary one's first.
 fn snippets<'a, L: Language>(
     finding: &'a Finding<L>,
     sources: &'a SourceMap,
     label_primary: bool,
 ) -> Vec<Snippet<'a, Annotation<'a>>> {
     let mut primary_file = None;
-    let mut labels: BTreeMap<FileId, Vec<(AnnotationKind, Span, Cow<'a, str>)>> = BTreeMap::new();
+    let mut labels: BTreeMap<FileId, Marks<'a>> = BTreeMap::new();
     let mut add = |kind, label: &'a Label, shown: bool| {
         let text = if shown { label.text.as_str() } else { "" };
         let place = labels.entry(label.span.file).or_default();
@@ -166,7 +169,7 @@ fn snippets<'a, L: Language>(
     }
     let mut snippets = Vec::new();
     let first = primary_file.and_then(|file| labels.remove_entry(&file));
-    for (file, labels) in first.into_iter().chain(labels) {
+    for (file, labels) in first.into_iter().chain(labels).flat_map(nearby) {
         let (range, line) = lines(sources, file, labels.iter().map(|(_, span, _)| *span));
         let source = sources.file(file);
         let mut snippet = Snippet::source(shown::<L>(&source.text()[range.clone()]))
@@ -182,6 +185,21 @@ fn snippets<'a, L: Language>(
         snippets.push(snippet);
     }
     snippets
+}
+
+/// Splits the labels of a file into snippets. A snippet costs time for all text between its labels, so distant labels get
+/// their own.
+fn nearby((file, marks): (FileId, Marks<'_>)) -> Vec<(FileId, Marks<'_>)> {
+    const MAX_DISTANCE: u32 = 4096;
+    let mut groups: Vec<(FileId, Marks<'_>)> = Vec::new();
+    for mark in marks {
+        let is_near = |group: &Marks<'_>| group[0].1.start.abs_diff(mark.1.start) <= MAX_DISTANCE;
+        match groups.iter().position(|(_, group)| is_near(group)) {
+            Some(index) => groups[index].1.push(mark),
+            None => groups.push((file, vec![mark])),
+        }
+    }
+    groups
 }
 
 /// How the file of a span came to be read.
@@ -284,12 +302,22 @@ fn without_password<'f, L: Language>(
     Cow::Owned(shown)
 }
 
-/// Breaks a text into lines of at most `width` columns, at spaces.
+/// Breaks a text into lines of at most `width` columns, at spaces. A command with options in backticks stays on one
+/// line, so that it can be copied.
 #[must_use]
 pub fn wrap(text: &str, width: usize) -> String {
     let mut result = String::with_capacity(text.len() + 8);
     let mut column = 0;
-    for word in text.split(' ') {
+    let parts: Vec<&str> = text.split('`').collect();
+    let is_command =
+        |part: usize| part % 2 == 1 && part + 1 < parts.len() && parts[part].contains(" -");
+    let commands: Vec<bool> = (0..parts.len()).map(is_command).collect();
+    let mut part = 0;
+    let is_break = |c: char| {
+        part += usize::from(c == '`');
+        c == ' ' && !commands[part]
+    };
+    for word in text.split(is_break) {
         let length = word.chars().count();
         if column > 0 && column + 1 + length > width {
             result.push('\n');

@@ -172,9 +172,8 @@ impl SourceFile {
         let starts = self.line_starts();
         let line = starts.partition_point(|&start| start <= position).max(1);
         let start = starts[line - 1] as usize;
-        let upto = (position as usize).min(self.text.len());
-        let before = self.text.as_bytes().get(start..upto).unwrap_or_default();
-        let column = before.iter().filter(|&&b| b & 0xc0 != 0x80).count();
+        let upto = self.text.ceil_char_boundary(position as usize);
+        let column = self.text.get(start..upto).unwrap_or_default().chars().count();
         Location { line: offset(line), column: offset(column + 1) }
     }
 }

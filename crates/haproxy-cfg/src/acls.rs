@@ -1,11 +1,13 @@
 //! The `acl` lines of a section as a whole: all lines of a name are one ACL, wherever they stand, and one
 //! that no rule names is told.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
+
+use findings::limits::Limit;
 
 use crate::context::Context;
-use crate::diagnostics::{Consistency, Finding};
-use crate::reader::{Line, Section};
+use crate::diagnostics::{Consistency, Finding, Findings};
+use crate::reader::{Line, MAX_NESTING, Section};
 
 /// The name that a line declares or extends.
 fn name(line: &Line) -> Option<&str> {
@@ -16,27 +18,28 @@ fn name(line: &Line) -> Option<&str> {
 /// The lines in the order in which they are read: the further lines of an ACL follow its first one, so that
 /// a rule between them sees them all. A rule that uses a predefined ACL counts as the first line of that one.
 pub(crate) fn together<'a>(lines: &'a [Line], context: &mut Context<'_>) -> Vec<&'a Line> {
-    let mut by_name: HashMap<&str, Vec<&Line>> = HashMap::new();
+    let mut order = Order::default();
     for line in lines {
         if let Some(name) = name(line) {
-            by_name.entry(name).or_default().push(line);
+            order.left.entry(name).or_default().push(line);
         }
     }
-    let mut ordered = Vec::with_capacity(lines.len());
     for line in lines {
         match name(line) {
-            Some(name) => put(name, &mut by_name, &mut ordered),
+            Some(name) => {
+                order.put(name, 1, &mut context.findings);
+            }
             None => {
                 for used in in_condition(line) {
-                    if by_name.contains_key(used) && context.compiler.declare_predefined(used) {
-                        put(used, &mut by_name, &mut ordered);
+                    if order.left.contains_key(used) && context.compiler.declare_predefined(used) {
+                        order.put(used, 1, &mut context.findings);
                     }
                 }
-                ordered.push(line);
+                order.lines.push(line);
             }
         }
     }
-    ordered
+    order.lines
 }
 
 /// The words of a line's condition that stand outside of braces.
@@ -49,14 +52,33 @@ fn in_condition(line: &Line) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Moves the lines of an ACL into the order, behind those that they name with `acl()`.
-fn put<'a>(name: &str, left: &mut HashMap<&str, Vec<&'a Line>>, ordered: &mut Vec<&'a Line>) {
-    let lines = left.remove(name).unwrap_or_default();
-    let criteria = lines.iter().filter_map(|line| line.words.get(2)?.text.strip_prefix("acl("));
-    for named in criteria.flat_map(names) {
-        put(named, left, ordered);
+/// The lines of a section while they are put in order.
+#[derive(Default)]
+struct Order<'a> {
+    lines: Vec<&'a Line>,
+    /// The lines of the ACLs that are not in `lines` yet.
+    left: HashMap<&'a str, Vec<&'a Line>>,
+    /// The levels of `acl()` in each other ACL, itself included. Evaluation recurses through them.
+    levels: HashMap<&'a str, usize>,
+}
+
+impl<'a> Order<'a> {
+    /// Moves the lines of an ACL into the order, behind those that they name with `acl()`. Returns its levels.
+    fn put(&mut self, name: &'a str, depth: usize, findings: &mut Findings) -> usize {
+        let Some(lines) = self.left.remove(name) else {
+            return self.levels.get(name).copied().unwrap_or(0);
+        };
+        let criteria = lines.iter().filter_map(|it| it.words.get(2)?.text.strip_prefix("acl("));
+        let used = criteria.flat_map(names).filter(|_| depth <= MAX_NESTING);
+        let levels = 1 + used.map(|it| self.put(it, depth + 1, findings)).max().unwrap_or(0);
+        if levels > MAX_NESTING {
+            let limit = Limit::Nesting("'acl()'", MAX_NESTING);
+            findings.push(limit.finding().at(lines[0].words[1].place, ""));
+        }
+        self.levels.insert(name, levels);
+        self.lines.extend(lines);
+        levels
     }
-    ordered.extend(lines);
 }
 
 /// The parts of a word that may be names of ACLs: `!a`, `%[acl(a,!b)]`.
@@ -67,17 +89,19 @@ fn names(word: &str) -> impl Iterator<Item = &str> {
 /// ACLs of the section that nothing names.
 pub(crate) fn unused(section: &Section, context: &mut Context<'_>) {
     let unused: Vec<String> = context.compiler.unused_acls().map(str::to_owned).collect();
-    for unused in unused {
-        // Rules that are not acted on name ACLs too.
-        let is_named = |line: &Line| {
-            name(line).is_none()
-                && line.words.iter().any(|word| names(&word.text).any(|it| it == unused))
-        };
-        let first = section.lines.iter().find(|line| name(line) == Some(&unused));
-        if let Some(first) = first.filter(|_| !section.lines.iter().any(is_named)) {
+    if unused.is_empty() {
+        return;
+    }
+    // Rules that are not acted on name ACLs too.
+    let rules = section.lines.iter().filter(|line| name(line).is_none());
+    let named: HashSet<&str> =
+        rules.flat_map(|it| &it.words).flat_map(|it| names(&it.text)).collect();
+    let mut unused: HashSet<&str> =
+        unused.iter().map(String::as_str).filter(|it| !named.contains(it)).collect();
+    for line in &section.lines {
+        if let Some(unused) = name(line).filter(|name| unused.remove(name)) {
             let message = format!("no rule names the ACL '{unused}'");
-            let finding =
-                Finding::advice(Consistency::Unused, message).at(first.words[1].place, "");
+            let finding = Finding::advice(Consistency::Unused, message).at(line.words[1].place, "");
             context.findings.push(finding);
         }
     }

@@ -90,7 +90,7 @@ impl List {
     pub(crate) fn read(
         self,
         args: &mut Args<'_>,
-        warnings: &mut Vec<Finding>,
+        warnings: &mut impl Extend<Finding>,
     ) -> Result<String, Fault> {
         let word = args.need("a list of algorithms")?;
         let text = word.text.as_str();
@@ -112,7 +112,7 @@ impl List {
                 warning =
                     warning.help("no cipher is left for TLS 1.2, so only TLS 1.3 is available");
             }
-            warnings.push(warning);
+            warnings.extend([warning]);
         }
         Ok(word.text.clone())
     }
@@ -123,7 +123,7 @@ pub(crate) fn security_level(
     level: u8,
     what: &str,
     place: Span,
-    warnings: &mut Vec<Finding>,
+    warnings: &mut impl Extend<Finding>,
 ) -> Result<(), Fault> {
     let why = format!("the security level is always {SECURITY_LEVEL}");
     if level > SECURITY_LEVEL {

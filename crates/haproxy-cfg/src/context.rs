@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use findings::files::ReadError;
 use findings::source::Span;
 use sample::variables::Scope;
 use sample::{Condition, Expression, Format, Makes, Mention, Needs, pattern, variables};
@@ -14,7 +15,7 @@ use crate::action::patterns::Target;
 use crate::arguments::{Args, Fault, bad, no_effect};
 use crate::certificate_chain::ExtraFiles;
 use crate::crt_store::Stored;
-use crate::diagnostics::{Consistency, Finding, Usage};
+use crate::diagnostics::{Consistency, Finding, Findings, Usage};
 use crate::keyword::Indexes;
 use crate::lexer::Word;
 use crate::model::acme::Managed;
@@ -33,7 +34,7 @@ use crate::{Environment, Options};
 pub(crate) struct Context<'a> {
     pub(crate) environment: &'a dyn Environment,
     pub(crate) options: &'a Options,
-    pub(crate) findings: Vec<Finding>,
+    pub(crate) findings: Findings,
     /// Of the tables of keywords.
     pub(crate) indexes: Indexes,
     /// Warnings about the lists of `ssl-default-bind-…` and `ssl-default-server-…`, until a line with TLS uses them.
@@ -138,7 +139,7 @@ impl<'a> Context<'a> {
         Self {
             environment,
             options,
-            findings: Vec::new(),
+            findings: Findings::default(),
             indexes: Indexes::default(),
             default_tls_warnings: Default::default(),
             said: Vec::new(),
@@ -258,8 +259,14 @@ impl<'a> Context<'a> {
         Ok(word.text.clone())
     }
 
-    /// A file that a line names.
-    pub(crate) fn file(&self, word: &Word, path: &str) -> Result<Arc<[u8]>, Fault> {
+    /// A text file that a line names.
+    pub(crate) fn file(&self, word: &Word, path: &str) -> Result<Vec<u8>, Fault> {
+        let text = textfile::decode(&self.binary_file(word, path)?);
+        text.map_err(|nul| bad(word, format!("error reading file '{path}' : {nul}")))
+    }
+
+    /// A file that a line names, byte for byte.
+    pub(crate) fn binary_file(&self, word: &Word, path: &str) -> Result<Arc<[u8]>, Fault> {
         if path == "/dev/null" {
             return Ok(Arc::from([]));
         }
@@ -500,13 +507,26 @@ pub(crate) struct ExpressionFiles<'a>(pub(crate) &'a Overlay<'a>);
 impl sample::Files for ExpressionFiles<'_> {
     fn read(&self, path: &str) -> Result<String, String> {
         // A list that the runtime API fills.
-        if path == "/dev/null" || path.starts_with("virt@") {
+        if path.starts_with("virt@") {
             return Ok(String::new());
         }
-        match self.0.read(Path::new(path)) {
+        match <dyn Environment>::lines(self.0, Path::new(path)) {
             Ok(text) => Ok(sample::raw::hide(&text)),
             Err(error) => Err(format!("failed to open pattern file <{path}> : {error}")),
         }
+    }
+
+    fn read_optional(&self, path: &str) -> Result<String, String> {
+        self.read(path).or_else(|error| match self.0.read(Path::new(path)) {
+            Err(ReadError::Missing) => Ok(String::new()),
+            _ => Err(error),
+        })
+    }
+
+    fn read_key(&self, path: &str) -> Result<Option<Vec<u8>>, String> {
+        let path = Path::new(path);
+        let Ok(bytes) = self.0.read(path) else { return Ok(None) };
+        x509::pem::read(&bytes).map(Some).map_err(|cause| cause.describe(path))
     }
 
     fn check_entries(&self, path: &str, text: &str, layout: pattern::file::Layout) {

@@ -21,6 +21,7 @@ findings::family! {
         OddSpace = "SH0120" "odd-space": "A no-break space or another Unicode space outside quotes is read as a normal space. HAProxy takes it for part of a word. `standfast check --fix` replaces it.";
         PastedCharacter = "SH0121" "pasted-character": "An invisible character, a typographic quote or dash, or a Unicode space inside a value looks like plain text and means something else. They come from web pages and word processors. In keywords, options, patterns and passwords it is an error, and `standfast check --fix` replaces it. In a variable, an unquoted header value or log format, or a map value of one word it is kept, with a warning. Text such as a response body or a description may contain any character. To keep all such characters of a file, add the comment line `# standfast: literal` to it.";
         EntryEnd = "SH0122" "entry-end": "The end of a line in an ACL list or a map is part of its entry, which then probably never matches. `#` starts a comment only at the start of a line. Trailing blanks count with the methods `beg`, `end`, `sub` and `reg`, and are dropped with all others.";
+        Limit = "SH0130" "limit-exceeded": "The configuration exceeds a limit: 64 MiB in all files, 2,000,000 words, 1 MiB in a line, 100 levels of `.if` or of ACLs that use each other, or 10,000 errors. Reading stops and the configuration is refused. Check that the file is a configuration, and move long lists into map or ACL files.";
         OutsideSections = "SH0105" "outside-sections": "A line stands before the first section of its file.";
         Message = "SH0106" "message": "A message of the file itself: `.notice`, `.warning`, `.alert` or `.diag`.";
         Version = "SH0107" "version": "Standfast reads haproxy.cfg as HAProxy 2.6.12 does, unless the variable STANDFAST_HAPROXY_VERSION names another version. A line with `.if` that a later version decides otherwise may leave out a rule that somebody relies on. Write `setenv STANDFAST_HAPROXY_VERSION 3.2` (or whichever version ran this file) as the first line of `global`: HAProxy reads that line too.";
@@ -54,7 +55,7 @@ findings::family! {
         Unresolved = "SH0308" "unresolved": "A host name has no address.";
         NoLog = "SH0309" "no-log": "A log format is set, and no log target.";
         Inherited = "SH0311" "inherited": "A proxy cannot run the rules of this `defaults` section, or it is unclear which proxies are made of it.";
-        Certificate = "SH0313" "certificate": "A certificate is expired, or not valid yet: clients will refuse it.";
+        Certificate = "SH0313" "certificate": "A certificate is expired or not valid yet, so clients will refuse it; or a file that belongs to it cannot be used.";
         Unused = "SH0312" "unused": "No frontend leads to this backend, or no rule names this ACL. Often its name is written differently where it should stand.";
         Unreachable = "SH0310" "unreachable": "A rule stands after one that always ends the list.";
         Warned = "SH0314" "zero-warning": "With `zero-warning` in `global`, a warning of `haproxy -c` prevents the start, and a reload is refused. The place is that of the first such warning.";
@@ -84,6 +85,14 @@ pub struct HaProxy;
 
 /// A finding about a haproxy.cfg.
 pub type Finding = findings::Finding<HaProxy>;
+
+/// The findings of a haproxy.cfg while it is read.
+pub(crate) type Findings = findings::limits::Findings<HaProxy>;
+
+impl findings::limits::Limited for HaProxy {
+    const LIMIT: Code = Code::Syntax(Syntax::Limit);
+    const LIMIT_CLASS: HaproxyLevel = HaproxyLevel::Alert;
+}
 
 /// What HAProxy makes of something.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -138,7 +147,11 @@ impl findings::Language for HaProxy {
             code,
             Code::Usage(Usage::NotActedOn | Usage::Unenforced | Usage::UnsetSecret)
                 | Code::Syntax(
-                    Syntax::Message | Syntax::OddSpace | Syntax::PastedCharacter | Syntax::EntryEnd
+                    Syntax::Message
+                        | Syntax::Limit
+                        | Syntax::OddSpace
+                        | Syntax::PastedCharacter
+                        | Syntax::EntryEnd
                 )
         )
     }

@@ -4,17 +4,24 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use findings::files::ReadError;
+use findings::limits::{Limit, Size, limit_per_line};
 use findings::source::{FileId, SourceMap, Span};
 use findings::{Severity, pasted};
+use textfile::NulByte;
 
 use crate::conditional::WRITTEN_FOR;
-use crate::diagnostics::{Finding, HaproxyLevel, Syntax, Usage};
+use crate::diagnostics::{Finding, Findings, HaproxyLevel, Syntax, Usage};
 use crate::lexer::{self, Word};
 use crate::overlay::Overlay;
 use crate::{Environment, Loaded, Options, Outline, conditional, render, sections, small_sections};
 
 /// The variable that says how a master reloads.
 const RELOAD: &str = "STANDFAST_RELOAD";
+
+/// Levels of `.if`, as in HAProxy, and of ACLs that use each other.
+pub(crate) const MAX_NESTING: usize = 100;
+/// The length of a line in bytes.
+const MAX_LINE: usize = 1 << 20;
 
 /// Whether a line begins with `no` or `default`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -48,8 +55,8 @@ pub(crate) struct Section {
 
 /// A branch of `.if`.
 pub(crate) struct Branch {
-    /// The lines count.
-    pub(crate) active: bool,
+    /// The lines count. This implies that the enclosing branches are active.
+    active: bool,
     /// One of its branches has counted, or must not.
     decided: bool,
     /// `.else` was there.
@@ -57,10 +64,16 @@ pub(crate) struct Branch {
     place: Span,
 }
 
+/// Whether the lines inside these open branches count.
+pub(crate) fn is_active(branches: &[Branch]) -> bool {
+    branches.last().is_none_or(|branch| branch.active)
+}
+
 /// What is read so far.
 struct Reader<'a> {
     sources: SourceMap,
-    findings: Vec<Finding>,
+    findings: Findings,
+    size: Size,
     environment: Overlay<'a>,
     sections: Vec<Section>,
     /// See [`Outline::uncertain`].
@@ -83,7 +96,11 @@ pub(crate) fn read(paths: &[PathBuf], options: &Options, environment: &dyn Envir
             }
         }
     }
-    let Reader { mut sources, mut findings, environment, sections, .. } = reader;
+    let Reader { mut sources, mut findings, environment, mut sections, .. } = reader;
+    if findings.is_stopped() {
+        // A truncated configuration must not open files or run scripts.
+        sections.clear();
+    }
     let named = environment.variable(WRITTEN_FOR);
     if let Some(named) = named.filter(|it| conditional::named_version(it).is_none()) {
         let message = format!("{WRITTEN_FOR} is '{named}': a version such as 3.2 is needed");
@@ -107,9 +124,11 @@ pub(crate) fn read(paths: &[PathBuf], options: &Options, environment: &dyn Envir
     }
     config.sources = sources.clone();
     findings.extend(environment.side_files.finish(&mut sources));
+    let mut findings = findings.into_vec();
     render::sort(&mut findings, &sources);
     // A line of `defaults` may be judged once for each proxy.
     findings.dedup_by(|next, last| next.code == Usage::NotActedOn.into() && next == last);
+    limit_per_line(&mut findings, &sources);
     let wrong = findings.iter().any(|it| it.class == HaproxyLevel::Alert);
     Loaded {
         config: (!wrong).then_some(config),
@@ -158,7 +177,8 @@ impl<'a> Reader<'a> {
         }
         let mut reader = Self {
             sources: SourceMap::new(),
-            findings: Vec::new(),
+            findings: Findings::default(),
+            size: Size::default(),
             environment: Overlay::new(environment, own),
             sections: Vec::new(),
             uncertain: Vec::new(),
@@ -174,8 +194,19 @@ impl<'a> Reader<'a> {
     }
 
     fn file(&mut self, path: &Path) {
-        match self.environment.outer.read(path) {
-            Ok(bytes) => self.text(path, &sample::raw::hide(&bytes)),
+        if self.findings.is_stopped() {
+            return;
+        }
+        match self.environment.outer.read(path).map(|bytes| textfile::decode(&bytes)) {
+            Ok(Ok(text)) => self.text(path, &sample::raw::hide(&text)),
+            Ok(Err(nul)) => {
+                let text = sample::raw::hide(nul.before()) + "\0";
+                let end = text.len();
+                let file = self.sources.add_file(path.to_owned(), text, None);
+                let message = format!("this line contains a NUL byte; {}", NulByte::ADVICE);
+                let finding = Finding::error(Syntax::Unreadable, message);
+                self.findings.push(finding.at(span(file, end - 1, end), ""));
+            }
             Err(error) => {
                 // Tools look for the system's words.
                 let reason = match error {
@@ -192,6 +223,10 @@ impl<'a> Reader<'a> {
     }
 
     fn text(&mut self, path: &Path, text: &str) {
+        if let Err(limit) = self.size.add_bytes(text.len()) {
+            let file = self.sources.add_file(path.to_owned(), "", None);
+            return self.findings.push(limit.finding().at(span(file, 0, 0), ""));
+        }
         let file = self.sources.add_file(path.to_owned(), text.to_owned(), None);
         let mut branches: Vec<Branch> = Vec::new();
         let is_literal = pasted::is_literal(text);
@@ -200,6 +235,12 @@ impl<'a> Reader<'a> {
             let place = span(file, start, start + whole.trim_end_matches(['\n', '\r']).len());
             start += whole.len();
             let line = &whole[..(place.end - place.start) as usize];
+            if line.len() > MAX_LINE {
+                self.findings.push(Limit::Line(MAX_LINE).finding().at(place.part(0, 1), ""));
+            }
+            if self.findings.is_stopped() {
+                return;
+            }
             if !whole.ends_with('\n') {
                 let message = format!(
                     "Missing LF on last line, file might have been truncated at position {}",
@@ -211,7 +252,7 @@ impl<'a> Reader<'a> {
             if trimmed.is_empty() || trimmed.starts_with('#') {
                 continue;
             }
-            let active = branches.iter().all(|branch| branch.active);
+            let active = is_active(&branches);
             if !active || trimmed.starts_with('.') || line.contains('$') && line.contains('"') {
                 self.uncertain.push(place);
             }
@@ -251,6 +292,9 @@ impl<'a> Reader<'a> {
                     continue;
                 }
             };
+            if let Err(limit) = self.size.add_words(words.len()) {
+                return self.findings.push(limit.finding().at(place, ""));
+            }
             // A variable that is not set may stand for a whole line.
             let Some(word) = words.first().filter(|word| !word.text.is_empty()) else { continue };
             if word.text.starts_with('.') && trimmed.starts_with('.') {
@@ -281,6 +325,7 @@ impl<'a> Reader<'a> {
         while words.len() > 1 && words.last().is_some_and(|word| word.text.is_empty()) {
             words.pop();
         }
+        words.shrink_to_fit();
         let line = Line { words, prefix };
         let word = &line.words[0];
         if small_sections::KINDS.contains(&word.text.as_str()) {
@@ -333,7 +378,7 @@ pub(crate) fn directive(
     variable: &dyn Fn(&str) -> Option<String>,
 ) -> Option<Finding> {
     let wrong = |message: String| Some(Finding::error(Syntax::Conditional, message));
-    let active = branches.iter().all(|branch| branch.active);
+    let active = is_active(branches);
     let evaluate = |keyword: &str| {
         conditional::holds(rest, variable).map_err(|(at, message)| {
             Box::new(Finding::error(
@@ -344,6 +389,9 @@ pub(crate) fn directive(
     };
     let doubt = || conditional::is_unsure(rest, variable).then(|| unsure(rest));
     match keyword {
+        ".if" if branches.len() == MAX_NESTING => {
+            Some(Limit::Nesting("'.if'", MAX_NESTING).finding())
+        }
         ".if" => {
             let (value, problem) = match active.then(|| evaluate(keyword)) {
                 None => (false, None),

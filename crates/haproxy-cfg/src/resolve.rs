@@ -6,7 +6,7 @@ mod mapped_backends;
 mod names;
 mod servers;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use findings::source::Span;
@@ -61,7 +61,7 @@ pub(crate) fn all(drafts: Vec<Box<Draft>>, context: &mut Context<'_>, config: &m
             (Arc::clone(&draft.proxy.name), (at, draft.proxy.mode, draft.proxy.place))
         })
         .collect();
-    let used: Vec<u32> = drafts.iter().map(|draft| draft.proxy.id).filter(|id| *id > 0).collect();
+    let used = given_ids(drafts.iter().map(|draft| draft.proxy.id));
     let mut next = if config.global.api.is_empty() { 1 } else { 2 };
     for mut draft in drafts {
         let (overlay, folder) = (context.overlay, draft.folder.clone());
@@ -70,11 +70,11 @@ pub(crate) fn all(drafts: Vec<Box<Draft>>, context: &mut Context<'_>, config: &m
         bandwidth::tie(proxy);
         proxy.id_is_given = proxy.id > 0;
         if !proxy.id_is_given {
-            while used.contains(&next) {
+            while used.contains_key(&next) {
                 next += 1;
             }
             proxy.id = next;
-        } else if used.iter().filter(|id| **id == proxy.id).count() > 1 {
+        } else if used.get(&proxy.id).is_some_and(|count| *count > 1) {
             let message = format!(
                 "{} '{}' has the same custom id as another proxy",
                 kind(proxy.kind),
@@ -91,6 +91,13 @@ pub(crate) fn all(drafts: Vec<Box<Draft>>, context: &mut Context<'_>, config: &m
     bandwidth::check(context, config);
     tracked(context, config);
     state(context, config);
+}
+
+/// How often each `id` is given. 0 stands for none.
+fn given_ids(ids: impl Iterator<Item = u32>) -> HashMap<u32, usize> {
+    let mut counts = HashMap::new();
+    ids.filter(|id| *id > 0).for_each(|id| *counts.entry(id).or_default() += 1);
+    counts
 }
 
 fn warn(context: &mut Context<'_>, code: Consistency, place: Span, message: String) {

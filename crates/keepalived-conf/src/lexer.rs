@@ -80,6 +80,9 @@ const TELLING: [bool; 256] = {
     telling
 };
 
+/// The search for the end of a template stops after this many bytes, so that a line of braces costs linear time.
+const MAX_TEMPLATE: usize = 512;
+
 /// How long the `{{ … }}` or `{% … %}` of a template at the start of `text` is: nobody filled it
 /// in, and it is one word so that it is reported as one.
 fn template_length(text: &str) -> Option<usize> {
@@ -88,7 +91,7 @@ fn template_length(text: &str) -> Option<usize> {
         [b'{', b'%', ..] => "%}",
         _ => return None,
     };
-    let inner = &text[2..];
+    let inner = &text[2..text.floor_char_boundary(MAX_TEMPLATE)];
     let length = inner.find(close)?;
     let name = &inner[..length];
     (name.contains(char::is_alphabetic) && !name.contains('"')).then_some(2 + length + close.len())

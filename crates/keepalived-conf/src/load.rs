@@ -39,7 +39,7 @@ pub fn load(files: &dyn FileSystem, path: &Path, options: &Options) -> Loaded {
     let mut source = Preprocessor::open(files, options, path);
     let tree = crate::parser::parse(&mut source);
     source.finish();
-    Loaded { tree, sources: source.sources, diagnostics: source.diagnostics }
+    Loaded { tree, sources: source.sources, diagnostics: source.diagnostics.into_vec() }
 }
 
 /// Loads text that is in no file; includes find nothing.

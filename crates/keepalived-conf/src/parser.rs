@@ -25,7 +25,7 @@ pub(crate) fn parse(source: &mut Preprocessor<'_>) -> Tree {
     let mut parser = Parser { source, nesting: Nesting::new(), keyword: None, args: Vec::new() };
     let (mut line, mut pieces) = (Line::default(), Vec::new());
     let mut plain: Option<(FileId, Arc<String>)> = None;
-    loop {
+    while !parser.source.diagnostics.is_stopped() {
         if let Some(file) = parser.source.plain_line(&mut pieces) {
             let text = match &plain {
                 Some((of, text)) if *of == file => text,
@@ -37,6 +37,10 @@ pub(crate) fn parse(source: &mut Preprocessor<'_>) -> Tree {
         } else {
             break;
         }
+    }
+    // Part of a configuration must never be mistaken for all of it.
+    if parser.source.diagnostics.is_stopped() {
+        return Tree { items: Vec::new() };
     }
     parser.nesting.end(parser.source)
 }
@@ -140,6 +144,7 @@ impl Parser<'_, '_> {
     /// Makes an item of the words that were read, if there are any.
     fn finish_item(&mut self, line_span: Span, script: Option<Box<Script>>) {
         let Some(keyword) = self.keyword.take() else { return };
+        self.source.count_words(1 + self.args.len(), line_span);
         let args = match self.args.len() {
             0 => Words::None,
             1 => self.args.pop().map_or(Words::None, Words::One),

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use findings::files::{FileSystem, ReadError};
 use findings::source::{SourceFile, SourceMap};
 use findings::{Public, Severity, render};
-use keepalived_conf::diagnostic::{Class, Code, Diagnostic, Language};
+use keepalived_conf::diagnostic::{Class, Code, Diagnostic, Language, is_limit};
 use keepalived_conf::files::{PlainFiles, read_main};
 use keepalived_conf::model::Model;
 use keepalived_conf::{Loaded, Options as LoadOptions};
@@ -69,6 +69,7 @@ impl Read {
         let stops = |finding: &&Diagnostic| {
             finding.class == Class::Fatal
                 || finding.class == Class::Unreadable
+                || is_limit(finding)
                 || finding.code == Code::Language(Language::DuplicateVrid)
         };
         self.findings.iter().find(stops)
@@ -225,7 +226,8 @@ fn once(opened: &Opened, options: &LoadOptions, names: &MachineNames) -> Read {
     let is_vacant = |(pattern, files): (&String, &Vec<String>)| {
         files.is_empty() && pattern.contains(['*', '?', '['])
     };
-    let is_empty = tree.items.is_empty() && !matches.iter().any(is_vacant);
+    let is_empty =
+        tree.items.is_empty() && !findings.iter().any(is_limit) && !matches.iter().any(is_vacant);
     let routers = tree.items.iter().filter(|item| item.keyword.as_str() == "vrrp_instance");
     // One without exactly one name is reported and left out; the others run.
     let routers = routers.filter(|router| router.args.len() == 1);

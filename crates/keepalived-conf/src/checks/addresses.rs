@@ -5,12 +5,12 @@ use std::net::{IpAddr, Ipv4Addr};
 use findings::source::{SourceMap, Span};
 
 use super::{Interface, Subject};
-use crate::diagnostic::{Addresses, Class, Diagnostic, IntoDiagnostic};
+use crate::diagnostic::{Addresses, Class, Diagnostics, IntoDiagnostic};
 use crate::model::vrrp::Transport;
 use crate::model::{Address, Family, Instance, Model, Network, Route, Rule};
 use crate::tree::{Item, Tree};
 
-pub(super) fn check(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
+pub(super) fn check(subject: &Subject<'_>, found: &mut Diagnostics) {
     missing_interfaces(subject, static_interfaces(subject.model), found);
     for instance in &subject.model.vrrp {
         for address in instance.all_addresses() {
@@ -34,7 +34,7 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
 }
 
 /// What shows without knowing the interface.
-fn alone(address: &Address, found: &mut Vec<Diagnostic>) {
+fn alone(address: &Address, found: &mut Diagnostics) {
     let ip = address.ip();
     let special = match ip {
         IpAddr::V4(ip) if ip.is_multicast() => "a multicast address",
@@ -75,7 +75,7 @@ fn against_interface(
     subject: &Subject<'_>,
     instance: &Instance,
     address: &Address,
-    found: &mut Vec<Diagnostic>,
+    found: &mut Diagnostics,
 ) {
     let Some(name) = &address.interface else { return };
     let Interface::Present { addresses: own } = subject.environment.interface(name) else { return };
@@ -138,7 +138,7 @@ fn is_link_local(ip: IpAddr) -> bool {
 }
 
 /// One piece of advice per instance, not one per address.
-fn no_masks(sources: &SourceMap, instance: &Instance, found: &mut Vec<Diagnostic>) {
+fn no_masks(sources: &SourceMap, instance: &Instance, found: &mut Diagnostics) {
     let bare: Vec<&Address> = instance.all_addresses().filter(|a| !a.prefix_written).collect();
     let Some((first, others)) = bare.split_first() else { return };
     let more = others.len();
@@ -165,7 +165,7 @@ fn no_masks(sources: &SourceMap, instance: &Instance, found: &mut Vec<Diagnostic
     diagnostic.report_to(found);
 }
 
-fn included_twice(sources: &SourceMap, instance: &Instance, found: &mut Vec<Diagnostic>) {
+fn included_twice(sources: &SourceMap, instance: &Instance, found: &mut Diagnostics) {
     let includes = |span| sources.includes(sources.outermost(span));
     // Of a whole instance that is read twice only the first counts.
     let around: Vec<Span> = includes(instance.name.span).collect();
@@ -183,7 +183,7 @@ fn included_twice(sources: &SourceMap, instance: &Instance, found: &mut Vec<Diag
         .report_to(found);
 }
 
-fn first_link_local(instance: &Instance, found: &mut Vec<Diagnostic>) {
+fn first_link_local(instance: &Instance, found: &mut Diagnostics) {
     let Some(first) = instance.vips.first() else { return };
     if instance.family == Family::V6 && !is_link_local(first.ip()) {
         let message = format!("the first address of `{}` is not a link-local one", instance.name);
@@ -232,7 +232,7 @@ fn interfaces_of_route(route: &Route) -> impl Iterator<Item = (&str, Span)> {
 fn missing_interfaces<'a>(
     subject: &Subject<'_>,
     names: impl Iterator<Item = (&'a str, Span)>,
-    found: &mut Vec<Diagnostic>,
+    found: &mut Diagnostics,
 ) {
     let dynamic = subject.model.global.dynamic_interfaces.is_some();
     let mut seen = Vec::new();
@@ -259,7 +259,7 @@ fn missing_interfaces<'a>(
     }
 }
 
-fn peers(subject: &Subject<'_>, instance: &Instance, found: &mut Vec<Diagnostic>) {
+fn peers(subject: &Subject<'_>, instance: &Instance, found: &mut Diagnostics) {
     let Transport::Unicast { peers } = &instance.transport else { return };
     let own: Vec<Network> = match instance.interface.as_ref() {
         Some(name) => match subject.environment.interface(name) {

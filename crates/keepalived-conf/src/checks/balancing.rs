@@ -8,12 +8,12 @@ use netlink::ipvs::Protocol;
 use rustc_hash::FxHashMap;
 
 use super::{Environment, Interface, Subject};
-use crate::diagnostic::{Addresses, Balancing, Diagnostic, IntoDiagnostic};
+use crate::diagnostic::{Addresses, Balancing, Diagnostic, Diagnostics, IntoDiagnostic};
 use crate::model::balancer::{RealServer, Service};
 use crate::model::checker::{Checker, CheckerKind};
 use crate::model::{Family, Name, VirtualServer};
 
-pub(super) fn check(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
+pub(super) fn check(subject: &Subject<'_>, found: &mut Diagnostics) {
     let mut unverified = Several::default();
     let mut unchecked = Several::default();
     for vs in &subject.model.virtual_servers {
@@ -33,7 +33,6 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
         wrong_transport(vs, found);
     }
     twice(&subject.model.virtual_servers, found);
-    client_certificate(subject, found);
     missing_interfaces(subject, found);
     let has_ca = subject.model.ssl.as_ref().is_some_and(|ssl| ssl.ca.is_some());
     unverified.tell(found, |several| {
@@ -55,7 +54,7 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
 }
 
 /// Interfaces of `bind_if` that are missing, each at the first server that names it.
-fn missing_interfaces(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
+fn missing_interfaces(subject: &Subject<'_>, found: &mut Diagnostics) {
     let mut seen = Vec::new();
     for server in subject.model.virtual_servers.iter().flat_map(|vs| &vs.real_servers) {
         for name in server.checkers.iter().flat_map(|check| check.kind.interfaces()) {
@@ -78,25 +77,6 @@ fn missing_interfaces(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
     }
 }
 
-/// All SSL_GET checks show what the block `SSL` says.
-fn client_certificate(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
-    let servers = subject.model.virtual_servers.iter().flat_map(|vs| &vs.real_servers);
-    let mut checks = servers.flat_map(|it| it.checkers.iter().map(move |check| (it, &check.kind)));
-    let first = checks.find_map(|(server, kind)| match kind {
-        CheckerKind::Http(http) => {
-            Some((server, http.tls.as_ref().filter(|tls| tls.certificate.is_some())?))
-        }
-        _ => None,
-    });
-    let Some((server, tls)) = first else { return };
-    if let Some(problem) = subject.environment.client_certificate(tls) {
-        Balancing::ClientKey
-            .error(format!("SSL_GET checks cannot run: {problem}"))
-            .at(server.span.0, "the first server with one")
-            .report_to(found);
-    }
-}
-
 /// The same remark about many servers is told once, at the first.
 #[derive(Default)]
 struct Several {
@@ -113,7 +93,7 @@ impl Several {
         }
     }
 
-    fn tell(self, found: &mut Vec<Diagnostic>, what: impl FnOnce(&str) -> Diagnostic) {
+    fn tell(self, found: &mut Diagnostics, what: impl FnOnce(&str) -> Diagnostic) {
         let Some(span) = self.first else { return };
         let (several, label) = match self.count {
             1 => ("a real server".to_owned(), ""),
@@ -123,7 +103,7 @@ impl Several {
     }
 }
 
-fn thresholds(server: &RealServer, found: &mut Vec<Diagnostic>) {
+fn thresholds(server: &RealServer, found: &mut Diagnostics) {
     let (lower, upper) = (server.lower_threshold, server.upper_threshold);
     if lower > upper {
         let above = match upper {
@@ -142,7 +122,7 @@ fn expressions(
     checker: &Checker,
     server: &RealServer,
     environment: &dyn Environment,
-    found: &mut Vec<Diagnostic>,
+    found: &mut Diagnostics,
 ) {
     let CheckerKind::Http(http) = &checker.kind else { return };
     for pattern in http.pages.iter().filter_map(|page| page.regex.as_deref()) {
@@ -155,7 +135,7 @@ fn expressions(
 }
 
 /// Web and mail checks of a service that balances UDP: usually the protocol was forgotten.
-fn wrong_transport(vs: &VirtualServer, found: &mut Vec<Diagnostic>) {
+fn wrong_transport(vs: &VirtualServer, found: &mut Diagnostics) {
     if vs.protocol != Protocol::Udp || matches!(vs.service, Service::FwMark(_)) {
         return;
     }
@@ -172,7 +152,7 @@ fn wrong_transport(vs: &VirtualServer, found: &mut Vec<Diagnostic>) {
     }
 }
 
-fn twice(servers: &[VirtualServer], found: &mut Vec<Diagnostic>) {
+fn twice(servers: &[VirtualServer], found: &mut Diagnostics) {
     #[derive(PartialEq, Eq, Hash)]
     enum Key<'a> {
         Address(SocketAddr, Protocol),

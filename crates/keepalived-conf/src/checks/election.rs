@@ -5,7 +5,7 @@ use std::time::Duration;
 use findings::source::Span;
 
 use super::Subject;
-use crate::diagnostic::{Diagnostic, Election, IntoDiagnostic};
+use crate::diagnostic::{Diagnostics, Election, IntoDiagnostic};
 use crate::model::{Instance, Model, SyncGroup, Tracked, Tracks};
 
 /// What the base priority can become.
@@ -18,7 +18,7 @@ pub(crate) struct Reach {
     pub(crate) least_terms: String,
 }
 
-pub(super) fn check(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
+pub(super) fn check(subject: &Subject<'_>, found: &mut Diagnostics) {
     for instance in &subject.model.vrrp {
         weights(instance, &tracks_of(instance, subject.model), found);
         owner(instance, found);
@@ -75,7 +75,7 @@ pub(crate) fn weight_span(tracked: &Tracked) -> Span {
     tracked.weight_at.0.unwrap_or(tracked.name.span)
 }
 
-fn weights(instance: &Instance, tracks: &Tracks, found: &mut Vec<Diagnostic>) {
+fn weights(instance: &Instance, tracks: &Tracks, found: &mut Diagnostics) {
     let weighted: Vec<&Tracked> = tracks.all().filter(|t| t.weight.value != 0).collect();
     let Some(first) = weighted.first() else { return };
     if let (false, Some(nopreempt)) = (instance.preempt, instance.origin("preempt").span()) {
@@ -120,7 +120,7 @@ fn weights(instance: &Instance, tracks: &Tracks, found: &mut Vec<Diagnostic>) {
     }
 }
 
-fn owner(instance: &Instance, found: &mut Vec<Diagnostic>) {
+fn owner(instance: &Instance, found: &mut Diagnostics) {
     // Written as a number it is meant.
     if instance.is_owner()
         && instance.state_master
@@ -138,7 +138,7 @@ fn owner(instance: &Instance, found: &mut Vec<Diagnostic>) {
 /// Above this a failover takes half a minute.
 const SLOW: Duration = Duration::from_secs(10);
 
-fn slow(instance: &Instance, found: &mut Vec<Diagnostic>) {
+fn slow(instance: &Instance, found: &mut Diagnostics) {
     let interval = instance.advert_interval;
     if interval < SLOW {
         return;
@@ -151,7 +151,7 @@ fn slow(instance: &Instance, found: &mut Vec<Diagnostic>) {
         .report_to(found);
 }
 
-fn sync_group(group: &SyncGroup, model: &Model, found: &mut Vec<Diagnostic>) {
+fn sync_group(group: &SyncGroup, model: &Model, found: &mut Diagnostics) {
     let members: Vec<&Instance> =
         group.members.iter().filter_map(|name| model.instance(name)).collect();
     weights_of_members(group, &members, found);
@@ -189,7 +189,7 @@ fn sync_group(group: &SyncGroup, model: &Model, found: &mut Vec<Diagnostic>) {
 }
 
 /// A weight in one member, while another member has none. What the group tracks too counts in all.
-fn weights_of_members(group: &SyncGroup, members: &[&Instance], found: &mut Vec<Diagnostic>) {
+fn weights_of_members(group: &SyncGroup, members: &[&Instance], found: &mut Diagnostics) {
     let is_weighted = |it: &&Tracked| {
         it.weight.value != 0 && group.tracks.all().all(|of_group| of_group.name != it.name)
     };

@@ -14,6 +14,7 @@ pub(crate) mod election;
 mod names;
 mod scripts;
 pub(crate) mod setup;
+mod tls_files;
 mod wording;
 
 use std::path::Path;
@@ -22,7 +23,7 @@ use findings::source::SourceMap;
 use probe::regex::Pattern;
 use probe::tls;
 
-use crate::diagnostic::Diagnostic;
+use crate::diagnostic::{Diagnostic, Diagnostics};
 use crate::model::{Command, Global, Model, Network};
 use crate::tree::Tree;
 
@@ -102,8 +103,8 @@ pub trait Environment {
         None
     }
 
-    /// Why the certificate and the key of a TLS client cannot be used, if they cannot.
-    fn client_certificate(&self, _tls: &tls::Settings) -> Option<String> {
+    /// Why the files of a TLS client cannot be used, if they cannot.
+    fn tls_files(&self, _tls: &tls::Settings) -> Option<tls::TlsFailure> {
         None
     }
 
@@ -146,7 +147,7 @@ pub fn check(
     environment: &dyn Environment,
 ) -> Vec<Diagnostic> {
     let subject = Subject { tree, model, sources, environment };
-    let mut found = Vec::new();
+    let mut found = Diagnostics::default();
     for check in [
         names::check,
         election::check,
@@ -155,8 +156,9 @@ pub fn check(
         wording::check,
         setup::check,
         balancing::check,
+        tls_files::check,
     ] {
         check(&subject, &mut found);
     }
-    found
+    found.into_vec()
 }

@@ -6,13 +6,13 @@ use findings::meant::closest;
 use findings::source::Span;
 
 use super::Subject;
-use crate::diagnostic::{Diagnostic, IntoDiagnostic, Names};
+use crate::diagnostic::{Diagnostics, IntoDiagnostic, Names};
 use crate::model::balancer::Service;
 use crate::model::checker::CheckerKind;
 use crate::model::{Name, Tracks};
 use crate::tree::Item;
 
-pub(super) fn check(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
+pub(super) fn check(subject: &Subject<'_>, found: &mut Diagnostics) {
     unused(subject, found);
     shared_addresses(subject, found);
 }
@@ -31,7 +31,7 @@ fn mentioned<'a>(items: &'a [Item], inside: bool, words: &mut HashSet<&'a str>) 
     }
 }
 
-fn unused(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
+fn unused(subject: &Subject<'_>, found: &mut Diagnostics) {
     let model = subject.model;
     let mut words = HashSet::new();
     for item in &subject.tree.items {
@@ -97,7 +97,7 @@ fn unused(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
     }
 }
 
-fn shared_addresses(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
+fn shared_addresses(subject: &Subject<'_>, found: &mut Diagnostics) {
     let mut first: HashMap<std::net::IpAddr, (&Name, Span)> = HashMap::new();
     let model = subject.model;
     let routers = model.vrrp.iter().flat_map(|it| it.all_addresses().map(|at| (&it.name, at)));

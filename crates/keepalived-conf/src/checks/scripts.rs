@@ -3,7 +3,7 @@
 use findings::source::Span;
 
 use super::{Script, ScriptProblem, Subject};
-use crate::diagnostic::{Class, Code, Diagnostic, IntoDiagnostic, Scripts};
+use crate::diagnostic::{Class, Code, Diagnostics, IntoDiagnostic, Scripts};
 use crate::lexer::script_words;
 use crate::model::checker::CheckerKind;
 use crate::model::{Command, Model};
@@ -19,7 +19,7 @@ enum Use {
     Notify,
 }
 
-pub(super) fn check(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
+pub(super) fn check(subject: &Subject<'_>, found: &mut Diagnostics) {
     // One that could not be used counts too: it was meant to.
     let any_router = subject
         .tree
@@ -106,7 +106,7 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
 }
 
 /// A check that was written for Keepalived 2.3 may get other arguments here, and then fails on all nodes.
-fn backslashes(subject: &Subject<'_>, command: &Command, found: &mut Vec<Diagnostic>) {
+fn backslashes(subject: &Subject<'_>, command: &Command, found: &mut Diagnostics) {
     fn words(text: &str) -> Option<Vec<String>> {
         let words = script_words(text, 0..text.len()).ok()?;
         Some(words.into_iter().map(|word| word.text).collect())
@@ -168,7 +168,7 @@ pub fn commands_of(model: &Model) -> impl Iterator<Item = &Command> {
 }
 
 /// `killall -0 PROGRAM` and its kind, run by somebody who may not signal the program.
-fn signals(subject: &Subject<'_>, command: &Command, found: &mut Vec<Diagnostic>) {
+fn signals(subject: &Subject<'_>, command: &Command, found: &mut Diagnostics) {
     let program = command.program().rsplit('/').next().unwrap_or_default();
     let asks = matches!(program, "killall" | "pkill" | "kill")
         && command.args().iter().any(|arg| arg == "-0");
@@ -239,7 +239,7 @@ fn report(
     command: &Command,
     script: &Script,
     used: Use,
-    found: &mut Vec<Diagnostic>,
+    found: &mut Diagnostics,
 ) -> bool {
     let mut runs = true;
     for finding in &script.findings {
@@ -282,7 +282,7 @@ fn report(
     runs
 }
 
-fn shell_syntax(subject: &Subject<'_>, command: &Command, found: &mut Vec<Diagnostic>) {
+fn shell_syntax(subject: &Subject<'_>, command: &Command, found: &mut Diagnostics) {
     let program = command.program();
     let name = program.rsplit('/').next().unwrap_or(program);
     let shell = matches!(name, "sh" | "bash" | "dash" | "ash" | "ksh" | "zsh" | "busybox" | "env");

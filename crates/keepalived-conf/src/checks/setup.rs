@@ -5,12 +5,12 @@ use std::collections::HashMap;
 use findings::source::Span;
 
 use super::Subject;
-use crate::diagnostic::{Diagnostic, IntoDiagnostic, Setup};
+use crate::diagnostic::{Diagnostics, IntoDiagnostic, Setup};
 use crate::model::Family;
 use crate::model::vrrp::{Auth, HmacMode, Transport, Version};
 use crate::tree::{Item, Tree};
 
-pub(super) fn check(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
+pub(super) fn check(subject: &Subject<'_>, found: &mut Diagnostics) {
     mail(subject, found);
     secrets(subject, found);
     tokens(subject, found);
@@ -30,7 +30,7 @@ pub(crate) fn first<'a>(items: &'a [Item], keyword: &str) -> Option<&'a Item> {
     })
 }
 
-fn mail(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
+fn mail(subject: &Subject<'_>, found: &mut Diagnostics) {
     let (model, mail) = (subject.model, &subject.model.global.mail);
     let asked = model
         .vrrp
@@ -88,7 +88,7 @@ const COMMON: [&str; 16] = [
     "root",
 ];
 
-fn secrets(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
+fn secrets(subject: &Subject<'_>, found: &mut Diagnostics) {
     let mut holds: Option<Span> = None;
     // There can be thousands of instances: each is looked up, not searched for.
     let items: HashMap<&str, &Item> = subject
@@ -134,7 +134,7 @@ fn secrets(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
 }
 
 /// Files with tokens of the API that cannot be used.
-fn tokens(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
+fn tokens(subject: &Subject<'_>, found: &mut Diagnostics) {
     let api = &subject.model.global.api;
     for (keyword, file) in [("api_read_token", &api.read_token), ("api_token", &api.token)] {
         let Some(path) = file else { continue };
@@ -163,7 +163,7 @@ pub(crate) fn password_item<'a>(tree: &'a Tree, instance: &str) -> Option<&'a It
     first(tree.instance(instance)?.items(), "auth_pass")
 }
 
-fn strict(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
+fn strict(subject: &Subject<'_>, found: &mut Diagnostics) {
     let iptables = first(&subject.tree.items, "vrrp_iptables").filter(|it| it.args.is_empty());
     let affected: Vec<_> = subject
         .model
@@ -201,7 +201,7 @@ fn strict(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
 
 /// Keepalived 2.2.7 does not look at what follows `vrrp_strict`. Strict mode has no authentication, and no
 /// `vmac_xmit_base`: the kernel hands adverts from the virtual MAC to our VMAC alone, where we would not listen.
-fn strict_switched_off(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
+fn strict_switched_off(subject: &Subject<'_>, found: &mut Diagnostics) {
     let globals = subject.tree.items.iter().filter(|it| it.keyword.as_str() == "global_defs");
     let mut lines = globals.flat_map(Item::items);
     let Some(line) = lines.rfind(|it| it.keyword.as_str() == "vrrp_strict") else { return };
@@ -223,7 +223,7 @@ fn strict_switched_off(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
 }
 
 /// Keepalived 2.2.7 passes over keywords of later versions, also over those that change the adverts.
-fn newer_adverts(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
+fn newer_adverts(subject: &Subject<'_>, found: &mut Diagnostics) {
     let affected = subject.model.vrrp.iter().find_map(|it| {
         let signs = matches!(&it.auth, Auth::Hmac(hmac) if hmac.mode != HmacMode::ReceiveOnly);
         let as_v2 = it.v3_checksum_as_v2 && it.version == Version::V3 && it.family == Family::V4;
@@ -243,7 +243,7 @@ fn newer_adverts(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
 }
 
 /// It passes over `multihop` too, and stays on the port of single hops.
-fn newer_bfd_port(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
+fn newer_bfd_port(subject: &Subject<'_>, found: &mut Diagnostics) {
     let Some(session) = subject.model.bfd_instances.iter().find(|it| it.multihop) else { return };
     Setup::NewerBfdPort
         .advice(format!("a neighbour with Keepalived 2.2.7 does not answer `{}`", session.name))
@@ -253,7 +253,7 @@ fn newer_bfd_port(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
 }
 
 /// Keepalived 2.2.7 leaves the hop limit of unicast adverts to the kernel. The peer's `max_ttl` is probably like ours.
-fn hop_limit(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
+fn hop_limit(subject: &Subject<'_>, found: &mut Diagnostics) {
     for instance in &subject.model.vrrp {
         let Transport::Unicast { peers } = &instance.transport else { continue };
         if instance.family == Family::V6
@@ -270,7 +270,7 @@ fn hop_limit(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
 }
 
 /// Keepalived does not track a file whose directory is missing.
-fn tracked_directories(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
+fn tracked_directories(subject: &Subject<'_>, found: &mut Diagnostics) {
     for file in &subject.model.track_files {
         let mut uses = subject.model.tracks().flat_map(|it| &it.files);
         if uses.any(|it| *it.name == *file.name && it.weight.value == 0 && it.weight.reverse)
@@ -286,7 +286,7 @@ fn tracked_directories(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
     }
 }
 
-fn empty(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
+fn empty(subject: &Subject<'_>, found: &mut Diagnostics) {
     let m = subject.model;
     let runs = m.vrrp.is_empty()
         && m.announcements.is_empty()

@@ -3,16 +3,16 @@
 use findings::meant::ascii_twin;
 
 use super::Subject;
-use crate::diagnostic::{Diagnostic, IntoDiagnostic, Wording};
+use crate::diagnostic::{Diagnostics, IntoDiagnostic, Wording};
 use crate::keywords::{self, BlockId, Content, Value};
 use crate::nesting::child;
 use crate::tree::{Item, Token};
 
-pub(super) fn check(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
+pub(super) fn check(subject: &Subject<'_>, found: &mut Diagnostics) {
     items(&subject.tree.items, Some(BlockId::Root), found);
 }
 
-fn items(list: &[Item], at: Option<BlockId>, found: &mut Vec<Diagnostic>) {
+fn items(list: &[Item], at: Option<BlockId>, found: &mut Diagnostics) {
     let lines = at.is_some_and(|id| matches!(keywords::block(id).content, Content::Lines { .. }));
     for item in list {
         // A finding for each word at most: one explains the others.
@@ -200,7 +200,7 @@ fn placeholder_in(word: &str, signs: Signs, value: bool) -> Option<&str> {
     (value && capitals).then_some(word)
 }
 
-fn foreign(word: &Token, found: &mut Vec<Diagnostic>) {
+fn foreign(word: &Token, found: &mut Diagnostics) {
     const SIGNS: &str = "，：；（）＝。！、＃｛｝";
     if let Some(sign) = word.chars().find(|c| SIGNS.contains(*c)) {
         Wording::Fullwidth
@@ -220,7 +220,7 @@ fn foreign(word: &Token, found: &mut Vec<Diagnostic>) {
     }
 }
 
-fn punctuation(item: &Item, found: &mut Vec<Diagnostic>) {
+fn punctuation(item: &Item, found: &mut Diagnostics) {
     let odd = |word: &Token| matches!(word.as_bytes().last(), Some(b';' | b',' | b'=' | b':'));
     if !(odd(&item.keyword) || item.args.iter().any(odd)) || free_text(&item.keyword) {
         return;
@@ -262,7 +262,7 @@ fn punctuation(item: &Item, found: &mut Vec<Diagnostic>) {
 }
 
 /// Keywords that take one word, followed by another keyword of the block.
-fn several(item: &Item, at: BlockId, found: &mut Vec<Diagnostic>) {
+fn several(item: &Item, at: BlockId, found: &mut Diagnostics) {
     // A keyword is a word of some length in lower case.
     let word = |word: &&Token| word.len() > 3 && word.as_bytes()[0].is_ascii_lowercase();
     if !item.args.iter().any(|arg| word(&arg)) {

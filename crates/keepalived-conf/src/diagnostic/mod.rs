@@ -23,6 +23,21 @@ pub use syntax::Syntax;
 /// One finding about a keepalived.conf.
 pub type Diagnostic = findings::Finding<Keepalived>;
 
+/// The findings of a keepalived.conf while it is read.
+pub(crate) type Diagnostics = findings::limits::Findings<Keepalived>;
+
+impl findings::limits::Limited for Keepalived {
+    const LIMIT: Code = Code::Preprocess(Preprocess::Limit);
+    const LIMIT_CLASS: Class = Class::CannotRun;
+}
+
+/// Whether a finding reports an exceeded limit. The configuration is then incomplete, and must not be run.
+#[must_use]
+pub fn is_limit(diagnostic: &Diagnostic) -> bool {
+    use Preprocess::{ExpansionLimit, IncludeLimit, Limit};
+    matches!(diagnostic.code, Code::Preprocess(Limit | IncludeLimit | ExpansionLimit))
+}
+
 /// Makes findings of a code: `Language::Conflict.error("…")`.
 pub(crate) trait IntoDiagnostic: Into<Code> + Sized {
     fn error(self, message: impl Into<String>) -> Diagnostic {

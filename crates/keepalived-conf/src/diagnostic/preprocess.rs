@@ -41,5 +41,7 @@ findings::family! {
             "A tuple of ~LST has not as many values as there are variables. Missing values are empty, surplus ones are ignored.";
         ShadowedName = "SF0219" "shadowed-definition":
             "A sequence uses a variable that was defined before. After the sequence the definition keeps the last value of the sequence.";
+        Limit = "SF0230" "limit-exceeded":
+            "The configuration exceeds a limit: 64 MiB in all files, 2,000,000 words, 64 KiB in a line, or 10,000 errors. Reading stops: -t returns 4, the daemon does not start, and a reload is refused. Check that the file, and each file that it includes, is a configuration.";
     }
 }

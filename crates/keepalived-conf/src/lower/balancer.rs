@@ -166,10 +166,10 @@ impl Context<'_> {
                     self.missing(block, keyword);
                     return None;
                 };
-                let before = self.diagnostics.len();
+                let before = std::mem::take(&mut self.diagnostics);
                 let found = self.find(Kind::Group, name);
                 // Keepalived looks groups up at the end and says nothing about one it misses.
-                let reported = self.diagnostics.drain(before..).collect::<Vec<_>>();
+                let reported = std::mem::replace(&mut self.diagnostics, before).into_vec();
                 let later = self.names.later(Kind::Group, name);
                 if found.is_none() && !later {
                     self.diagnostics.extend(reported.into_iter().map(Diagnostic::unnoticed));

@@ -13,7 +13,7 @@ use findings::source::Span;
 use super::literal::{self, NotWhole, boolean};
 use super::names::{NameKind, NameTables, builtin};
 use super::track::Names;
-use crate::diagnostic::{Class, Diagnostic, IntoDiagnostic, Keepalived, Language};
+use crate::diagnostic::{Class, Diagnostic, Diagnostics, IntoDiagnostic, Keepalived, Language};
 use crate::keywords::{Keyword, Value, Zero, decimal};
 use crate::model::ScriptUser;
 use crate::tree::{Item, Token};
@@ -28,7 +28,7 @@ pub(crate) fn plain<T>(read: Written<T>) -> Option<T> {
 
 /// What the reading of a line depends on, and the findings.
 pub(crate) struct Context<'a> {
-    pub(crate) diagnostics: Vec<Diagnostic>,
+    pub(crate) diagnostics: Diagnostics,
     /// What the blocks above define.
     pub(crate) names: Names,
     /// Who runs commands that do not say so themselves.
@@ -48,7 +48,7 @@ impl<'a> Context<'a> {
     /// `items`: the whole configuration. `tables`: names that this machine has for numbers.
     pub(crate) fn new(items: &[Item], tables: &'a dyn NameTables) -> Self {
         Self {
-            diagnostics: Vec::new(),
+            diagnostics: Diagnostics::default(),
             names: Names::scan(items),
             script_user: None,
             rule_priorities: [16_384; 2],

@@ -13,6 +13,9 @@ use crate::tree::{Item, Token};
 impl Context<'_> {
     /// The keyword that a line begins with. Reports unknown and deprecated ones, and those without effect.
     pub(crate) fn keyword(&mut self, at: BlockId, item: &Item) -> Option<&'static Keyword> {
+        if self.diagnostics.is_stopped() {
+            return None;
+        }
         let Some(keyword) = block(at).find(&item.keyword) else {
             self.unknown_keyword(at, item);
             return None;

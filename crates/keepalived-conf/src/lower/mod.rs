@@ -121,6 +121,9 @@ impl<'a> Lowering<'a> {
 
     fn block(&mut self, item: &Item, keyword: &'static Keyword) {
         let Self { cx, model, .. } = self;
+        if cx.diagnostics.is_stopped() {
+            return;
+        }
         if cx.fill(model, item, keyword) || cx.fill(&mut model.global, item, keyword) {
             return;
         }
@@ -215,6 +218,6 @@ impl<'a> Lowering<'a> {
         for name in addresses.chain(routes).chain(rules) {
             cx.check_track_group(name, &model.track_groups);
         }
-        Lowered { model, diagnostics: cx.diagnostics }
+        Lowered { model, diagnostics: cx.diagnostics.into_vec() }
     }
 }

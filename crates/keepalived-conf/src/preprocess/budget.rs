@@ -1,6 +1,9 @@
 //! One budget for all work that the size of the files does not bound: what definitions, sequences and
 //! includes make, and what it will cost to read that. The unit is about the work for one byte of a line.
 
+use findings::limits::Limit;
+use findings::source::Span;
+
 use super::{Frame, Preprocessor};
 use crate::diagnostic::{Class, IntoDiagnostic, Preprocess};
 
@@ -28,7 +31,6 @@ pub(super) struct Budget {
     pub(super) spent: usize,
     /// The line at hand is not just the next one of a file that is read for the first time.
     pub(super) applies: bool,
-    is_over: bool,
 }
 
 impl Preprocessor<'_> {
@@ -44,7 +46,19 @@ impl Preprocessor<'_> {
         if self.budget.spent > MOST_WORK {
             self.stop();
         }
-        !self.budget.is_over
+        !self.diagnostics.is_stopped()
+    }
+
+    /// Counts words towards the size of the configuration.
+    pub(crate) fn count_words(&mut self, words: usize, at: Span) {
+        if let Err(limit) = self.size.add_words(words) {
+            self.exceed(limit, at);
+        }
+    }
+
+    /// Reports an exceeded limit, which stops the reading.
+    pub(super) fn exceed(&mut self, limit: Limit, at: Span) {
+        self.diagnostics.push(limit.finding().at(self.sources.outermost(at), ""));
     }
 
     /// Reports that too much is produced, and reads no further.
@@ -55,9 +69,6 @@ impl Preprocessor<'_> {
             Frame::File { .. } | Frame::Rest(_) => None,
         });
         self.frames.clear();
-        if std::mem::replace(&mut self.budget.is_over, true) {
-            return;
-        }
         let mut diagnostic = Preprocess::ExpansionLimit
             .error("definitions, sequences and includes produce too much text")
             .class(Class::CannotRun)
@@ -65,6 +76,6 @@ impl Preprocessor<'_> {
         if let Some(span) = at {
             diagnostic = diagnostic.at(self.sources.outermost(span), "from here");
         }
-        self.diagnostics.push(diagnostic);
+        self.diagnostics.stop(diagnostic);
     }
 }

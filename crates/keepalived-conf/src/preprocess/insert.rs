@@ -69,7 +69,10 @@ impl Preprocessor<'_> {
             match self.files.read(&path) {
                 // Even one that turns out to include itself has been read.
                 Ok(bytes) if !self.spend(bytes.len() / 16) => return,
-                Ok(bytes) => opened.push((path, bytes)),
+                Ok(bytes) => match self.size.add_bytes(bytes.len()) {
+                    Ok(()) => opened.push((path, bytes)),
+                    Err(limit) => return self.exceed(limit, span),
+                },
                 Err(error) => self.unreadable(&path, &error, checks.read, span),
             }
         }
@@ -103,11 +106,11 @@ impl Preprocessor<'_> {
                 .help("Keepalived would read it until it runs out of file descriptors")
                 .report_to(self);
         } else if deep > MOST_INCLUDES_DEEP || self.sources.files().len() >= MOST_FILES {
-            Preprocess::IncludeLimit
-                .error("too many files are included")
-                .class(Class::CannotRun)
-                .at(span, "not read")
-                .report_to(self);
+            let message = format!(
+                "more than {MOST_FILES} files or {MOST_INCLUDES_DEEP} levels of files are included"
+            );
+            let diagnostic = Preprocess::IncludeLimit.error(message).class(Class::CannotRun);
+            self.diagnostics.stop(diagnostic.at(span, "reading stops here"));
         } else {
             self.push_file(path, bytes, Some(whole));
         }

@@ -35,12 +35,15 @@ pub(crate) use line::Line;
 pub(crate) use read::{Is, Plain};
 
 use crate::Options;
-use crate::diagnostic::{Class, Code, Diagnostic, IntoDiagnostic, Keepalived, Preprocess};
+use crate::diagnostic::{
+    Class, Code, Diagnostic, Diagnostics, IntoDiagnostic, Keepalived, Preprocess,
+};
 use crate::lexer::{self, Piece};
 use budget::Budget;
 use expand::Expanded;
 use findings::Collector;
 use findings::files::FileSystem;
+use findings::limits::Size;
 use findings::source::{FileId, SourceMap, Span, TrailId};
 use include::Checks;
 use repeat::Repeat;
@@ -48,6 +51,8 @@ use undefined::Leftover;
 
 /// Keepalived reads a line into a buffer of 1024 bytes, newline and terminator included.
 const LONGEST_LINE: usize = 1022;
+/// Longer lines are refused.
+const MAX_LINE: usize = 64 << 10;
 /// The id that is always ours: `@standfast` lines.
 const OURS: &str = "standfast";
 /// Files within files.
@@ -108,7 +113,8 @@ pub(crate) struct Preprocessor<'a> {
     files: &'a dyn FileSystem,
     options: &'a Options,
     pub(crate) sources: SourceMap,
-    pub(crate) diagnostics: Vec<Diagnostic>,
+    pub(crate) diagnostics: Diagnostics,
+    size: Size,
     /// What was said already: a line in a sequence says it once.
     said: HashSet<(Code, FileId, u32)>,
     frames: Vec<Frame>,
@@ -129,12 +135,12 @@ impl Collector<Keepalived> for Preprocessor<'_> {
         if self.budget.applies {
             self.budget.spent += budget::FINDING;
         }
-        let new = match &diagnostic.primary {
-            Some(label) => self.said.insert((diagnostic.code, label.span.file, label.span.start)),
-            None => true,
-        };
-        if new {
+        let key =
+            diagnostic.primary.as_ref().map(|it| (diagnostic.code, it.span.file, it.span.start));
+        if key.is_none_or(|key| !self.said.contains(&key)) {
+            let listed = self.diagnostics.len();
             self.diagnostics.push(diagnostic);
+            self.said.extend(key.filter(|_| self.diagnostics.len() > listed));
         }
     }
 }
@@ -146,7 +152,8 @@ impl<'a> Preprocessor<'a> {
             files,
             options,
             sources: SourceMap::new(),
-            diagnostics: Vec::new(),
+            diagnostics: Diagnostics::default(),
+            size: Size::default(),
             said: HashSet::new(),
             frames: Vec::new(),
             definitions: HashMap::new(),
@@ -158,7 +165,13 @@ impl<'a> Preprocessor<'a> {
             literal_files: HashMap::new(),
         };
         match crate::files::read_main(files, path) {
-            Ok(bytes) => this.push_file(path, bytes, None),
+            Ok(bytes) => match this.size.add_bytes(bytes.len()) {
+                Ok(()) => this.push_file(path, bytes, None),
+                Err(limit) => {
+                    let file = this.sources.add_file(path, "", None);
+                    this.exceed(limit, Span::new(file, 0, 0));
+                }
+            },
             Err(error) => {
                 let message = format!("cannot read {}: {error}", path.display());
                 this.diagnostics
@@ -172,7 +185,7 @@ impl<'a> Preprocessor<'a> {
 
     /// Puts the next line that is not empty into `line`; `false` at the end.
     pub(crate) fn next_line(&mut self, line: &mut Line) -> bool {
-        while self.fetch(line) {
+        while !self.diagnostics.is_stopped() && self.fetch(line) {
             self.stray_backslash(line);
             if self.process(line) && !line.is_empty() {
                 if self.is_counting() && !self.spend(line.work()) {
@@ -323,11 +336,13 @@ impl<'a> Preprocessor<'a> {
         // Only a line that stands in a file can go on on the next one.
         while matches!(self.frames.last(), Some(Frame::File { .. })) && self.continues() {
             let mut next = Line::default();
-            if self.fetch_from_file(&mut next).is_none() {
+            if self.diagnostics.is_stopped() || self.fetch_from_file(&mut next).is_none() {
                 break;
             }
             lines.push(next);
+            self.count_words(1, at);
         }
+        self.count_words(1, at);
         // `$NAME= \` and then the text on lines of its own.
         if lines.len() > 1 && lines[0].is_empty() {
             lines.remove(0);

@@ -4,14 +4,17 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use findings::limits::Limit;
 use findings::source::{FileId, Span, offset};
+use textfile::NulByte;
 
 use super::line::Line;
 use super::{
-    Frame, LONGEST_LINE, Preprocessor, budget, comment, define, is_space, is_space_byte, tidy,
+    Frame, LONGEST_LINE, MAX_LINE, Preprocessor, budget, comment, define, is_space, is_space_byte,
+    tidy,
 };
 use crate::bytes;
-use crate::diagnostic::{IntoDiagnostic, Preprocess, Syntax};
+use crate::diagnostic::{self, IntoDiagnostic, Preprocess, Syntax};
 
 /// What a byte is in a line that the preprocessor leaves alone, but for its comment.
 #[derive(Clone, Copy)]
@@ -35,7 +38,7 @@ const CLASSES: [Class; 256] = {
             b'{' => Class::Open,
             b'}' => Class::Close,
             b'#' | b'!' => Class::Comment,
-            0 | b'"' | b'\'' | b'\\' | b'$' | 0x80.. => Class::Sign,
+            b'"' | b'\'' | b'\\' | b'$' | 0x80.. => Class::Sign,
             b if is_space_byte(b) => Class::Space,
             _ => Class::Word,
         };
@@ -63,17 +66,12 @@ pub(crate) struct Plain {
 }
 
 impl Preprocessor<'_> {
-    pub(super) fn push_file(
-        &mut self,
-        path: &Path,
-        mut bytes: Vec<u8>,
-        included_from: Option<Span>,
-    ) {
-        const MARK: &[u8] = b"\xef\xbb\xbf";
-        let marked = bytes.starts_with(MARK);
-        if marked {
-            bytes.drain(..MARK.len());
-        }
+    pub(super) fn push_file(&mut self, path: &Path, raw: Vec<u8>, included_from: Option<Span>) {
+        let bytes = match textfile::decode(&raw) {
+            Ok(bytes) => bytes,
+            Err(nul) => return self.refuse_file(path, &nul, included_from),
+        };
+        drop(raw);
         let (text, wrong) = match String::from_utf8(bytes) {
             Ok(text) => (text, None),
             Err(error) => {
@@ -83,16 +81,6 @@ impl Preprocessor<'_> {
         };
         let id = self.sources.add_file(path, text, included_from);
         let text = self.sources.shared_text(id);
-        if marked {
-            Syntax::ByteOrderMark
-                .warning("the file starts with a byte order mark")
-                .at(Span::new(id, 0, 0), "before this")
-                .help("save the file without it; Keepalived takes it for part of the first word")
-                .help(
-                    "a block that begins there counts only here: mend all nodes before one changes",
-                )
-                .report_to(self);
-        }
         if let Some(at) = wrong {
             let span = Span::new(id, offset(at), offset(at + bytes::STAND_IN_LENGTH));
             Syntax::NotUtf8
@@ -111,6 +99,18 @@ impl Preprocessor<'_> {
             let checks_before = self.checks;
             self.frames.push(Frame::File { id, text, at: 0, directory, checks_before, is_again });
         }
+    }
+
+    /// A file with a NUL byte is not text. Running without it, or with a part of it, could cost a VIP.
+    fn refuse_file(&mut self, path: &Path, nul: &NulByte, included_from: Option<Span>) {
+        let text = bytes::to_text(nul.before()) + "\0";
+        let end = offset(text.len());
+        let id = self.sources.add_file(path, text, included_from);
+        Syntax::NulByte
+            .error(format!("this line contains a NUL byte; {}", NulByte::ADVICE))
+            .class(diagnostic::Class::Fatal)
+            .at(Span::new(id, end - 1, end), "")
+            .report_to(self);
     }
 
     /// Takes the next line of a file, cut into pieces, if it is one that no stage does anything with,
@@ -146,9 +146,8 @@ impl Preprocessor<'_> {
                     Class::Newline => break,
                     Class::Comment => {
                         let glued = start > *at && !bytes[start - 1].is_ascii_whitespace();
-                        let length = bytes[end..]
-                            .iter()
-                            .position(|b| !(1..0x80).contains(b) || *b == b'\n')?;
+                        let length =
+                            bytes[end..].iter().position(|b| !b.is_ascii() || *b == b'\n')?;
                         end += length + 1;
                         if glued || bytes[end - 1] != b'\n' {
                             return None;
@@ -157,6 +156,9 @@ impl Preprocessor<'_> {
                     }
                     Class::Sign => return None,
                 };
+                if end - *at > LONGEST_LINE {
+                    return None;
+                }
                 pieces.push(Plain { is, start: offset(start), end: offset(end) });
             }
             if end - 1 - *at > LONGEST_LINE {
@@ -228,16 +230,11 @@ impl Preprocessor<'_> {
         }
         let end = text[start..].find('\n').map_or(text.len(), |i| start + i);
         *at = end + 1;
-        let mut raw = &text[start..end];
-        if let Some(nul) = raw.find('\0') {
-            raw = &raw[..nul];
-            let at = Span::new(id, offset(start + nul), offset(start + nul + 1));
-            Syntax::NulByte
-                .error("a NUL byte ends this line")
-                .at(at, "everything behind it is dropped")
-                .help("the file may be UTF-16, binary or damaged")
-                .report_to(self);
+        if end - start > MAX_LINE {
+            self.exceed(Limit::Line(MAX_LINE), Span::new(id, offset(start), offset(start)));
+            return Some(false);
         }
+        let raw = &text[start..end];
         let stripped = comment::strip(raw);
         if let Some(quote) = stripped.open_quote {
             let span = Span::new(id, offset(start + quote), offset(start + stripped.text.end));

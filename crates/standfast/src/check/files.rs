@@ -111,6 +111,7 @@ pub(crate) fn judge(path: &Path, loaded: Loaded, environment: &dyn Environment) 
         findings.extend(keepalived_conf::checks::check(tree, &lowered.model, sources, environment));
     }
     render::sort(&mut findings, &loaded.sources);
+    findings::limits::limit_per_line(&mut findings, &loaded.sources);
     FailoverFile { path: path.to_owned(), loaded, model: lowered.model, findings }
 }
 

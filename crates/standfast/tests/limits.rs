@@ -1,0 +1,299 @@
+//! The program under rlimits for memory and CPU time: oversized input is refused, and overload is survived.
+
+use std::fs::{self, File};
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::os::unix::process::CommandExt as _;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use lab::journal::wait_until;
+use nix::sched::CloneFlags;
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
+use tempfile::TempDir;
+
+/// The bound of every wait.
+const TIMEOUT: Duration = Duration::from_secs(120);
+/// The limits of a check. An unoptimised build needs a few seconds; quadratic work would need hours.
+const CHECK_LIMITS: &str = "ulimit -v 1048576 && ulimit -t 60";
+
+const HAPROXY: (&str, &str) = ("haproxy", "-c");
+const KEEPALIVED: (&str, &str) = ("keepalived", "-t");
+
+const LISTENER: &str = "frontend f\n timeout client 1s\n bind 127.0.0.1:8080\n";
+
+const PROXY: &str = "\
+global
+    nbthread 2
+    maxconn 4000
+frontend f
+    mode http
+    timeout client 5m
+    bind 127.0.0.1:8080 backlog 4096
+    http-request return status 200
+";
+
+const ROUTER: &str = "\
+vrrp_instance A {
+    interface eth0
+    virtual_router_id 51
+    version 3
+    advert_int 0.1
+    virtual_ipaddress {
+        198.51.100.100/24
+    }
+}
+";
+
+#[test]
+fn a_wrong_file_of_42_megabytes_is_refused() {
+    let junk = "nonsense here\n".repeat(3_000_000);
+    let (status, output) = check(HAPROXY, &junk);
+    assert_eq!(status, 1);
+    assert_eq!(output.matches("unknown keyword 'nonsense'").count(), 10_000);
+    assert!(output.contains("main:10001] : the configuration has more than 10000 errors"));
+
+    let too_many = "the configuration has more than 2000000 words";
+    assert_refused(HAPROXY, &format!("global\n{junk}"), too_many);
+    assert_refused(KEEPALIVED, &junk, too_many);
+}
+
+#[test]
+fn reading_stops_after_ten_thousand_errors() {
+    let too_many = "the configuration has more than 10000 errors";
+    let junk = "x\n".repeat(200_000);
+    assert_refused(HAPROXY, &format!("global\n{junk}"), too_many);
+    assert_refused(HAPROXY, &".endif\n".repeat(200_000), too_many);
+    assert_refused(KEEPALIVED, &junk, too_many);
+    assert_refused(KEEPALIVED, &"}\n".repeat(200_000), too_many);
+}
+
+#[test]
+fn unclosed_braces_are_refused() {
+    for line in ["{\n", "x {\n", "vrrp_instance A {\n", "virtual_server 198.51.100.1 80 {\n"] {
+        assert_refused(KEEPALIVED, &line.repeat(200_000), "more than 10000 errors");
+    }
+}
+
+#[test]
+fn one_line_has_a_hundred_findings_of_a_kind() {
+    let (status, output) = check(KEEPALIVED, &format!("{}\n", "x { ".repeat(5000)));
+    assert_eq!(status, 5);
+    assert_eq!(output.matches("unexpected `{`").count(), 100);
+    assert!(output.contains("further findings of this kind on this line are omitted"));
+}
+
+#[test]
+fn a_flood_of_warnings_hides_no_other_finding() {
+    let flood = format!("global\n{}", " maxconn 100\n".repeat(30_001));
+    let (status, output) = check(HAPROXY, &format!("{flood}{LISTENER} fullconn 5\n"));
+    assert_eq!(status, 0);
+    assert_eq!(output.matches("'maxconn' already specified").count(), 10_000);
+    assert!(output.contains("main:10003] : further findings of this kind omitted: 20000"));
+    assert!(output.contains("'fullconn' ignored"));
+    assert_refused(HAPROXY, &format!("{flood}{LISTENER} nonsense\n"), "unknown keyword 'nonsense'");
+
+    let flood = "include missing\n".repeat(10_500);
+    let (status, output) = check(KEEPALIVED, &format!("{flood}includea missing\n"));
+    assert_eq!(status, 6);
+    assert!(output.contains("Line 10501) no file matches"), "{output}");
+}
+
+#[test]
+fn conditionals_nest_a_hundred_levels() {
+    let nested = |n| format!("{}{LISTENER}{}", ".if 1\n".repeat(n), ".endif\n".repeat(n));
+    assert_eq!(check(HAPROXY, &nested(100)).0, 0);
+    for levels in [101, 400_000] {
+        assert_refused(HAPROXY, &nested(levels), "main:101] : '.if' is nested deeper than 100");
+    }
+}
+
+#[test]
+fn acls_nest_a_hundred_levels_in_either_order() {
+    let lines = |n| (1..n).map(|i| format!(" acl a{i} acl(a{})\n", i - 1));
+    let with = |lines: String| format!("{LISTENER} acl a0 always_true\n{lines}");
+    assert_eq!(check(HAPROXY, &with(lines(100).collect())).0, 0);
+    assert_eq!(check(HAPROXY, &with(lines(100).rev().collect())).0, 0);
+    for text in [lines(101).collect(), lines(101).rev().collect(), lines(100_000).rev().collect()] {
+        assert_refused(HAPROXY, &with(text), "'acl()' is nested deeper than 100");
+    }
+}
+
+#[test]
+fn long_lines_are_refused() {
+    let line = format!("{}\n", "a { ".repeat(5_000_000));
+    assert_refused(HAPROXY, &line, "the line is longer than 1024 KiB");
+    assert_refused(KEEPALIVED, &line, "the line is longer than 64 KiB");
+}
+
+#[test]
+fn the_size_limit_applies_to_all_files_together() {
+    let folder = TempDir::new().unwrap();
+    let comments = format!("#{}\n", "x".repeat(1022)).repeat(33 << 10);
+    for name in ["a", "b"] {
+        fs::write(folder.path().join(name), &comments).unwrap();
+    }
+    fs::write(folder.path().join("main"), "include a\ninclude b\n").unwrap();
+    for (name, options, status) in [("haproxy", "-c -f a -f b", 1), ("keepalived", "-t -f main", 4)]
+    {
+        let mut program = Program::start(&folder, CHECK_LIMITS, name, options);
+        assert_eq!(program.wait(), status);
+        assert!(program.output().contains("the configuration is larger than 64 MiB"));
+    }
+}
+
+#[test]
+fn long_lists_below_the_limits_are_accepted() {
+    let lines = |line: fn(u32) -> String| (1..=100_000).map(line).collect::<String>();
+    let users = lines(|i| format!(" user u{i} insecure-password p\n"));
+    let acls = lines(|i| format!(" acl a{i} always_true\n"));
+    for text in [format!("{LISTENER}userlist l\n{users}"), format!("{LISTENER}{acls}")] {
+        assert_eq!(check(HAPROXY, &text).0, 0);
+    }
+}
+
+#[test]
+fn the_daemon_does_not_run_part_of_a_configuration() {
+    isolated(|| {
+        for excess in ["x\n".repeat(10_001), "~SEQ(i,2000000000) @nobody x\n".to_owned()] {
+            let mut daemon = run("true", "keepalived", "-n -l", &format!("{excess}{ROUTER}"));
+            assert_eq!(daemon.0.wait(), 2);
+        }
+    });
+}
+
+#[test]
+fn small_configurations_start_under_an_address_space_limit() {
+    isolated(|| {
+        for megabytes in [192, 256, 320, 384, 448] {
+            let limit = format!("ulimit -v {}", megabytes << 10);
+            let (proxy, _folder) = run(&limit, "haproxy", "-W -db", PROXY);
+            assert!(wait_until(TIMEOUT, request).is_some(), "{limit}: {}", proxy.output());
+            let (daemon, _folder) = run(&limit, "keepalived", "-n -l", ROUTER);
+            daemon.wait_for("Entering MASTER STATE");
+            for output in [proxy.output(), daemon.output()] {
+                let mut failures = ["alloc", "ALERT", "os error"].into_iter();
+                assert!(!failures.any(|it| output.contains(it)), "{limit}: {output}");
+            }
+        }
+    });
+}
+
+/// Each client with an incomplete request holds a buffer of 64 KiB: 3,000 of them exceed each of the limits.
+#[test]
+fn the_proxy_survives_more_clients_than_its_memory_allows() {
+    sys::limits::raise_descriptors(8192).unwrap();
+    isolated(|| {
+        for (limit, options, source) in [
+            ("ulimit -v 196608", "-db", "192 MiB (ulimit -v, LimitAS=)"),
+            ("ulimit -d 65536", "-db", "64 MiB (ulimit -d, LimitDATA=)"),
+            ("true", "-db -m 64", "64 MiB (option -m)"),
+        ] {
+            let (mut proxy, _folder) = run(limit, "haproxy", options, PROXY);
+            wait_until(TIMEOUT, request).expect("a response");
+            // All connect before any sends, so that many are accepted while they cost nothing.
+            let mut clients: Vec<_> = (0..3000).map(|_| connect().expect("a connection")).collect();
+            for client in &mut clients {
+                client.write_all(b"GET / HTTP/1.1\r\n").unwrap();
+            }
+            proxy.wait_for(&format!("memory limit of {source} is nearly reached"));
+            drop(clients);
+            assert!(wait_until(TIMEOUT, request).is_some(), "{}", proxy.output());
+            assert!(proxy.child.try_wait().unwrap().is_none(), "{}", proxy.output());
+        }
+    });
+}
+
+/// The program in a process group of its own, which is killed also when the test fails.
+struct Program {
+    child: Child,
+    output: std::path::PathBuf,
+}
+
+impl Program {
+    /// Starts it by this name in `folder`, after the shell commands of `limits`.
+    fn start(folder: &TempDir, limits: &str, name: &str, options: &str) -> Self {
+        let (folder, output) = (folder.path(), folder.path().join("output"));
+        std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_standfast"), folder.join(name)).unwrap();
+        let file = File::create(&output).unwrap();
+        let child = Command::new("sh")
+            .args(["-c", &format!("ulimit -c 0 && {limits} && exec \"$PWD/{name}\" {options}")])
+            .current_dir(folder)
+            .env("STATE_DIRECTORY", folder)
+            .stdin(Stdio::null())
+            .stdout(file.try_clone().unwrap())
+            .stderr(file)
+            .process_group(0)
+            .spawn();
+        Self { child: child.unwrap(), output }
+    }
+
+    fn output(&self) -> String {
+        fs::read_to_string(&self.output).unwrap()
+    }
+
+    fn wait(&mut self) -> i32 {
+        let status = wait_until(4 * TIMEOUT, || self.child.try_wait().unwrap()).expect("an exit");
+        status.code().unwrap_or_else(|| panic!("{status}: {:.500}", self.output()))
+    }
+
+    fn wait_for(&self, text: &str) {
+        let found = wait_until(TIMEOUT, || self.output().contains(text).then_some(()));
+        assert!(found.is_some(), "no '{text}' in: {}", self.output());
+    }
+}
+
+impl Drop for Program {
+    fn drop(&mut self) {
+        // An orderly stop also ends the helper processes, which have process groups of their own.
+        for signal in [Signal::SIGTERM, Signal::SIGKILL] {
+            if matches!(self.child.try_wait(), Ok(None)) {
+                let _ = killpg(Pid::from_raw(self.child.id().cast_signed()), signal);
+                wait_until(TIMEOUT, || self.child.try_wait().ok().flatten());
+            }
+        }
+    }
+}
+
+fn run(limits: &str, name: &str, options: &str, text: &str) -> (Program, TempDir) {
+    let folder = TempDir::new().unwrap();
+    fs::write(folder.path().join("main"), text).unwrap();
+    (Program::start(&folder, limits, name, &format!("{options} -f main")), folder)
+}
+
+/// The exit status and the output of a check.
+fn check((name, option): (&str, &str), text: &str) -> (i32, String) {
+    let (mut program, _folder) = run(CHECK_LIMITS, name, option, text);
+    (program.wait(), program.output())
+}
+
+#[track_caller]
+fn assert_refused(language: (&str, &str), text: &str, reason: &str) {
+    let (status, output) = check(language, text);
+    assert!(output.contains(reason), "{text:.40}: {output:.500}");
+    assert_eq!(status, if language == HAPROXY { 1 } else { 4 }, "{text:.40}");
+}
+
+/// Runs a test with a network and a `/run` of its own.
+fn isolated(test: impl FnOnce() + Send) {
+    testkit::in_namespaces(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWNET, || {
+        let setup = "mount -t tmpfs none /run && ip link add eth0 type veth peer name eth1 && \
+                     ip address add 198.51.100.1/24 dev eth0 && ip link set eth0 up && ip link set eth1 up";
+        assert!(Command::new("sh").args(["-c", setup]).status().unwrap().success());
+        test();
+    });
+}
+
+fn connect() -> Option<TcpStream> {
+    TcpStream::connect_timeout(&([127, 0, 0, 1], 8080).into(), TIMEOUT).ok()
+}
+
+/// Succeeds if the proxy responds with status 200.
+fn request() -> Option<()> {
+    let (mut client, mut head) = (connect()?, [0; 12]);
+    client.set_read_timeout(Some(TIMEOUT)).ok()?;
+    client.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").ok()?;
+    client.read_exact(&mut head).ok()?;
+    (&head == b"HTTP/1.1 200").then_some(())
+}
