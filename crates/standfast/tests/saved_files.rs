@@ -53,7 +53,11 @@ impl Folder {
 
     fn assert_refuses(&self, line: &str, parts: &[&str]) {
         let (passed, output) = self.run(line);
-        assert!(!passed && parts.iter().all(|it| output.contains(it)), "{parts:?}: {output}");
+        // Sentences are wrapped; commands must stay on one line.
+        let joined = output.split_whitespace().collect::<Vec<_>>().join(" ");
+        let has =
+            |it: &&str| output.contains(it) || !it.starts_with("openssl") && joined.contains(it);
+        assert!(!passed && parts.iter().all(has), "{parts:?}: {output}");
     }
 }
 
