@@ -1,5 +1,5 @@
-//! Load balancing: `standfast-bench balancing`, where the kernel has IPVS (`make bench-balancing`
-//! boots a virtual machine for it).
+//! Load balancing benchmarks: `standfast-bench balancing`. They need IPVS; `make bench-balancing`
+//! boots a virtual machine.
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
@@ -143,7 +143,7 @@ fn settle(farm: &Farm) -> Result<(), LabError> {
         }
         before = now;
     }
-    Err(late("rest after the start"))
+    Err(late("idle after startup"))
 }
 
 /// Ports on which real servers of the checks are; each has [`HOSTS`] addresses.
@@ -161,7 +161,7 @@ pub(crate) fn checks(subject: &Subject) -> Result<Vec<f64>, LabError> {
     Ok(vec![busy.cpu / busy.count * 1000.0, busy.count / 20.0, easy.cpu / 3.0, easy.late])
 }
 
-struct Looks {
+struct Probes {
     count: f64,
     cpu: f64,
     /// The worst of a hundred: how much longer than the interval two looks at a server were apart.
@@ -169,7 +169,7 @@ struct Looks {
 }
 
 /// What the program did for `time`, with all checks under way.
-fn looks(subject: &Subject, interval: u64, time: Duration) -> Result<Looks, LabError> {
+fn looks(subject: &Subject, interval: u64, time: Duration) -> Result<Probes, LabError> {
     let mut farm = Farm::director_only()?;
     farm.director().command("ip route add local 203.0.113.0/24 dev lo")?;
     let mut listeners = Vec::new();
@@ -206,7 +206,7 @@ fn looks(subject: &Subject, interval: u64, time: Duration) -> Result<Looks, LabE
     let begin = Instant::now();
     while seen.len() < all || total < 2 * all {
         if begin.elapsed() > LIMIT {
-            return Err(late("looks at all servers"));
+            return Err(late("checks of all servers"));
         }
         accept(&listeners, |address, at| {
             seen.insert(address, at);
@@ -227,7 +227,7 @@ fn looks(subject: &Subject, interval: u64, time: Duration) -> Result<Looks, LabE
     let cpu = (used() - before) * seconds(time) / seconds(begin.elapsed());
     lateness.sort_by(f64::total_cmp);
     let common = &lateness[..lateness.len() - lateness.len() / 100];
-    Ok(Looks { count, cpu, late: worst(common) })
+    Ok(Probes { count, cpu, late: worst(common) })
 }
 
 /// Takes the connections that have come, and tells to whom and when.

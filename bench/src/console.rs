@@ -1,4 +1,5 @@
-//! Does it disturb anybody when the API is asked a thousand times a second? The same node with and without.
+//! Measures how 1,000 API requests per second affect VRRP and the proxy, against the same node
+//! without API load.
 
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ const INTERVAL: f64 = 0.01;
 
 const ROWS: [Row; 4] = [
     Row::new("adverts each 10 ms: late, p99", Unit::Time, Goal::Ratio(1.1)),
-    Row::new("the latest of them", Unit::Time, Goal::Below(INTERVAL)),
+    Row::new("worst advert delay", Unit::Time, Goal::Below(INTERVAL)),
     Row::new("proxy, 1,000 requests/s: p50", Unit::Time, Goal::Ratio(1.1)),
     Row::new("the same: p99", Unit::Time, Goal::Ratio(1.1)),
 ];
@@ -78,7 +79,7 @@ fn observe(lab: &Lab, asked: bool) -> Result<[f64; 4], LabError> {
                 let answers = api.join().unwrap_or_else(|_| Err(late("clients of the API")))?;
                 let rate = answers.len() as f64 / seconds(TIME);
                 if rate < ASKED * 0.95 {
-                    eprintln!("bench: the API answered only {rate:.0} requests a second");
+                    eprintln!("bench: the API served only {rate:.0} requests per second");
                 }
             }
             times

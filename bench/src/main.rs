@@ -1,5 +1,5 @@
-//! Standfast and Keepalived side by side, in one run, over the whole process tree. Prints what was
-//! reached, also where it falls short; asserts nothing.
+//! Benchmarks Standfast and Keepalived in the same run, measuring the whole process tree. Prints
+//! all results, including missed targets, and asserts nothing.
 
 mod balancing;
 mod console;
@@ -42,7 +42,7 @@ const MEASURES: &[Measure] = &[
         name: "kill",
         rows: &[
             Row::new("kill -9 of VRRP: lost packets", Unit::Count, Goal::Below(0.0)),
-            Row::new("kill -9 of VRRP: moves elsewhere", Unit::Count, Goal::Below(0.0)),
+            Row::new("kill -9 of VRRP: failovers", Unit::Count, Goal::Below(0.0)),
         ],
         run: outage::kill,
     },
@@ -102,7 +102,7 @@ const BALANCING: &[Measure] = &[
     Measure {
         name: "1000",
         rows: &[
-            Row::new("1,000 x 10: start to the table", Unit::Time, Goal::Ratio(0.5)),
+            Row::new("1,000 x 10: start to full table", Unit::Time, Goal::Ratio(0.5)),
             Row::new("1,000 x 10: reload, one changed", Unit::Time, Goal::Ratio(0.5)),
             Row::new("1,000 x 10: memory per server", Unit::Bytes, Goal::Ratio(1.0)),
         ],
@@ -111,7 +111,7 @@ const BALANCING: &[Measure] = &[
     Measure {
         name: "4000",
         rows: &[
-            Row::new("4,000 x 10: start to the table", Unit::Time, Goal::Ratio(0.5)),
+            Row::new("4,000 x 10: start to full table", Unit::Time, Goal::Ratio(0.5)),
             Row::new("4,000 x 10: reload, one changed", Unit::Time, Goal::Ratio(0.5)),
             Row::new("4,000 x 10: memory per server", Unit::Bytes, Goal::Ratio(1.0)),
         ],
@@ -121,7 +121,7 @@ const BALANCING: &[Measure] = &[
         name: "checks",
         rows: &[
             Row::new("CPU, 1,000 TCP checks, saturated", Unit::Time, Goal::Ratio(1.0)),
-            Row::new("checks a second, 5,000 wanted", Unit::Count, Goal::AtLeast(1.0)),
+            Row::new("checks per second, 5,000 wanted", Unit::Count, Goal::AtLeast(1.0)),
             Row::new("CPU, 500 checks/s, 10 s", Unit::Time, Goal::Ratio(1.0)),
             Row::new("500 checks/s: late by (p99)", Unit::Time, Goal::Ratio(1.0)),
         ],
@@ -162,7 +162,7 @@ fn main() -> ExitCode {
     let subjects = [Subject::keepalived(), Subject::standfast()];
     for (name, subject) in ["keepalived", "standfast"].iter().zip(&subjects) {
         if subject.is_none() {
-            eprintln!("bench: there is no {name}; its column stays empty");
+            eprintln!("bench: {name} was not found; its column stays empty");
         }
     }
     table::head("keepalived", "standfast");

@@ -1,4 +1,4 @@
-//! What a client loses: at a planned stop, and when the VRRP process is killed.
+//! Measures the outage that a client sees at a planned stop and when the VRRP process is killed.
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -15,7 +15,7 @@ const VIP: &str = "198.51.100.100";
 const ROUNDS: usize = 5;
 const PULLS: usize = 50;
 /// Fewer pulls if they take longer.
-const PATIENCE: Duration = Duration::from_secs(240);
+const TIME_BUDGET: Duration = Duration::from_secs(240);
 const LIMIT: Duration = Duration::from_secs(15);
 /// 4,000 echoes a second.
 const PACE: Duration = Duration::from_micros(250);
@@ -90,7 +90,7 @@ pub(crate) fn cable(subject: &Subject) -> Result<Vec<f64>, LabError> {
     let (mut master, mut backup) = (1, 2);
     let begin = Instant::now();
     let mut outages = Vec::new();
-    while outages.len() < PULLS && begin.elapsed() < PATIENCE {
+    while outages.len() < PULLS && begin.elapsed() < TIME_BUDGET {
         // Time for the backup to hear the master.
         let adverts = || (lab.adverts(master, back).len() >= 4).then_some(());
         wait_until(LIMIT, adverts).ok_or_else(|| late("the master advertises"))?;

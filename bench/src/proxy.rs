@@ -1,6 +1,6 @@
-//! The proxy beside HAProxy: the same clients, the same nginx behind it, one program after the other
-//! and again, so that neighbours on the machine disturb both alike. Each turn gives a ratio, and the turn with
-//! the median one is printed.
+//! Compares the proxy with HAProxy, using the same clients and the same nginx backend. The programs
+//! alternate, so that other load on the machine affects both equally. The round with the median
+//! ratio is printed.
 
 mod configs;
 pub(crate) mod load;
@@ -24,7 +24,7 @@ const TURN: Duration = Duration::from_secs(1);
 /// Clients that stay and say nothing.
 const IDLE: usize = 10_000;
 /// Longest wait for a reload.
-const PATIENCE: Duration = Duration::from_secs(20);
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A figure of HAProxy, and that of Standfast beside it.
 type Pair = [f64; 2];
@@ -84,7 +84,7 @@ const MEASURES: &[Measure] = &[
     cpu("http2-64", "the same, 64 connections", 0.75, |stage| {
         cost(stage, &configs::plain(1), Streams { connections: 64, each: 1, calls: false })
     }),
-    cpu("grpc", "CPU: calls of gRPC, 64 B", 0.80, |stage| {
+    cpu("grpc", "CPU: gRPC calls, 64 B", 0.80, |stage| {
         let calls = Streams { connections: 16, each: 8, calls: true };
         cost(stage, &configs::grpc(), calls)
     }),
@@ -217,9 +217,9 @@ fn reload(stage: &Stage, program: &Program) -> Result<f64, LabError> {
     let wait = |wanted: &str| {
         let begin = Instant::now();
         while !answers(wanted) {
-            if begin.elapsed() > PATIENCE {
+            if begin.elapsed() > RELOAD_TIMEOUT {
                 let what = format!("{} answers '{wanted}'", program.name);
-                return Err(LabError::Late { what, limit: PATIENCE });
+                return Err(LabError::Late { what, limit: RELOAD_TIMEOUT });
             }
             std::thread::sleep(Duration::from_millis(1));
         }

@@ -1,4 +1,4 @@
-//! Many instances, many addresses.
+//! Benchmarks with many instances and many addresses.
 
 use std::collections::HashSet;
 use std::fmt::Write as _;

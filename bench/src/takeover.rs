@@ -1,4 +1,4 @@
-//! How much later than the protocol says a backup takes over, with 10 ms advertisements.
+//! Measures how long after the protocol's deadline a backup takes over, with 10 ms advertisements.
 
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;

@@ -1,7 +1,7 @@
-//! What an agent on a server answers: nothing panics, a weight is one that a server may have, half a line says nothing,
-//! and what follows the first line does not matter.
+//! Replies of an agent check: nothing panics, weights are in range, an incomplete line has no
+//! effect, and anything after the first line is ignored.
 //!
-//! The bytes: the configured weight, and the answer.
+//! Input: the configured weight, then the reply.
 
 use balance::health::{Report, parse_weight};
 

@@ -1,5 +1,4 @@
-//! Any bytes as a message of AgentX: nothing panics, and what is accepted can be said again in either
-//! byte order and is understood in the same way.
+//! AgentX messages: nothing panics, and accepted messages round-trip in both byte orders.
 
 use agentx::{ByteOrder, Message};
 

@@ -1,4 +1,4 @@
-//! Any bytes as a BFD packet: nothing panics, and what is accepted is given back byte for byte.
+//! BFD packets: nothing panics, and accepted packets round-trip byte for byte.
 
 use bfd::{LENGTH, Packet};
 

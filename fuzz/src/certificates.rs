@@ -1,5 +1,5 @@
-//! Certificates, revocation lists, OCSP responses and the first messages of TLS, as other programs send them:
-//! nothing panics, parts are parts of the whole, and names can be shown in every form.
+//! Certificates, CRLs, OCSP responses and TLS hello messages: nothing panics, extracted parts lie
+//! within the input, and names can be formatted in every form.
 
 use sample::handshake::{ClientHello, RawHello, ServerHello};
 use x509::ocsp::{self, Response};

@@ -1,7 +1,7 @@
-//! Any bytes through the configuration language: nothing panics or hangs, every finding can be
-//! shown, the same text loads to the same, and a model that is passed on stays what it was.
+//! The `keepalived.conf` parser: nothing panics or hangs, every finding renders, loading is
+//! deterministic, and the model survives serialisation.
 //!
-//! A NUL parts the bytes into `keepalived.conf` and the files `1.conf`, `2.conf`, … that it may
+//! NUL bytes split the input into `keepalived.conf` and the files `1.conf`, `2.conf`, … that it may
 //! include.
 
 use std::path::Path;

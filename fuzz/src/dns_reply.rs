@@ -1,5 +1,4 @@
-//! The answer of a name server: nothing panics, a head is what the first bytes say, and records can
-//! be told.
+//! DNS responses: nothing panics, the header matches the first bytes, and records can be formatted.
 
 use probe::dns::{Query, RecordType, Stray, head, records};
 

@@ -1,16 +1,16 @@
 //! A sequence of hostile datagrams, with pauses, through the VRRP engine. Nothing panics; a packet
-//! that is rejected changes no state and no timer; what needs a key is rejected without it; what the
-//! engine sends is well-formed; and in the end it can be stopped, and holds nothing.
+//! that is rejected changes no state and no timer; unauthenticated packets are rejected if a key is set;
+//! sent packets are well-formed; and the engine can be stopped and releases everything.
 //!
-//! The bytes are records: flags, pause in 20 ms, length, datagram. Random bytes would seldom pass a
-//! checksum, so the flags can have it made good:
+//! The input is a list of records: flags, pause in 20 ms, length, datagram. Random bytes would seldom pass a
+//! checksum, so the flags can repair the packet:
 //!
 //! | bit | |
 //! |---|---|
-//! | 0 | make the IP header whole: version, lengths, checksum |
+//! | 0 | repair the IP header: version, lengths, checksum |
 //! | 1 | source, destination and TTL of a peer |
 //! | 2 | correct the VRRP checksum |
-//! | 3 | sign, as somebody who has the keys |
+//! | 3 | sign with the configured keys |
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::num::NonZeroU8;

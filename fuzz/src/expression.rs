@@ -1,7 +1,7 @@
-//! Regular expressions: any pattern is refused with a reason or compiled, and what
-//! is compiled searches any text without a panic.
+//! Regular expressions: every pattern compiles or is rejected with a reason, and searching never
+//! panics.
 //!
-//! The bytes: options (two, a bit each), the length of the pattern, the pattern, and the text.
+//! Input: two option bits, the pattern's length, the pattern and the text.
 
 use probe::regex::{Expression, Pattern, objection};
 

@@ -1,8 +1,8 @@
-//! An application of FastCGI that answers two requests: nothing panics, the portions in which its bytes come
-//! do not matter, and each answer that is accepted is one answer for a parser of HTTP/1 too.
+//! A FastCGI application that responds to two requests: nothing panics, the result is independent
+//! of how the input is split, and an HTTP/1 parser reads each accepted response as exactly one
+//! response.
 //!
-//! The bytes: how long the portions are (two lengths in turn), and records, each with its type, the request
-//! that it belongs to, its length, its padding, and its content.
+//! Input: two alternating chunk lengths, then records (type, request, length, padding, content).
 
 use http::fcgi::{Connection, Settings};
 use http::h1::{Framing, Limits, parse_response, write_head};

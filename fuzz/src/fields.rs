@@ -1,7 +1,7 @@
-//! Values of fields and targets of requests, as rules change them: nothing panics, what is changed is changed, and
-//! the rest stays.
+//! Header values and request targets, as rules modify them: nothing panics, the change is applied,
+//! and the rest is preserved.
 //!
-//! The bytes: what to look at, and the text.
+//! Input: a selector, then the text.
 
 use http::forwarded::{self, Forwarded};
 use http::{cookie, date, list, url};

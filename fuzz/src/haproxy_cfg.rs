@@ -1,8 +1,8 @@
-//! Any bytes as `haproxy.cfg`: nothing panics or hangs, every finding can be shown, and the same text is judged in
-//! the same way again.
+//! The `haproxy.cfg` parser: nothing panics or hangs, every finding renders, and the result is
+//! deterministic.
 //!
-//! A NUL parts the bytes into `haproxy.cfg` and the files `1`, `2` and `3` that it may name: maps, lists, error
-//! pages.
+//! NUL bytes split the input into `haproxy.cfg` and the files `1`, `2` and `3` that it may name
+//! (maps, lists, error pages).
 
 use std::path::PathBuf;
 

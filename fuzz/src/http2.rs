@@ -1,8 +1,8 @@
-//! A client of HTTP/2: nothing panics, the portions in which its bytes come do not matter, and each
-//! request that is accepted is one request for a parser of HTTP/1 too.
+//! An HTTP/2 client: nothing panics, the result is independent of how the input is split, and an
+//! HTTP/1 parser reads each accepted request as exactly one request.
 //!
-//! The bytes: how long the portions are (two lengths in turn), and frames, each with its type, its flags,
-//! its stream, its length, and its payload. The highest flag makes data 64 times as long: only that lets a window grow.
+//! Input: two alternating chunk lengths, then frames (type, flags, stream, length, payload). The
+//! highest flag makes data 64 times as long, which is needed to make a window grow.
 
 use http::Head;
 use http::h1::{Limits, parse_request, write_head};

@@ -1,8 +1,7 @@
-//! A server of HTTP/2 that answers two requests: nothing panics, the portions in which its bytes come do not matter,
-//! and each answer that is accepted is one answer for a parser of HTTP/1 too.
+//! An HTTP/2 server that responds to two requests: nothing panics, the result is independent of how
+//! the input is split, and an HTTP/1 parser reads each accepted response as exactly one response.
 //!
-//! The bytes: how long the portions are (two lengths in turn), and frames, each with its type, its flags, its
-//! stream, its length, and its payload.
+//! Input: two alternating chunk lengths, then frames (type, flags, stream, length, payload).
 
 use http::h1::{Framing, Limits, parse_response, write_head};
 use http::h2::{Connection, Read, Role, Settings};

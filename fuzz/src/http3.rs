@@ -1,8 +1,7 @@
-//! What a client of HTTP/3 sends on one stream: nothing panics, the portions in which its bytes come do not
-//! matter, and a request that is accepted is one for a parser of HTTP/1 too.
+//! One stream of an HTTP/3 client: nothing panics, the result is independent of how the input is
+//! split, and an HTTP/1 parser reads an accepted request as exactly one request.
 //!
-//! The bytes: how long the portions are (two lengths in turn), and frames, each with its type, its length and
-//! its payload.
+//! Input: two alternating chunk lengths, then frames (type, length, payload).
 
 use http::h1::Limits;
 use http::h3::{Code, Failure, Peer, Reader, Request, Seen};

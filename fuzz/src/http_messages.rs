@@ -1,9 +1,8 @@
-//! A stream of HTTP/1 messages on its way through the proxy: nothing panics, the result does not
-//! depend on the portions in which the stream comes, and a second, simple parser cuts what goes on
-//! into the same messages with the same bodies.
+//! A stream of HTTP/1 messages through the proxy: nothing panics, the result is independent of how
+//! the input is split, and a second, simple parser finds the same messages and bodies in the
+//! output.
 //!
-//! The bytes: how long the portions are (two lengths in turn), what the stream is (bit 0: responses,
-//! bit 1: lenient), and the stream.
+//! Input: two alternating chunk lengths, flags (bit 0: responses, bit 1: lenient), then the stream.
 
 use http::h1::{Body, Framing, Limits, parse_request, parse_response, write_head};
 use http::{Head, cookie};

@@ -1,8 +1,7 @@
-//! The answer of a web server: nothing panics, the result does not depend on the portions in which
-//! the answer comes, and what is made of it can be told.
+//! HTTP responses to a health check: nothing panics, the result is independent of how the input is
+//! split, and it can be formatted.
 //!
-//! The bytes: how long the portions are (two lengths in turn), which expression is wanted, and the
-//! answer.
+//! Input: two alternating chunk lengths, a selector for the expected regex, then the response.
 
 use probe::http::response::{End, Malformed, Piece, Progress, Response};
 use probe::http::{HttpFailure, Judge, Page};

@@ -1,5 +1,5 @@
-//! Any bytes as what the kernel's IPVS says: nothing panics, everything prints, and what is
-//! understood can be said to the kernel and is understood again in the same way.
+//! IPVS netlink messages: nothing panics, everything can be formatted, and accepted messages
+//! round-trip.
 
 use netlink::ipvs::{Reply, Request, ServiceKey, decode, encode};
 

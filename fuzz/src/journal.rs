@@ -1,5 +1,5 @@
-//! Files of a journal, as a crash, another version or another node has left them: nothing panics, what was read can be
-//! written and read again, and recordings can be replayed.
+//! Journal files left by a crash, another version or another node: nothing panics, records
+//! round-trip, and recordings can be replayed.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! What each fuzz target does with its bytes. The crates' own tests run the same functions over
-//! `seeds/`, so that `make test` notices at once when one of them breaks.
+//! The bodies of the fuzz targets. The crates' own tests run the same functions over `seeds/`, so
+//! `make test` detects a broken target.
 #![forbid(unsafe_code)]
 
 pub mod acme;

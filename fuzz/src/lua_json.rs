@@ -1,5 +1,5 @@
-//! The decoders of JSON that are built in for scripts in Lua: any text is read, or refused with its place. What
-//! `serde_json` reads, they read in the same way.
+//! The built-in JSON decoders for Lua: any text is parsed or rejected with a position, and they
+//! agree with `serde_json` on everything that it accepts.
 
 use lua::{Datum, Host, Kind, Scripts, Settings, Step};
 use serde_json::Value;

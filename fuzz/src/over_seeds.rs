@@ -1,5 +1,5 @@
-//! For the tests of the crates, not for the targets: runs what a target does over its seeds, their beginnings, and small
-//! changes of them.
+//! Helper for the crates' tests: runs a fuzz target over its seeds, their prefixes and small
+//! mutations.
 
 use std::fs;
 use std::path::Path;

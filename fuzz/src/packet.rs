@@ -1,5 +1,5 @@
-//! Any bytes through every codec of `wire`: nothing panics, everything prints, and what a
-//! representation accepts it gives back.
+//! Every codec of `wire`: nothing panics, everything can be formatted, and accepted packets
+//! round-trip.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

@@ -1,8 +1,8 @@
-//! What a peer sends, in portions, to a session that shares tables of every kind: nothing panics, the portions do
-//! not matter, and another peer learns from us what we have learned.
+//! Input from a peer to a session that shares tables of every type: nothing panics, the result is
+//! independent of how the input is split, and learned entries propagate to another peer.
 //!
-//! The bytes: how long the portions are (two lengths in turn), how the session begins (bit 0: the peer speaks
-//! version 2.1, bit 1: we ask for everything), and what the peer sends. Its greeting is read from the same bytes.
+//! Input: two alternating chunk lengths, flags (bit 0: the peer uses version 2.1, bit 1: we request
+//! a full resync), then the peer's data. Its hello message is read from the same bytes.
 
 use std::sync::Arc;
 use std::time::Duration;

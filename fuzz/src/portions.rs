@@ -1,4 +1,4 @@
-//! Cuts input into portions, as a network does.
+//! Splits input into chunks, as a network does.
 
 /// The input in portions of one more than these lengths in turn.
 pub fn portions(mut input: &[u8], lengths: [u8; 2]) -> impl Iterator<Item = &[u8]> {

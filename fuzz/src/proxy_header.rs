@@ -1,5 +1,5 @@
-//! What stands before the first byte of a client that another proxy passes on: nothing panics, the first bytes of a
-//! header are no other header, and addresses that are read can be told to the next proxy.
+//! The header that another proxy sends before a client's data: nothing panics, a prefix of a header
+//! never parses as a different header, and parsed addresses can be forwarded to the next proxy.
 
 use proxy::netscaler;
 use proxy::proxy_protocol::{ClientInfo, read, write_binary, write_text};

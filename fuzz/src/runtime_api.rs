@@ -1,7 +1,8 @@
-//! Commands of an administrator or a script to a running proxy (`stats socket`), and files with the state of servers:
-//! nothing panics, and the state that servers have afterwards can be written and read back.
+//! Runtime API commands (`stats socket`) and server state files: nothing panics, and the resulting
+//! server state round-trips.
 //!
-//! The bytes: lines, each a command. What follows a NUL in one is its payload; without a command it is a file of states.
+//! Input: one command per line. Text after a NUL is the payload; a payload without a command is a
+//! state file.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,7 +1,7 @@
-//! Bytes of a client through expressions of `haproxy.cfg`: nothing panics, what was found in the first bytes of a
-//! stream stays true when more come, and what one converter writes another one reads.
+//! Client data through `haproxy.cfg` sample expressions: nothing panics, a result from a prefix of
+//! the stream holds when more data arrives, and inverse converters round-trip.
 //!
-//! The bytes: which expression, how much of the stream is there at first (in 1/256), and the stream.
+//! Input: a selector for the expression, the length of the prefix (in 1/256), then the stream.
 
 use std::any::Any;
 use std::cell::RefCell;
@@ -12,7 +12,7 @@ use balance::stick::{Data, KeyType, Settings, Store, Table};
 use http::Head;
 use http::h1::{Limits, parse_request, parse_response};
 use sample::inputs::{
-    Bytes, Connection, Inputs, Overrides, ProcessStatus, ProxyStatus, ServerStatus, World,
+    Bytes, Connection, Inputs, Overrides, ProcessStatus, ProcessView, ProxyStatus, ServerStatus,
 };
 use sample::record::Record;
 use sample::users::{Password, User, UserList};
@@ -262,7 +262,7 @@ impl Process {
     }
 }
 
-impl World for Process {
+impl ProcessView for Process {
     fn proxy(&self, _: &str) -> Option<ProxyStatus> {
         None
     }

@@ -1,7 +1,6 @@
-//! The replies of a mail server: nothing panics, and the result does not depend on the portions in
-//! which they come.
+//! SMTP replies: nothing panics, and the result is independent of how the input is split.
 //!
-//! The bytes: how long the portions are, and the replies.
+//! Input: the chunk length, then the replies.
 
 use probe::smtp::{Malformed, ReplyReader};
 

@@ -1,4 +1,5 @@
-//! What an agent of SPOE sends: nothing panics, and frames are the same however their bytes come.
+//! Frames from an SPOE agent: nothing panics, and the result is independent of how the input is
+//! split.
 
 use proxy::spoe_frames;
 

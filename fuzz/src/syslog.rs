@@ -1,7 +1,7 @@
-//! Log lines of others (`log-forward`): nothing panics, every format ends with the text, and a message of a stream
-//! does not depend on what follows it.
+//! Incoming syslog messages (`log-forward`): nothing panics, every format ends with the text, and a
+//! message in a stream is independent of what follows it.
 //!
-//! The bytes: one datagram, and also the beginning of a stream.
+//! The input is used both as a datagram and as the start of a stream.
 
 use std::time::Duration;
 

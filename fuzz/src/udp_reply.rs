@@ -1,8 +1,8 @@
-//! A reply over UDP, and what is wanted of it: nothing panics, a mismatch is true and can be
-//! told, and what is accepted is what was wanted.
+//! UDP replies and expected patterns: nothing panics, reported mismatches are real and can be
+//! formatted, and accepted replies match.
 //!
-//! The bytes: the lengths allowed (two each), the length of the pattern, the pattern (value and
-//! mask in turn), and the reply.
+//! Input: the allowed lengths (two bytes each), the pattern's length, the pattern (alternating
+//! value and mask), then the reply.
 
 use probe::udp::{Mismatch, Reply, matches};
 

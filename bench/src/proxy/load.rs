@@ -1,4 +1,4 @@
-//! Clients of the proxy: `wrk` and `h2load` for load, and our own where it has no word for what is wanted.
+//! Load generators for the proxy: `wrk`, `h2load`, and our own clients for what those cannot do.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpStream};
@@ -223,5 +223,5 @@ pub(crate) fn paced(
         };
         clients.into_iter().map(ended).collect()
     });
-    all.map(|all| all.concat()).map_err(|it| failed("ask at a steady pace", it))
+    all.map(|all| all.concat()).map_err(|it| failed("send requests at a steady rate", it))
 }

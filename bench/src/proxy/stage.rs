@@ -1,5 +1,4 @@
-//! Where it is measured: a loopback interface of our own, nginx, somebody who takes log lines, and the
-//! two programs.
+//! The benchmark environment: a private loopback interface, nginx, a log sink and the two proxies.
 
 use std::cell::OnceCell;
 use std::fs;
@@ -67,13 +66,14 @@ impl Stage {
             Program { name: "haproxy", file: theirs.into() },
             Program { name: "standfast", file: ours.program },
         ];
-        unshare(CloneFlags::CLONE_NEWNET).map_err(|it| io("make a network")(it.into()))?;
+        unshare(CloneFlags::CLONE_NEWNET)
+            .map_err(|it| io("create a network namespace")(it.into()))?;
         run(Command::new("ip").args(["link", "set", "lo", "up"]))?;
         fs::write("/proc/sys/net/ipv4/ip_local_port_range", "12000 65000")
-            .map_err(io("widen the range of ports"))?;
+            .map_err(io("widen the local port range"))?;
         let most = getrlimit(Resource::RLIMIT_NOFILE).map_or(0, |(_, most)| most);
         setrlimit(Resource::RLIMIT_NOFILE, most, most)
-            .map_err(|it| io("raise the limit of descriptors")(it.into()))?;
+            .map_err(|it| io("raise the file descriptor limit")(it.into()))?;
 
         run(Command::new("openssl").current_dir(FILES).args([
             "req",
@@ -117,7 +117,8 @@ impl Stage {
         let mut server = Command::new("nginx");
         server.args(["-p", FILES, "-c", "nginx.conf"]);
         let server = Process::start(&mut server, BACK)?;
-        let logs = UdpSocket::bind((Ipv4Addr::LOCALHOST, LOGS)).map_err(io("take log lines"))?;
+        let logs =
+            UdpSocket::bind((Ipv4Addr::LOCALHOST, LOGS)).map_err(io("receive log messages"))?;
         thread::spawn(move || {
             let mut line = [0; 2048];
             while logs.recv(&mut line).is_ok() {}
@@ -151,7 +152,7 @@ impl Process {
     fn start(command: &mut Command, port: u16) -> Result<Self, LabError> {
         let line = format!("{command:?}");
         let said = Path::new(FILES).join("said");
-        let errors = fs::File::create(&said).map_err(io("keep what programs say"))?;
+        let errors = fs::File::create(&said).map_err(io("create the log file"))?;
         let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(errors);
         let mut process = Self(child.process_group(0).spawn().map_err(io(line.clone()))?);
         let begin = Instant::now();

@@ -1,14 +1,14 @@
-//! AgentX (RFC 2741): how a program serves a part of the objects of an SNMP agent. No I/O, no clock.
+//! An AgentX subagent (RFC 2741), which serves part of an SNMP agent's objects. No I/O, no clock.
 //!
 //! ```text
 //!   bytes of the master agent (`handle`) ─┐           ┌─► Connect, Send, Disconnect
-//!   answers, notifications ───────────────┼─► Session ─┼─► Asked: what the master wants to know
-//!   what time it is ──────────────────────┘      │      └─► Opened, Trouble: for the log
-//!                                                └─► poll_timeout: when to come back
+//!   responses, notifications ─────────────┼─► Session ─┼─► Asked: a request from the master agent
+//!   current time ─────────────────────────┘      │      └─► Opened, Trouble: for the log
+//!                                                └─► poll_timeout: next deadline
 //! ```
 //!
-//! The agent that SNMP managers talk to is the master (`snmpd`). It knows which session has which
-//! subtree, and asks for [`Range`]s of it. Whose objects these are, this crate does not know.
+//! SNMP managers talk to the master agent (`snmpd`). It knows which session has registered which subtree, and
+//! requests [`Range`]s of it. This crate does not depend on any particular MIB.
 #![forbid(unsafe_code)]
 
 mod encoding;

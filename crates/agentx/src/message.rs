@@ -135,22 +135,22 @@ pub struct VarBind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
     /// It ends too early.
-    #[error("a message is cut short")]
+    #[error("a truncated message")]
     Short,
     /// It is too long.
     #[error("a message of {0} bytes")]
     Long(usize),
     /// It is of another version of the protocol.
-    #[error("version {0} of the protocol")]
+    #[error("protocol version {0}")]
     Version(u8),
     /// No program is asked for this.
     #[error("an unknown message of type {0}")]
     Kind(u8),
     /// A value of an unknown type, or not what its type says.
-    #[error("a wrong value of type {0}")]
+    #[error("an invalid value of type {0}")]
     Value(u16),
     /// An identifier is too long.
-    #[error("an identifier of more than 128 numbers")]
+    #[error("an OID with more than 128 components")]
     Oid,
 }
 

@@ -1,4 +1,4 @@
-//! A session with the master agent: it is opened, kept, and opened again after it was lost.
+//! A session with the master agent: opens it, keeps it alive, and reopens it when it is lost.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -136,9 +136,9 @@ impl Session {
                 self.state = State::Connecting;
                 self.output.push_back(Output::Connect);
             }
-            State::Opening { until } if until <= now => self.fail("it does not answer", now),
+            State::Opening { until } if until <= now => self.fail("it does not respond", now),
             State::Open { next, pinged: true, .. } if next <= now => {
-                self.fail("it does not answer any more", now);
+                self.fail("it has stopped responding", now);
             }
             State::Open { id, next, pinged: false } if next <= now => {
                 self.state = State::Open { id, next: now + ANSWER, pinged: true };
@@ -235,7 +235,7 @@ impl Session {
                     }
                 }
                 Ok(None) => break,
-                Err(problem) => return self.fail(&format!("it sends {problem}"), now),
+                Err(problem) => return self.fail(&format!("it sent {problem}"), now),
             }
         }
         self.received.drain(..read);
@@ -248,7 +248,7 @@ impl Session {
                 self.master_uptime = (now, uptime);
                 self.hear_answer(session, packet, error, now);
             }
-            Body::Close(_) => self.fail("it closes the session", now),
+            Body::Close(_) => self.fail("it closed the session", now),
             body => self.output.push_back(Output::Asked(Message { body, ..message })),
         }
     }
@@ -266,9 +266,9 @@ impl Session {
                 self.output.push_back(Output::Opened);
                 self.settings.subtrees.clone().into_iter().for_each(|it| self.register(it));
             }
-            State::Opening { .. } => self.fail(&format!("it refuses with error {error}"), now),
+            State::Opening { .. } => self.fail(&format!("it refused with error {error}"), now),
             State::Open { .. } if error == error::NOT_OPEN => {
-                self.fail("it does not know the session any more", now);
+                self.fail("it no longer knows the session", now);
             }
             State::Open { id, .. } => {
                 self.state = State::Open { id, next: now + PING, pinged: false };

@@ -1,5 +1,4 @@
-//! Functions that turn a key into a number, with HAProxy's results: clients stay with their servers
-//! when Standfast takes its place.
+//! Hash functions that give the same results as HAProxy's, so clients keep their servers after a migration.
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 use std::net::IpAddr;

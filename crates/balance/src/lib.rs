@@ -1,11 +1,11 @@
-//! Which server: what HAProxy decides about servers, as state machines without I/O. Time comes in as
-//! an argument.
+//! HAProxy's load balancing decisions, as state machines without I/O. The time is passed as an
+//! argument.
 //!
-//! - [`hash`]: functions that turn a key into a number, and the ring of consistent hashing
+//! - [`hash`]: hash functions and the consistent hashing ring
 //! - [`select`]: algorithms, slots (`maxconn`) and queues of a backend
 //! - [`health`]: the state of one server, from checks, agents, traffic and operators
 //! - [`stick`]: stick tables
-//! - [`rate`]: how many there were in the last period
+//! - [`rate`]: event rates over a sliding period
 #![forbid(unsafe_code)]
 
 pub mod hash;

@@ -1,5 +1,5 @@
-//! How many events there were in the last period, as HAProxy counts them: the running period, and the
-//! part of the one before that a sliding window still covers.
+//! Event rates as HAProxy computes them: the current period, plus the part of the previous period that a sliding
+//! window still covers.
 
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The time as this crate knows it.
+//! The time type of this crate.
 
 use std::time::Duration;
 

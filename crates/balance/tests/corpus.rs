@@ -1,4 +1,4 @@
-//! What the fuzz target `agent_reply` does, over its seeds.
+//! Runs the fuzz target `agent_reply` on its seeds.
 
 // By the name that the fuzz crate knows it by.
 extern crate standfast_balance as balance;

@@ -57,7 +57,7 @@ impl Addresses {
                 Some(MonitorEvent::AddressRemoved(it)) => changes.extend(self.here.remove(&it)),
                 Some(MonitorEvent::Overrun) => match self.read() {
                     Ok(others) => changes.extend(others),
-                    Err(error) => log::warn!("addresses cannot be read: {error}"),
+                    Err(error) => log::warn!("cannot read the local addresses: {error}"),
                 },
                 Some(_) => {}
             }

@@ -199,7 +199,7 @@ impl Balancer {
                 self.addresses_changed(changes);
             }
             Err(error) => {
-                log::error!("ha_suspend: addresses of this host are not known: {error}");
+                log::error!("ha_suspend: cannot read the local addresses: {error}");
                 self.addresses_retry.schedule();
             }
         }
@@ -342,7 +342,7 @@ fn drop_capabilities(global: &Global) {
         // To enter the namespace repeatedly.
         more.extend([Capability::SysAdmin, Capability::SysPtrace]);
     }
-    let consequence = "CAP_NET_ADMIN: the kernel's IPVS table cannot be set";
+    let consequence = "CAP_NET_ADMIN: cannot change the kernel's IPVS table";
     role::drop_capabilities(&more, &[(Capability::NetAdmin, consequence)]);
 }
 

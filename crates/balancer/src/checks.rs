@@ -1,4 +1,4 @@
-//! The running health checks: starts those that the core orders, and passes their results to it.
+//! Starts the health checks that the core requests, and passes their results back to it.
 
 use std::collections::HashMap;
 use std::future::pending;
@@ -9,13 +9,13 @@ use notify::settings::ScriptCommand;
 use probe::Cause;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
-use crate::core::{CheckOrder, CheckResult, Input};
+use crate::core::{CheckRequest, CheckResult, Input};
 
 /// All of them.
 pub(crate) struct Checks {
     pub(crate) checkers: Checkers,
     /// The core's orders that started them.
-    running: HashMap<CheckId, CheckOrder>,
+    running: HashMap<CheckId, CheckRequest>,
     events: UnboundedReceiver<checkers::Event>,
 }
 
@@ -30,7 +30,7 @@ impl Checks {
     /// Starts a check; returns its result if it cannot run.
     pub(crate) fn start(
         &mut self,
-        order: CheckOrder,
+        order: CheckRequest,
         script: Option<&ScriptCommand>,
     ) -> Option<Input> {
         let check = order.check.checker.of_server(order.server, script);

@@ -1,16 +1,16 @@
 //! State machine of virtual servers: quorum, weights, sorry server, operator overrides. No I/O.
 //!
 //! ```text
-//!   check results, DNS answers, orders, ─┐                     ┌─► StartCheck, StopCheck, StartLookup …
-//!   connection counts, addresses,        ├─► Core (all virtual ├─► Event (what happened, why, whom to tell)
+//!   check results, DNS results, commands,┐                     ┌─► StartCheck, StopCheck, StartLookup …
+//!   connection counts, addresses,        ├─► Core (all virtual ├─► Event (what happened, why, notifications)
 //!   reload, stop ────────────────────────┘   servers)          └─► Kernel: `desired()` changed for `take_changes()`
-//!   what time it is ─────────────────────────────┘ └─► poll_timeout: when to come back
+//!   current time ────────────────────────────────┘ └─► poll_timeout: next deadline
 //! ```
 //!
 //! The core has no clock, no socket, no thread and no randomness. Its caller
 //!
-//! 1. feeds [`Input`]s with [`Core::handle`] and orders with [`Core::order`],
-//! 2. calls [`Core::handle_timeout`] once [`Core::poll_timeout`] has come,
+//! 1. feeds [`Input`]s with [`Core::handle`] and operator commands with [`Core::order`],
+//! 2. calls [`Core::handle_timeout`] once [`Core::poll_timeout`] has passed,
 //! 3. carries out the outputs of [`Core::poll_output`] in order until there are none.
 //!
 //! [`Core::desired`] is our part of the kernel's table, updated per service: a check result affects
@@ -25,7 +25,7 @@ mod event;
 mod io;
 mod key;
 mod marks;
-mod orders;
+mod overrides;
 mod plan;
 mod question;
 mod quorum;
@@ -40,7 +40,9 @@ mod text;
 pub use checkers::CheckId;
 pub use engine::{Core, Draining};
 pub use event::{DownCause, Event, EventKind, Notice, Quorum, Server, UpCause, WeightCause};
-pub use io::{Answer, CheckOrder, CheckResult, Input, Lookup, Now, Order, Output, Refused};
+pub use io::{
+    Answer, CheckRequest, CheckResult, Input, Lookup, Now, OperatorCommand, Output, Refused,
+};
 pub use key::{RsKey, VsKey};
 pub use marks::{MarkNumbers, Marking};
 pub use plan::{

@@ -1,7 +1,7 @@
-//! Converts the model that the supervisor passes to the role's settings.
+//! Converts the model from the supervisor into the role's settings.
 //!
-//! Virtual servers are decoded one by one, and after a reload only if their bytes have changed:
-//! usually one of ten thousand real servers has another weight.
+//! Virtual servers are decoded one by one, and after a reload only if their bytes have changed. A
+//! typical reload changes one weight among thousands of real servers.
 
 use std::collections::HashMap;
 use std::fs::File;

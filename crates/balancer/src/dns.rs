@@ -35,9 +35,9 @@ const RETRY_FIRST: Duration = Duration::from_secs(5);
 /// After many failures.
 const RETRY_LAST: Duration = Duration::from_secs(60);
 /// Timeout for a lookup with all retries and all targets of an SRV record.
-const PATIENCE: Duration = Duration::from_secs(30);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// SRV targets without an answer by then have failed; the others still count.
-const TARGETS_PATIENCE: Duration = Duration::from_secs(29);
+const TARGETS_TIMEOUT: Duration = Duration::from_secs(29);
 /// The time that a name server has before the next one is asked too.
 const HEAD_START: Duration = Duration::from_secs(2);
 /// Maximum number of addresses; more are a mistake or an attack.
@@ -143,7 +143,8 @@ async fn follow(
     let mut failures = 0;
     loop {
         let hosts = system_hosts();
-        let asked = tokio::time::timeout(PATIENCE, ask(&lookup, &known, hosts, &source)).await;
+        let asked =
+            tokio::time::timeout(LOOKUP_TIMEOUT, ask(&lookup, &known, hosts, &source)).await;
         let lookup = lookup.clone();
         let (answer, pause) = match asked.unwrap_or(Err(LookupError::TooSlow)) {
             Ok(Found { servers, until, failure }) => {
@@ -185,17 +186,17 @@ fn retry_after(failures: u32) -> Duration {
 /// Why a lookup failed.
 #[derive(Debug, thiserror::Error)]
 enum LookupError {
-    #[error("no answer within {} s", PATIENCE.as_secs())]
+    #[error("no response within {} s", LOOKUP_TIMEOUT.as_secs())]
     TooSlow,
     #[error("the name has no {0}")]
     None(&'static str),
     #[error("the name does not exist")]
     NoName,
-    #[error("one name server fails, and the next has no address")]
+    #[error("one name server failed, and the next returned no address")]
     OnlyDenied,
-    #[error("the domain says that the service is not offered")]
+    #[error("the SRV record states that the service is not available")]
     NotOffered,
-    #[error("{0} answers, more than {MOST_ANSWERS}: too many")]
+    #[error("{0} records exceed the limit of {MOST_ANSWERS}")]
     TooMany(usize),
     #[error("{0}")]
     Resolver(String),
@@ -219,7 +220,7 @@ async fn ask(
     hosts: Hosts,
     source: &Source,
 ) -> Result<Found, LookupError> {
-    let deadline = Instant::now() + TARGETS_PATIENCE;
+    let deadline = Instant::now() + TARGETS_TIMEOUT;
     // The resolver would ask for the name with each search domain first, and needs a name server.
     let name = parse(&lookup.name)?;
     let listed = listed(&hosts, &name, lookup);

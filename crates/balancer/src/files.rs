@@ -1,5 +1,5 @@
-//! Tracked files. A new `FILE_CHECK` gets its first result before the core's outputs are carried out: otherwise a
-//! server that its file keeps out would get clients for a moment.
+//! Tracked files. A new `FILE_CHECK` gets its first result before the core's outputs are applied.
+//! Otherwise a server that its file disables would briefly get clients.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,5 @@
-//! Handles inputs: the supervisor's orders, check results, addresses, reports of the other threads,
-//! and clients' requests.
+//! Handles inputs: supervisor commands, check results, addresses, reports from other threads and
+//! client requests.
 
 use role::{ClientRequest, RoleCommand};
 use status::Severity;
@@ -35,7 +35,8 @@ impl Balancer {
                 RoleCommand::Orphaned => {
                     self.orphaned = true;
                     if !self.frame.is_stopping() {
-                        let text = "the supervisor is gone; the virtual servers end".to_owned();
+                        let text =
+                            "the supervisor has exited; stopping the virtual servers".to_owned();
                         self.frame.note(Severity::Error, None, "orphaned", text, None);
                     }
                     self.stop();
@@ -103,7 +104,7 @@ impl Balancer {
                     self.retry_refused();
                     self.kernel.restart_drift_check();
                     self.check_drift();
-                    Reply::Done("IPVS is there, the table was compared".to_owned())
+                    Reply::Done("IPVS is available; the table was checked".to_owned())
                 }
                 ClientRequest::Own(ServerRequest::Retry) => {
                     self.ipvs.waiting.push(call.answer);

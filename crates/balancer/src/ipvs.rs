@@ -129,8 +129,8 @@ impl Balancer {
         match thread {
             Ok(_) => access.opening = true,
             Err(error) => self.ipvs_opened(Err(Unavailable {
-                problem: format!("no thread to open IPVS: {error}"),
-                remedy: "free memory or processes".to_owned(),
+                problem: format!("cannot start a thread to open IPVS: {error}"),
+                remedy: "free some memory or raise the process limit".to_owned(),
             })),
         }
     }
@@ -147,7 +147,7 @@ impl Balancer {
                         Severity::Info,
                         None,
                         "ipvs-found",
-                        "IPVS is there now".to_owned(),
+                        "IPVS is now available".to_owned(),
                         None,
                     );
                 }
@@ -155,12 +155,14 @@ impl Balancer {
                 self.kernel.open(ipvs);
                 self.use_ipvs();
                 match self.kernel.is_open() {
-                    true => Reply::Done("IPVS is there, the table is as wanted".to_owned()),
-                    false => Reply::Error("IPVS is there, its table cannot be read".to_owned()),
+                    true => Reply::Done("IPVS is available; the table is up to date".to_owned()),
+                    false => {
+                        Reply::Error("IPVS is available, but its table cannot be read".to_owned())
+                    }
                 }
             }
             Err(unavailable) => {
-                let text = format!("{}; remedy: {}", unavailable.problem, unavailable.remedy);
+                let text = format!("{}; fix: {}", unavailable.problem, unavailable.remedy);
                 if requested && self.ipvs.problem.as_ref() != Some(&unavailable) {
                     self.frame.note(
                         Severity::Error,
@@ -168,8 +170,7 @@ impl Balancer {
                         "ipvs-missing",
                         format!("No virtual server works: {}", unavailable.problem),
                         Some(format!(
-                            "{}; it is looked for every 30 s, and at once by `standfast server \
-                             retry`",
+                            "{}; Standfast retries every 30 s, or run `standfast server retry`",
                             unavailable.remedy
                         )),
                     );
@@ -216,14 +217,14 @@ impl Balancer {
 
     /// The table cannot be read: IPVS is closed and opened again later.
     pub(crate) fn lose_ipvs(&mut self, error: &netlink::KernelError) {
-        let text = format!("IPVS: the table cannot be read: {error}");
+        let text = format!("IPVS: cannot read the table: {error}");
         self.frame.note(Severity::Error, None, "ipvs-lost", text, None);
         self.kernel.close();
         self.upkeep.end();
         self.ipvs.since = stamp();
         self.ipvs.problem = Some(Unavailable {
             problem: error.to_string(),
-            remedy: "look into the kernel's log (dmesg)".to_owned(),
+            remedy: "check the kernel log (dmesg)".to_owned(),
         });
         self.ipvs.retry.schedule();
     }

@@ -19,10 +19,10 @@ use netlink::ipvs::{
 use crate::ipvs::BoxedIpvs;
 
 mod global_settings;
-mod words;
+mod messages;
 
-pub(crate) use words::role_word;
-use words::{described, more_requests, told, why};
+pub(crate) use messages::role_word;
+use messages::{described, more_requests, told, why};
 
 /// Minimum number of services whose destinations are read per comparison; for large tables it is a
 /// fraction, so that all are read within a minute.
@@ -444,7 +444,7 @@ impl Kernel {
         let mut told: Vec<String> = all.by_ref().take(REPORTED).cloned().collect();
         told.extend(more_requests(all.count()));
         if self.unsure {
-            told.push("answers about the table were lost; it is read anew".to_owned());
+            told.push("netlink responses were lost; reading the table again".to_owned());
         }
         told
     }

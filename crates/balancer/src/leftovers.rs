@@ -1,4 +1,4 @@
-//! Takes the virtual servers away without a role.
+//! Removes the virtual servers when no balancer process is running.
 
 use std::fs::File;
 

@@ -2,23 +2,23 @@
 //!
 //! ```text
 //!  supervisor ──channel──┐                                  ┌── IPVS table (netlink)
-//!  results of checks ────┤     ┌─────────────────────┐      ├── checks: start, stop (checkers)
-//!  answers of the DNS ───┼───► │ Balancer: one thread │ ───► ├── scripts, FIFOs, mail (notify)
+//!  check results ────────┤     ┌─────────────────────┐      ├── checks: start, stop (checkers)
+//!  DNS responses ────────┼───► │ Balancer: one thread │ ───► ├── scripts, FIFOs, mail (notify)
 //!  addresses (netlink) ──┤     │   core::Core         │      └── state store (memfd), records, clients
-//!  clients' questions ───┘     └─────────────────────┘
+//!  client requests ──────┘     └─────────────────────┘
 //! ```
 //!
-//! | what happens | where |
+//! | topic | module |
 //! |---|---|
-//! | what a virtual server is, and becomes | [`core`] |
-//! | the start, and the main loop | `balancer` |
-//! | inputs: orders, results, requests | `inputs` |
-//! | outputs of the core are carried out | `outputs` |
+//! | the state machine of virtual servers | [`core`] |
+//! | startup and the main loop | `balancer` |
+//! | inputs: commands, results, requests | `inputs` |
+//! | applying the core's outputs | `outputs` |
 //! | reload, operators' overrides, shutdown | `reload` |
-//! | a stop that no process of the role completes | `leftovers` |
+//! | cleanup when no balancer process is running | `leftovers` |
 //! | whether the kernel has IPVS | `ipvs` |
-//! | our part of its table, and when it is looked at | `kernel`, `upkeep` |
-//! | packets that nftables marks for services by mark | `marking` |
+//! | our part of its table, and its periodic check | `kernel`, `upkeep` |
+//! | packets that nftables marks for fwmark services | `marking` |
 //! | the running health checks, and their tracked files | `checks`, `files` |
 //! | the configuration from the supervisor | `decode` |
 //! | DNS names, addresses of this host, scripts | `dns`, `addresses`, `scripts` |

@@ -1,4 +1,4 @@
-//! `nftables_ipvs`: keeps the rules of nftables that mark packets to groups' addresses for their services.
+//! `nftables_ipvs`: maintains the nftables rules that mark packets to the addresses of groups.
 
 use std::io;
 use std::num::NonZeroU16;
@@ -55,7 +55,9 @@ impl MarkingRules {
         if self.watch.is_none() {
             match within(global, Watch::open) {
                 Ok(watch) => self.watch = Some(watch),
-                Err(error) => log::debug!("changes of nftables by others are not noticed: {error}"),
+                Err(error) => {
+                    log::debug!("cannot monitor nftables for changes by other programs: {error}")
+                }
             }
         }
         let options = wanted_options(global);
@@ -103,8 +105,7 @@ impl Balancer {
     /// Others have changed nftables: `nft flush ruleset` also removes our rules.
     pub(crate) fn marking_changed(&mut self) {
         if self.marking.was_removed() {
-            let text =
-                "nftables: somebody removed the rules that mark packets for groups; put back";
+            let text = "nftables: another program removed the rules that mark packets for groups; restored";
             self.frame.note(Severity::Warning, None, "repaired", text.to_owned(), None);
             self.set_marks();
         }
@@ -112,7 +113,7 @@ impl Balancer {
 
     fn tell_marking(&mut self, change: impl FnOnce(&mut MarkingRules, &Global) -> io::Result<()>) {
         let complaint = change(&mut self.marking, &self.global).err().map(|error| {
-            format!("nftables_ipvs: packets to groups are not marked as they should be: {error}")
+            format!("nftables_ipvs: cannot update the rules that mark packets for groups: {error}")
         });
         if let Some(text) = complaint.as_ref().filter(|_| self.marking.complaint != complaint) {
             self.frame.note(Severity::Error, None, "kernel-refused", text.clone(), None);

@@ -1,8 +1,8 @@
-//! Records for the state store that other versions of the program can read: a later version adds fields at the
-//! end of a struct.
+//! State store records that other versions of the program can read. A later version may only append
+//! fields to a struct.
 //!
-//! The format (postcard) has no names, and a struct ends where its last field ends. So each one is kept with its
-//! length. Fields that it lacks are read as zeros: `false`, 0, `None` and empty lists; those that are too many are
+//! The format (postcard) has no field names or struct lengths, so each struct is stored with its
+//! length. Missing fields are read as zeros (`false`, 0, `None`, empty lists), and extra fields are
 //! skipped.
 
 use std::fmt;

@@ -12,7 +12,7 @@ use status::balancing::{ALL, Health, ServerPattern, VirtualServer};
 use status::{Balancing, Severity};
 
 use crate::balancer::{Balancer, now};
-use crate::core::{Input, Order, VsKey};
+use crate::core::{Input, OperatorCommand, VsKey};
 use crate::decode::{Configuration, read};
 
 /// File descriptors needed besides those of checks.
@@ -75,11 +75,11 @@ impl Balancer {
         let wanted = DESCRIPTORS + each.sum::<u64>();
         match sys::limits::raise_descriptors(wanted) {
             Ok(limit) if limit < wanted => log::warn!(
-                "only {limit} open files are allowed, {wanted} would be needed should all checks \
-                 wait at once (LimitNOFILE=, ulimit -n)"
+                "the open file limit is {limit}, but running all checks at once needs {wanted}; \
+                 raise it (LimitNOFILE=, ulimit -n)"
             ),
             Ok(_) => {}
-            Err(error) => log::warn!("limit on open files: {error}"),
+            Err(error) => log::warn!("open file limit: {error}"),
         }
         let (least, most) = RECORDS_OF_ONE;
         self.frame.records.keep((RECORDS / self.core.count().max(1)).clamp(least, most));
@@ -114,7 +114,7 @@ impl Balancer {
             for service in services.iter().filter(|service| means_every_name(server, service)) {
                 let Some(key) = self.key_of(service) else { continue };
                 for address in self.core.parked(&key) {
-                    if self.core.order(&key, address, Order::Enable, now()).is_ok() {
+                    if self.core.order(&key, address, OperatorCommand::Enable, now()).is_ok() {
                         done.push(format!("{address} of {}", service.name));
                     }
                 }
@@ -135,7 +135,7 @@ impl Balancer {
             let order = match core_order(order, real, server.trim() == ALL) {
                 Ok(Some(order)) => order,
                 Ok(None) => {
-                    done.push(format!("{} of {} has it already", real.name, service.name));
+                    done.push(format!("{} of {} is unchanged", real.name, service.name));
                     continue;
                 }
                 Err(reason) => {
@@ -150,7 +150,9 @@ impl Balancer {
             // The name of a server without a protocol, `[203.0.113.1]:none:80`, is no pattern.
             let is_by_name =
                 ServerPattern::of(server).address.is_none() && real.name != server.trim();
-            if matches!(order, Order::Drain { .. } | Order::Disable) && is_by_name {
+            if matches!(order, OperatorCommand::Drain { .. } | OperatorCommand::Disable)
+                && is_by_name
+            {
                 self.core.extend_to_name(&key, address);
             }
         }
@@ -301,11 +303,13 @@ fn core_order(
     order: ServerCommand,
     real: &status::balancing::RealServer,
     is_for_all: bool,
-) -> Result<Option<Order>, String> {
+) -> Result<Option<OperatorCommand>, String> {
     use status::balancing::Override as Known;
-    let advice = if is_for_all { " and stays so" } else { ": enable it" };
+    let advice = if is_for_all { " and remains so" } else { ": enable it" };
     Ok(Some(match order {
-        ServerCommand::Weight { weight: Some(weight) } if !is_for_all => Order::Weight(weight),
+        ServerCommand::Weight { weight: Some(weight) } if !is_for_all => {
+            OperatorCommand::Weight(weight)
+        }
         ServerCommand::Weight { weight } => match (real.order, weight) {
             (Some(Known::Drain { .. }), _) => {
                 return Err(format!("{} is drained{advice}", real.name));
@@ -313,15 +317,15 @@ fn core_order(
             (Some(Known::Disable), _) => {
                 return Err(format!("{} is disabled{advice}", real.name));
             }
-            (_, Some(weight)) => Order::Weight(weight),
-            (Some(Known::Weight { .. }), None) => Order::Enable,
+            (_, Some(weight)) => OperatorCommand::Weight(weight),
+            (Some(Known::Weight { .. }), None) => OperatorCommand::Enable,
             (None, None) => return Ok(None),
         },
         ServerCommand::Drain { deadline_ms } => {
-            Order::Drain { deadline: deadline_ms.map(Duration::from_millis) }
+            OperatorCommand::Drain { deadline: deadline_ms.map(Duration::from_millis) }
         }
-        ServerCommand::Disable => Order::Disable,
-        ServerCommand::Enable => Order::Enable,
+        ServerCommand::Disable => OperatorCommand::Disable,
+        ServerCommand::Enable => OperatorCommand::Enable,
     }))
 }
 
@@ -332,11 +336,11 @@ fn effect_on_clients(order: ServerCommand, services: &[&VirtualServer]) -> &'sta
     };
     match order {
         ServerCommand::Drain { .. } if uses(&["dh"]) => {
-            "; the scheduler dh has no fallback: what it sends to this server is refused until the \
-             server is out (`server disable` takes it out at once)"
+            "; the dh scheduler has no fallback: new connections to this server are refused \
+             until it is removed (`server disable` removes it at once)"
         }
         ServerCommand::Drain { .. } if uses(&["sh", "mh"]) => {
-            "; its clients go to the other servers with their new connections"
+            "; new connections from its clients go to the other servers"
         }
         _ => "",
     }
@@ -354,7 +358,7 @@ fn lost_quorums(before: &Balancing, after: &Balancing) -> String {
     if names.is_empty() {
         return String::new();
     }
-    format!("; by that the quorum is lost: {}", list(&names))
+    format!("; this causes loss of quorum: {}", list(&names))
 }
 
 fn verb(order: ServerCommand) -> String {

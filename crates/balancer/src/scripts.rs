@@ -1,6 +1,6 @@
 //! Resolves the scripts and FIFOs of the configuration.
 //!
-//! The core refers to commands by id. An id stands for the same command as long as the role runs,
+//! The core refers to commands by id. An id refers to the same command as long as the role runs,
 //! and equal commands have equal ids, so that a reload can compare plans.
 
 use std::collections::HashMap;

@@ -1,5 +1,5 @@
-//! Keeps the kernel's table as the core wants it: applies changes, compares the table regularly with
-//! what it should be, retries what was refused, and empties it at the end.
+//! Keeps the kernel's table in sync with the core: applies changes, checks the table periodically,
+//! retries rejected requests and flushes it at shutdown.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -193,7 +193,7 @@ impl Balancer {
                     match self.kernel.connections(key) {
                         Ok(states) => known.insert(*key, states),
                         Err(error) => {
-                            log::warn!("connections of {key} cannot be counted: {error}");
+                            log::warn!("cannot count the connections of {key}: {error}");
                             return;
                         }
                     };
@@ -220,15 +220,14 @@ impl Balancer {
             self.frame.note(Severity::Error, None, "kernel-refused", format!("IPVS: {text}"), None);
         }
         for text in outcome.repaired {
-            let text = format!("IPVS: {text}; put right");
+            let text = format!("IPVS: {text}; reverted");
             let hint = "change keepalived.conf, or use `standfast server`".to_owned();
             self.frame.note(Severity::Warning, None, "repaired", text, Some(hint));
         }
         if !outcome.adopted.is_empty() && !self.store.resumed {
             let many = outcome.adopted.len();
             let (subject, verb) = if many == 1 { ("service", "is") } else { ("services", "are") };
-            let text =
-                format!("IPVS: {many} {subject} that somebody else had added {verb} ours now");
+            let text = format!("IPVS: {many} existing {subject} {verb} now managed by Standfast");
             self.frame.note(Severity::Info, None, "adopted", text, None);
         }
         self.upkeep.has_adopted |= !outcome.adopted.is_empty();
@@ -249,10 +248,11 @@ impl Balancer {
             return;
         }
         let text = format!(
-            "IPVS: servers that the file does not have stay in the table, unchecked: {}",
+            "IPVS: servers that are not in the configuration stay in the table without health checks: {}",
             strays.join(", ")
         );
-        let hint = "if a killed daemon has left them, remove them with `ipvsadm -d`".to_owned();
+        let hint =
+            "if they are left over from a killed daemon, remove them with `ipvsadm -d`".to_owned();
         self.frame.note(Severity::Warning, None, "strays", text, Some(hint));
     }
 
@@ -281,7 +281,10 @@ impl Balancer {
             return true;
         }
         let problem = problem.or_else(|| self.kernel.refusals().into_iter().next());
-        let text = format!("IPVS: virtual servers stay behind: {}", problem.unwrap_or_default());
+        let text = format!(
+            "IPVS: virtual servers were left in the table: {}",
+            problem.unwrap_or_default()
+        );
         let hint = "`ipvsadm -Ln` shows them, `ipvsadm -D` removes them".to_owned();
         self.frame.note(Severity::Error, None, "left-behind", text, Some(hint));
         false

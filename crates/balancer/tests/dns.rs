@@ -153,7 +153,7 @@ fn a_start_warns_only_of_former_addresses_of_a_name() {
     scene.names = Some(zone.source());
     let stage = scene.start();
     let told = eventually("the warning", || stage.told("strays").pop());
-    assert!(told.ends_with(&format!("unchecked: 203.0.113.2:80 of {VIP}")), "{told}");
+    assert!(told.ends_with(&format!("without health checks: 203.0.113.2:80 of {VIP}")), "{told}");
 }
 
 #[test]
@@ -352,7 +352,7 @@ fn a_reload_tells_that_it_drops_the_order_of_a_name_without_an_address() {
     stage.reload(&format!("virtual_server 198.51.100.1 80 {{\n protocol TCP\n {fixed}\n}}\n"), 2);
     let history = &stage.status().virtual_servers[0].history;
     assert!(
-        history.iter().any(|record| record.message.contains("gone from the file")),
+        history.iter().any(|record| record.message.contains("so its override was dropped")),
         "{history:?}"
     );
 }

@@ -218,7 +218,7 @@ fn what_somebody_else_changes_is_put_right_and_told() {
     };
     let repairs: Vec<_> = records.iter().filter(|record| record.kind == "repaired").collect();
     assert_eq!(repairs.len(), 2, "{records:?}");
-    assert!(repairs[0].message.contains("somebody removed 203.0.113.2:80"), "{repairs:?}");
+    assert!(repairs[0].message.contains("another program removed 203.0.113.2:80"), "{repairs:?}");
 }
 
 #[test]
@@ -307,7 +307,7 @@ fn whose_order_costs_the_quorum_is_told_so() {
     };
     assert!(!disable("203.0.113.3").contains("quorum"));
     let told = disable("203.0.113.2");
-    assert!(told.contains("quorum is lost: [198.51.100.1]:tcp:80 (its sorry server"), "{told}");
+    assert!(told.contains("loss of quorum: [198.51.100.1]:tcp:80 (its sorry server"), "{told}");
 }
 
 #[test]
@@ -456,7 +456,7 @@ fn a_weight_for_all_brings_no_disabled_server_back() {
     let order = ServerCommand::Weight { weight: Some(7) };
     let reply = stage.server(order, "all", "all");
     assert!(
-        matches!(&reply, Reply::Error(text) if text.ends_with("is disabled and stays so")),
+        matches!(&reply, Reply::Error(text) if text.ends_with("is disabled and remains so")),
         "{reply:?}"
     );
     stage.await_table(VIP, &[(b, 7)]);
@@ -569,7 +569,7 @@ fn a_start_warns_only_of_servers_that_the_file_lacks() {
     let stage = Scene::after(&plain(), &text).start();
     let told = stage.told("strays");
     assert!(
-        matches!(&told[..], [it] if it.ends_with(&format!("unchecked: {b} of {VIP}"))),
+        matches!(&told[..], [it] if it.ends_with(&format!("without health checks: {b} of {VIP}"))),
         "{told:?}"
     );
     stage.await_table(VIP, &[(a, 3), (b, 1)]);
@@ -654,7 +654,7 @@ fn fifo_lines_tell_servers_and_quorum_in_order() {
         }
     });
     drop(socket);
-    let next = || heard.recv_timeout(support::PATIENCE).unwrap();
+    let next = || heard.recv_timeout(support::TEST_TIMEOUT).unwrap();
     assert_eq!(next(), "VS [198.51.100.1]:tcp:80 UP");
     let server = format!("[{}]:tcp:{}", good.ip(), good.port());
     assert_eq!(next(), format!("RS {server} [198.51.100.1]:tcp:80 DOWN"));

@@ -1,4 +1,4 @@
-//! The role among the things around it: files, scripts, addresses of this host, IPVS as a whole.
+//! The role and its environment: files, scripts, local addresses and IPVS availability.
 
 mod support;
 

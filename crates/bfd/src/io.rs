@@ -1,4 +1,4 @@
-//! What goes into the sessions and what comes out of them.
+//! Inputs and outputs of the sessions.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -186,11 +186,13 @@ pub enum Cause {
 impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Heard(state) => write!(f, "the neighbour is heard in state {state}"),
+            Self::Heard(state) => write!(f, "the neighbour reports state {state}"),
             Self::Expired(silence) => write!(f, "no packet for {silence:.1?}"),
             Self::NeighborDown(Diagnostic::NONE) => f.write_str("the neighbour went down"),
             Self::NeighborDown(why) => write!(f, "the neighbour went down: {why}"),
-            Self::NeighborAdminDown => f.write_str("the neighbour ended the session on purpose"),
+            Self::NeighborAdminDown => {
+                f.write_str("the neighbour shut the session down administratively")
+            }
         }
     }
 }
@@ -202,7 +204,7 @@ pub enum Rejection {
     #[error(transparent)]
     Malformed(#[from] Malformed),
     /// It came over more routers than it may have.
-    #[error("TTL or hop limit {got}, at least {least} wanted")]
+    #[error("TTL or hop limit {got}, at least {least} required")]
     Ttl {
         /// What it had.
         got: u8,

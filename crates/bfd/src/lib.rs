@@ -1,20 +1,20 @@
-//! Bidirectional Forwarding Detection (RFC 5880, 5881, 5883): is the path to a neighbour alive, in
-//! milliseconds. No I/O, no clock.
+//! Bidirectional Forwarding Detection (RFC 5880, 5881, 5883): detects within milliseconds that the path to a
+//! neighbour has failed. No I/O, no clock.
 //!
 //! ```text
 //!   datagrams (`handle`) ────┐             ┌─► Transmit: send a packet
 //!   `add`, `change`, `remove`┼─► Sessions ─┼─► Change: a session is up or down, and why
-//!   what time it is ─────────┘      │      └─► Stranger: somebody wants a session; `welcome` it or not
-//!                                   └─► poll_timeout: when to come back
+//!   current time ────────────┘      │      └─► Stranger: a neighbour requests a session; `welcome` accepts it
+//!                                   └─► poll_timeout: next deadline
 //! ```
 //!
-//! Sessions come and go at run time, whoever wants them. To watch a neighbour, and to be watched:
+//! Sessions can be added and removed at run time. This example monitors a neighbour and accepts its sessions:
 //!
 //! ```
 //! use bfd::{Hops, Interval, Key, Output, Sessions, Settings, State};
 //! use vrrp::{InterfaceId, Time};
 //!
-//! let mut sessions = Sessions::new(4711); // in earnest a random seed
+//! let mut sessions = Sessions::new(4711); // use a random seed in production
 //! let now = Time::from_millis(0);
 //! let key = Key {
 //!     hops: Hops::Single,
@@ -40,12 +40,12 @@
 //!         Output::Stranger(_) => {}
 //!     }
 //! }
-//! sessions.remove(watched, now); // tells the neighbour that this is no failure
+//! sessions.remove(watched, now); // signals an administrative shutdown to the neighbour
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! It has the asynchronous mode, without echo and authentication. Demand mode is honoured where the
-//! neighbour wants it.
+//! Asynchronous mode is implemented, without echo and authentication. Demand mode is honoured if the neighbour
+//! requests it.
 #![forbid(unsafe_code)]
 
 mod io;

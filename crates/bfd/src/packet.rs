@@ -245,13 +245,13 @@ pub enum Malformed {
     #[error("the neighbour uses authentication, which is not supported: turn it off there")]
     Authenticated,
     /// The length field does not fit a packet without authentication.
-    #[error("length field says {0}, not {LENGTH}")]
+    #[error("length field is {0}, not {LENGTH}")]
     Length(u8),
     /// It is for a point-to-multipoint session (RFC 8562).
     #[error("multipoint bit set")]
     Multipoint,
     /// Both the P and the F bit are set.
-    #[error("question and answer at once (P and F)")]
+    #[error("both Poll and Final bits set")]
     PollAndFinal,
     /// The detection multiplier is zero.
     #[error("detection multiplier 0")]

@@ -1,7 +1,7 @@
 //! One session: its state machine (RFC 5880 §6.8), without a clock or timers of its own.
 //!
-//! When it sends next and when it gives the neighbour up are functions of what it knows, not timers
-//! that somebody has to set anew: an interval that changes takes effect by itself.
+//! The next transmission and the detection deadline are computed from the current state instead of being stored as
+//! timers, so a changed interval takes effect automatically.
 
 use std::num::{NonZeroU8, NonZeroU32};
 use std::time::Duration;

@@ -34,7 +34,7 @@ struct Node {
     changes: Vec<(Time, Change)>,
 }
 
-struct World {
+struct Simulation {
     now: Time,
     nodes: [Node; 2],
     /// How packets fare that a node sends.
@@ -46,7 +46,7 @@ struct World {
     sent: [u32; 2],
 }
 
-impl World {
+impl Simulation {
     fn new(seed: u64) -> Self {
         let node =
             |seed| Node { sessions: Sessions::new(seed), session: None, changes: Vec::new() };
@@ -177,7 +177,7 @@ fn fast(multiplier: u8) -> Settings {
 #[test]
 fn without_loss_sessions_come_up_at_once_and_stay_whatever_is_changed() {
     for seed in 0..80 {
-        let mut world = World::new(seed);
+        let mut world = Simulation::new(seed);
         let mut random = fastrand::Rng::with_seed(seed);
         let passive = random.usize(..3);
         for node in [seed as usize % 2, 1 - seed as usize % 2] {
@@ -209,7 +209,7 @@ fn without_loss_sessions_come_up_at_once_and_stay_whatever_is_changed() {
 #[test]
 fn a_cut_path_is_noticed_within_the_detection_time() {
     for seed in 0..100 {
-        let mut world = World::new(seed);
+        let mut world = Simulation::new(seed);
         let mut random = fastrand::Rng::with_seed(seed);
         let multiplier = random.u8(2..6);
         for node in 0..2 {
@@ -239,10 +239,10 @@ fn a_cut_path_is_noticed_within_the_detection_time() {
 
 #[test]
 fn a_neighbour_waits_for_who_is_busy_and_no_longer() {
-    let mut world = World::new(1);
+    let mut world = Simulation::new(1);
     (0..2).for_each(|node| world.start(node, fast(5)));
     world.run(SECOND);
-    let set_busy = |world: &mut World, is_busy| {
+    let set_busy = |world: &mut Simulation, is_busy| {
         world.nodes[0].sessions.set_busy(is_busy, world.now);
         world.carry(0);
     };
@@ -262,7 +262,7 @@ fn a_neighbour_waits_for_who_is_busy_and_no_longer() {
 
 #[test]
 fn a_busy_successor_asks_to_wait_with_its_first_packet() {
-    let mut world = World::new(1);
+    let mut world = Simulation::new(1);
     (0..2).for_each(|node| world.start(node, fast(5)));
     world.run(SECOND);
     let mut successor = Sessions::new(2);
@@ -282,7 +282,7 @@ fn a_busy_successor_asks_to_wait_with_its_first_packet() {
 
 #[test]
 fn who_is_busy_again_and_again_notices_a_dead_neighbour() {
-    let mut world = World::new(1);
+    let mut world = Simulation::new(1);
     (0..2).for_each(|node| world.start(node, fast(5)));
     world.run(SECOND);
     world.weather = [CUT; 2];
@@ -304,7 +304,7 @@ fn sparing(node: usize) -> Settings {
 #[test]
 fn a_sparing_session_misses_one_packet_and_asks_before_it_gives_up() {
     for seed in 0..100 {
-        let mut world = World::new(seed);
+        let mut world = Simulation::new(seed);
         (0..2).for_each(|node| world.start(node, sparing(node)));
         world.run(3 * SECOND);
         assert!(world.up(), "seed {seed}");
@@ -333,7 +333,7 @@ fn a_sparing_session_misses_one_packet_and_asks_before_it_gives_up() {
 
 #[test]
 fn who_stood_still_asks_before_it_gives_up() {
-    let mut world = World::new(4);
+    let mut world = Simulation::new(4);
     (0..2).for_each(|node| world.start(node, sparing(node)));
     world.run(3 * SECOND);
     let changes = world.nodes[1].changes.len();
@@ -346,7 +346,7 @@ fn who_stood_still_asks_before_it_gives_up() {
 
 #[test]
 fn with_another_neighbour_a_sparing_session_is_an_ordinary_one() {
-    let mut world = World::new(5);
+    let mut world = Simulation::new(5);
     world.start(0, Settings { sparing: false, ..fast(5) });
     world.start(1, sparing(1));
     world.run(3 * SECOND);
@@ -356,10 +356,10 @@ fn with_another_neighbour_a_sparing_session_is_an_ordinary_one() {
 
 #[test]
 fn packets_of_sparing_sessions_leave_with_others_within_a_quarter_of_the_interval() {
-    let mut world = World::new(6);
+    let mut world = Simulation::new(6);
     (0..2).for_each(|node| world.start(node, sparing(node)));
     world.run(3 * SECOND);
-    let next = |world: &World| world.nodes[0].sessions.poll_timeout().expect("a packet");
+    let next = |world: &Simulation| world.nodes[0].sessions.poll_timeout().expect("a packet");
     let due = next(&world);
     for (early, expected) in [(33, 0), (31, 1)] {
         world.run((due - early * MS).since(world.now));
@@ -375,7 +375,7 @@ fn packets_of_sparing_sessions_leave_with_others_within_a_quarter_of_the_interva
 #[test]
 fn after_any_storm_they_find_each_other_again() {
     for seed in 0..80 {
-        let mut world = World::new(seed);
+        let mut world = Simulation::new(seed);
         let mut random = fastrand::Rng::with_seed(seed);
         for node in 0..2 {
             world.start(node, settings(&mut random));
@@ -407,7 +407,7 @@ fn after_any_storm_they_find_each_other_again() {
 
 #[test]
 fn a_process_that_goes_on_where_its_predecessor_stopped_is_not_missed() {
-    let mut world = World::new(1);
+    let mut world = Simulation::new(1);
     (0..2).for_each(|node| world.start(node, fast(5)));
     world.run(SECOND);
     let saved = world.session(0).save();
@@ -427,7 +427,7 @@ fn a_process_that_goes_on_where_its_predecessor_stopped_is_not_missed() {
 
 #[test]
 fn a_session_that_ends_on_purpose_is_no_failure() {
-    let mut world = World::new(2);
+    let mut world = Simulation::new(2);
     (0..2).for_each(|node| world.start(node, fast(3)));
     world.run(SECOND);
     let id = world.id(0);
@@ -486,7 +486,7 @@ fn a_stranger_gets_an_answer_from_who_wants_to_give_one() {
 
 #[test]
 fn the_first_of_the_packets_that_wait_after_a_standstill_keeps_the_session() {
-    let mut world = World::new(1);
+    let mut world = Simulation::new(1);
     (0..2).for_each(|node| world.start(node, fast(3)));
     world.run(3 * SECOND);
     let (at, awake) = (world.now + 10 * MS, world.now + SECOND);
@@ -504,7 +504,7 @@ fn the_first_of_the_packets_that_wait_after_a_standstill_keeps_the_session() {
 
 #[test]
 fn a_passive_session_that_replaces_another_is_soon_up() {
-    let (mut world, passive) = (World::new(1), Settings { passive: true, ..fast(5) });
+    let (mut world, passive) = (Simulation::new(1), Settings { passive: true, ..fast(5) });
     world.start(0, passive);
     world.start(1, fast(5));
     world.run(3 * SECOND);
@@ -517,7 +517,7 @@ fn a_passive_session_that_replaces_another_is_soon_up() {
 
 #[test]
 fn a_passive_session_answers_a_neighbour_that_still_names_its_predecessor() {
-    let (mut world, passive) = (World::new(1), Settings { passive: true, ..fast(5) });
+    let (mut world, passive) = (Simulation::new(1), Settings { passive: true, ..fast(5) });
     world.start(0, passive);
     world.start(1, fast(5));
     world.run(3 * SECOND);
@@ -526,7 +526,7 @@ fn a_passive_session_answers_a_neighbour_that_still_names_its_predecessor() {
     let Some(Output::Transmit(sent)) = theirs.poll_output() else { panic!("no packet") };
     let stale = Packet::parse(&sent.payload).expect("a packet");
     assert!(stale.yours.is_some());
-    let hear = |world: &mut World, state| {
+    let hear = |world: &mut Simulation, state| {
         world.send(1, Packet { state, ..stale }.emit());
         world.run(MS);
         world.session(0).state()

@@ -1,8 +1,8 @@
-//! How much the machine pays for many TCP checks: `many_tcp [CHECKS] [SECONDS] [APART] [SERVER]`.
+//! Measures the cost of many TCP checks: `many_tcp [CHECKS] [SECONDS] [APART] [SERVER]`.
 //!
-//! Looks with that many checks so many seconds apart (default 5,000 for 20 s, a second apart) at one
-//! listener, its own on loopback or that of somebody else, and prints looks a second, this process's
-//! CPU time, how late looks begin, and the memory of a check.
+//! Runs CHECKS checks (default 5,000) every APART seconds (1) for SECONDS seconds (20) against
+//! SERVER, or against its own loopback listener. Prints probes per second, CPU time, start delay
+//! and memory per check.
 
 use std::error::Error;
 use std::net::SocketAddr;

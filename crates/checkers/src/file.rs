@@ -9,7 +9,7 @@ use probe::{Cause, Failure, Success, Weight};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FileFailure {
     /// Any value but 0 is down (or 0 is, with `reverse`).
-    #[error("value {value}, wanted {}", if *.reverse { "not 0" } else { "0" })]
+    #[error("value {value}, expected {}", if *.reverse { "not 0" } else { "0" })]
     Value {
         /// The file's value.
         value: i64,
@@ -17,7 +17,7 @@ pub(crate) enum FileFailure {
         reverse: bool,
     },
     /// Value times weight is at the lower limit.
-    #[error("value {value} with weight {weight} demands it")]
+    #[error("value {value} with weight {weight} forces a failure")]
     Bottom {
         /// The file's value.
         value: i64,
@@ -69,9 +69,9 @@ mod tests {
     #[test]
     fn without_weight_anything_but_zero_is_down() {
         assert_eq!(judged(0, false, 0), "up");
-        assert_eq!(judged(0, false, 3), "down: value 3, wanted 0");
+        assert_eq!(judged(0, false, 3), "down: value 3, expected 0");
         assert_eq!(judged(0, true, 3), "up");
-        assert_eq!(judged(0, true, 0), "down: value 0, wanted not 0");
+        assert_eq!(judged(0, true, 0), "down: value 0, expected not 0");
     }
 
     #[test]
@@ -88,7 +88,7 @@ mod tests {
         assert_eq!(judged(1, false, -2_147_483_646), "up -2147483646");
         assert_eq!(
             judged(1, false, -2_147_483_647),
-            "down: value -2147483647 with weight 1 demands it"
+            "down: value -2147483647 with weight 1 forces a failure"
         );
         assert!(judged(i32::MAX, false, i64::MIN).starts_with("down"));
         assert!(judged(i32::MIN, false, i64::MAX).starts_with("down"));

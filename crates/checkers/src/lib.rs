@@ -2,7 +2,7 @@
 //! each is due.
 //!
 //! ```text
-//!   start, stop, suspend, resume ─┐              ┌─► Event: up, down, another weight, a failed attempt
+//!   start, stop, suspend, resume ─┐              ┌─► Event: up, down, new weight, a failed attempt
 //!   values of tracked files ──────┼─► Checkers ──┤
 //!   states of BFD sessions ───────┘      │       └─► status: last result, next run
 //!                                        │

@@ -1,4 +1,4 @@
-//! What is run: which check, of which server, and how it begins.
+//! Describes a check: its type, its server and its initial state.
 
 use std::future::{Future, pending};
 use std::pin::Pin;

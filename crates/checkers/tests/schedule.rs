@@ -1,4 +1,4 @@
-//! The schedule of a check: timing diagrams, and what holds whatever happens.
+//! The schedule of a check: timing diagrams and invariants.
 
 use std::fmt::Write as _;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! From the configuration's words to a check.
+//! Conversion of configuration keywords to checks.
 
 use std::net::SocketAddr;
 use std::time::Duration;

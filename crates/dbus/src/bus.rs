@@ -1,4 +1,4 @@
-//! The connection to the system bus: it is made again whenever it ends. Signals go out, calls are answered.
+//! The connection to the system bus: sends signals, replies to calls, and reconnects when it is lost.
 
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -19,7 +19,7 @@ use zbus::names::InterfaceName;
 use zbus::{Connection, DynamicType, MessageStream, Variant};
 
 use crate::follow::FAILOVER;
-use crate::objects::{Answer, Call, Change, DAEMON, INSTANCE, number};
+use crate::objects::{Call, CallResult, Change, DAEMON, INSTANCE, number};
 use crate::role::Service;
 
 /// Time for the bus to let us in and to answer.
@@ -36,20 +36,20 @@ pub(crate) async fn serve(service: Rc<Service>) {
         let name = names.borrow_and_update().clone();
         match connect(&name).await {
             Ok(messages) => {
-                log::info!("D-Bus: serves {name}");
+                log::info!("D-Bus: serving {name}");
                 is_known = tokio::select! {
                     () = converse(&service, messages) => true,
                     _ = names.changed() => false,
                 };
                 service.bus.take();
                 if is_known {
-                    log::warn!("D-Bus: the bus has gone; the connection will be made again");
+                    log::warn!("D-Bus: lost the connection to the bus; reconnecting");
                 }
                 pause = FIRST_PAUSE;
             }
             Err(reason) => {
                 if !std::mem::replace(&mut is_known, true) {
-                    log::warn!("D-Bus: {name} is not served yet: {reason}");
+                    log::warn!("D-Bus: cannot register {name} yet: {reason}");
                 }
             }
         }
@@ -64,12 +64,12 @@ async fn connect(name: &str) -> Result<MessageStream, String> {
         Builder::system().name(name.to_owned()).allow_name_replacements(false).method_timeout(BUS);
     match timeout(BUS, builder.build_message_stream()).await {
         Ok(Ok(messages)) => Ok(messages),
-        Ok(Err(zbus::Error::NameTaken)) => Err("another process has this name".to_owned()),
+        Ok(Err(zbus::Error::NameTaken)) => Err("another process owns this name".to_owned()),
         Ok(Err(zbus::Error::FDO(error))) if matches!(*error, Error::AccessDenied(_)) => {
-            Err(format!("{error}; a file in /etc/dbus-1/system.d has to allow it"))
+            Err(format!("{error}; a policy file in /etc/dbus-1/system.d must allow it"))
         }
         Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err("the bus does not answer".to_owned()),
+        Err(_) => Err("the bus does not respond".to_owned()),
     }
 }
 
@@ -115,22 +115,22 @@ async fn answer(service: &Rc<Service>, bus: &Connection, message: Message) {
         _ => service.objects.borrow().answer(&call),
     };
     match answer {
-        Ok(Answer::Nothing) => reply(bus, &header, Ok(&())).await,
-        Ok(Answer::Text(text)) => reply(bus, &header, Ok(&text)).await,
-        Ok(Answer::Value(_) | Answer::Values(_)) if service.is_stale.get() => {
-            let error = Error::Failed(format!("the {FAILOVER} role does not answer"));
+        Ok(CallResult::Nothing) => reply(bus, &header, Ok(&())).await,
+        Ok(CallResult::Text(text)) => reply(bus, &header, Ok(&text)).await,
+        Ok(CallResult::Value(_) | CallResult::Values(_)) if service.is_stale.get() => {
+            let error = Error::Failed(format!("the {FAILOVER} role does not respond"));
             reply::<()>(bus, &header, Err(error)).await;
         }
-        Ok(Answer::Value(value)) => reply(bus, &header, Ok(&value)).await,
-        Ok(Answer::Values(values)) => reply(bus, &header, Ok(&values)).await,
+        Ok(CallResult::Value(value)) => reply(bus, &header, Ok(&value)).await,
+        Ok(CallResult::Values(values)) => reply(bus, &header, Ok(&values)).await,
         Err(error) => reply::<()>(bus, &header, Err(error)).await,
-        Ok(order @ (Answer::Order(_) | Answer::Reload)) => {
+        Ok(order @ (CallResult::Command(_) | CallResult::Reload)) => {
             let (service, bus, message) = (Rc::clone(service), bus.clone(), message.clone());
             tokio::task::spawn_local(async move {
                 let header = message.header();
                 let by = caller(&bus, &header).await;
                 let done = match order {
-                    Answer::Order(order) => give(&service.link, &order, &by).await,
+                    CallResult::Command(order) => give(&service.link, &order, &by).await,
                     _ => reload(&service.link, by).await,
                 };
                 reply(&bus, &header, done.as_ref().map_err(|it| Error::Failed(it.clone()))).await;
@@ -139,12 +139,12 @@ async fn answer(service: &Rc<Service>, bus: &Connection, message: Message) {
     }
 }
 
-fn of_peer(method: &str) -> Result<Answer, Error> {
+fn of_peer(method: &str) -> Result<CallResult, Error> {
     if method == "Ping" {
-        return Ok(Answer::Nothing);
+        return Ok(CallResult::Nothing);
     }
     let id = std::fs::read_to_string("/etc/machine-id");
-    id.map(|id| Answer::Text(id.trim().to_owned())).map_err(|it| Error::Failed(it.to_string()))
+    id.map(|id| CallResult::Text(id.trim().to_owned())).map_err(|it| Error::Failed(it.to_string()))
 }
 
 async fn reply<B: serde::Serialize + DynamicType>(
@@ -160,7 +160,7 @@ async fn reply<B: serde::Serialize + DynamicType>(
         Err(error) => bus.reply_dbus_error(call, error).await,
     };
     if let Err(error) = sent {
-        log::debug!("D-Bus: no reply: {error}");
+        log::debug!("D-Bus: cannot send a reply: {error}");
     }
 }
 
@@ -183,8 +183,8 @@ async fn give(link: &Link, order: &RouterRequest, by: &str) -> Result<(), String
     match link.role(FAILOVER, &Attributed { order, by }).await {
         Ok(Some(Reply::Done(_))) => Ok(()),
         Ok(Some(Reply::Error(reason))) => Err(reason),
-        Ok(Some(other)) => Err(format!("unexpected answer: {other:?}")),
-        Ok(None) => Err("the failover role does not run at the moment".to_owned()),
+        Ok(Some(other)) => Err(format!("unexpected reply: {other:?}")),
+        Ok(None) => Err("the failover role is not running".to_owned()),
         Err(error) => Err(error.to_string()),
     }
 }
@@ -221,7 +221,7 @@ async fn emit<B: serde::Serialize + DynamicType>(
 ) {
     let Some(bus) = service.bus.borrow().clone() else { return };
     if let Err(error) = bus.emit_signal(None::<&str>, path, interface, signal, body).await {
-        log::debug!("D-Bus: {signal} is not sent: {error}");
+        log::debug!("D-Bus: cannot send {signal}: {error}");
     }
 }
 

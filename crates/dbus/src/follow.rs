@@ -1,4 +1,4 @@
-//! Follows the virtual routers: once the whole state, and then every event.
+//! Subscribes to the virtual routers: the full state first, then every event.
 
 use std::pin::pin;
 use std::rc::Rc;

@@ -1,15 +1,15 @@
-//! The D-Bus role: Keepalived's service on the system bus, for programs that follow virtual routers
-//! there, or ask for reloads.
+//! The D-Bus role: Keepalived's service on the system bus, for programs that monitor virtual routers or request
+//! reloads.
 //!
 //! ```text
 //!  supervisor ──► role ──── reload, stop ────┐
 //!  failover ────► follow ── states ──► objects ──► bus ◄──► the system bus
 //!                    ▲                                │
-//!                    └──────── orders of callers ─────┘
+//!                    └────────── method calls ────────┘
 //! ```
 //!
-//! It has no privileges but its name on the bus. Properties are answered from what the failover role has
-//! told: whoever asks for them costs that role nothing. Who may call methods is the bus's policy to decide
+//! Its only privilege is its name on the bus. Properties come from a cache of the failover role's reports, so
+//! reading them puts no load on that role. The bus policy decides who may call methods
 //! (`packaging/dbus/standfast.conf`).
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! What is there on the bus: objects, their properties and methods, as Keepalived has them. No I/O.
+//! The objects, properties and methods on the bus, compatible with Keepalived's. No I/O.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -55,18 +55,18 @@ pub(crate) struct Call<'a> {
 
 /// What a call gets, or has done.
 #[derive(Debug, PartialEq)]
-pub(crate) enum Answer {
+pub(crate) enum CallResult {
     Nothing,
     Text(String),
     Value(Variant<'static>),
     Values(HashMap<&'static str, Variant<'static>>),
-    Order(RouterRequest),
+    Command(RouterRequest),
     Reload,
 }
 
 /// An object, or a part of the way to objects.
-enum Place<'a> {
-    Way,
+enum PathTarget<'a> {
+    Intermediate,
     Daemon,
     Router(&'a Router),
 }
@@ -142,32 +142,34 @@ impl Objects {
     ///
     /// # Errors
     /// There is no such object, interface, method or property.
-    pub(crate) fn answer(&self, call: &Call<'_>) -> Result<Answer, Error> {
+    pub(crate) fn answer(&self, call: &Call<'_>) -> Result<CallResult, Error> {
         let place = self.place(call.path)?;
         let own = match place {
-            Place::Way => None,
-            Place::Daemon => Some(DAEMON),
-            Place::Router(_) => Some(INSTANCE),
+            PathTarget::Intermediate => None,
+            PathTarget::Daemon => Some(DAEMON),
+            PathTarget::Router(_) => Some(INSTANCE),
         };
         let of = |interface| call.interface.is_none_or(|it| it == interface);
         let instance = |router: &Router| router.name.clone();
         match (call.method, &place) {
             ("Introspect", _) if of("org.freedesktop.DBus.Introspectable") => {
-                return Ok(Answer::Text(self.description(call.path, &place)));
+                return Ok(CallResult::Text(self.description(call.path, &place)));
             }
-            ("Get" | "GetAll" | "Set", Place::Daemon | Place::Router(_))
+            ("Get" | "GetAll" | "Set", PathTarget::Daemon | PathTarget::Router(_))
                 if of("org.freedesktop.DBus.Properties") =>
             {
                 return properties(call, &place, own);
             }
-            ("PrintData", Place::Daemon) if of(DAEMON) => return Ok(dump(Dump::Data)),
-            ("PrintStats", Place::Daemon) if of(DAEMON) => return Ok(dump(Dump::Stats)),
-            ("PrintStatsClear", Place::Daemon) if of(DAEMON) => {
+            ("PrintData", PathTarget::Daemon) if of(DAEMON) => return Ok(dump(Dump::Data)),
+            ("PrintStats", PathTarget::Daemon) if of(DAEMON) => return Ok(dump(Dump::Stats)),
+            ("PrintStatsClear", PathTarget::Daemon) if of(DAEMON) => {
                 return Ok(dump(Dump::StatsAndClear));
             }
-            ("ReloadConfig", Place::Daemon) if of(DAEMON) => return Ok(Answer::Reload),
-            ("SendGarp", Place::Router(router)) if of(INSTANCE) => {
-                return Ok(Answer::Order(RouterRequest::Announce { instance: instance(router) }));
+            ("ReloadConfig", PathTarget::Daemon) if of(DAEMON) => return Ok(CallResult::Reload),
+            ("SendGarp", PathTarget::Router(router)) if of(INSTANCE) => {
+                return Ok(CallResult::Command(RouterRequest::Announce {
+                    instance: instance(router),
+                }));
             }
             _ => {}
         }
@@ -183,26 +185,26 @@ impl Objects {
         self.routers.iter().map(|it| it.path.clone()).chain([self.daemon()])
     }
 
-    fn place(&self, path: &str) -> Result<Place<'_>, Error> {
+    fn place(&self, path: &str) -> Result<PathTarget<'_>, Error> {
         if path == self.daemon() {
-            return Ok(Place::Daemon);
+            return Ok(PathTarget::Daemon);
         }
         if let Some(router) = self.routers.iter().find(|it| it.path == path) {
-            return Ok(Place::Router(router));
+            return Ok(PathTarget::Router(router));
         }
         if self.paths().any(|it| below(&it, path).is_some()) {
-            return Ok(Place::Way);
+            return Ok(PathTarget::Intermediate);
         }
         Err(Error::UnknownObject(format!("there is no object {path}")))
     }
 
     /// The answer to `Introspect`.
-    fn description(&self, path: &str, place: &Place<'_>) -> String {
+    fn description(&self, path: &str, place: &PathTarget<'_>) -> String {
         let mut text = String::from(HEAD);
         match place {
-            Place::Way => {}
-            Place::Daemon => text.push_str(&[STANDARD, DAEMON_DESCRIPTION].concat()),
-            Place::Router(_) => text.push_str(&[STANDARD, INSTANCE_DESCRIPTION].concat()),
+            PathTarget::Intermediate => {}
+            PathTarget::Daemon => text.push_str(&[STANDARD, DAEMON_DESCRIPTION].concat()),
+            PathTarget::Router(_) => text.push_str(&[STANDARD, INSTANCE_DESCRIPTION].concat()),
         }
         let children = self.paths().filter_map(|it| {
             let rest = below(&it, path)?;
@@ -230,8 +232,8 @@ fn is_standard(interface: &str) -> bool {
     interface.starts_with("org.freedesktop.DBus.")
 }
 
-fn dump(what: Dump) -> Answer {
-    Answer::Order(RouterRequest::Dump { what })
+fn dump(what: Dump) -> CallResult {
+    CallResult::Command(RouterRequest::Dump { what })
 }
 
 /// A state as a number, and as Keepalived writes it.
@@ -253,7 +255,11 @@ fn values(router: &Router) -> HashMap<&'static str, Variant<'static>> {
     ])
 }
 
-fn properties(call: &Call<'_>, place: &Place<'_>, own: Option<&str>) -> Result<Answer, Error> {
+fn properties(
+    call: &Call<'_>,
+    place: &PathTarget<'_>,
+    own: Option<&str>,
+) -> Result<CallResult, Error> {
     let Some(interface) = call.words.first() else {
         return Err(Error::InvalidArgs(format!("{} needs the name of an interface", call.method)));
     };
@@ -262,13 +268,13 @@ fn properties(call: &Call<'_>, place: &Place<'_>, own: Option<&str>) -> Result<A
         return Err(Error::UnknownInterface(text));
     }
     let mut values = match place {
-        Place::Router(router) if own == Some(interface) => values(router),
+        PathTarget::Router(router) if own == Some(interface) => values(router),
         _ => HashMap::new(),
     };
     let name = call.words.get(1).copied().unwrap_or_default();
     match (call.method, values.remove(name)) {
-        ("GetAll", None) => Ok(Answer::Values(values)),
-        ("Get", Some(value)) => Ok(Answer::Value(value)),
+        ("GetAll", None) => Ok(CallResult::Values(values)),
+        ("Get", Some(value)) => Ok(CallResult::Value(value)),
         ("Set", Some(_)) => Err(Error::PropertyReadOnly(format!("{name} cannot be set"))),
         _ => Err(Error::UnknownProperty(format!("{interface} has no property {name}"))),
     }
@@ -381,7 +387,7 @@ mod tests {
         let (mut found, mut open) = (Vec::new(), vec!["/".to_owned()]);
         while let Some(path) = open.pop() {
             let call = Call { path: &path, method: "Introspect", ..Call::default() };
-            let Ok(Answer::Text(text)) = objects.answer(&call) else { panic!("{path}") };
+            let Ok(CallResult::Text(text)) = objects.answer(&call) else { panic!("{path}") };
             let names = text.split("<node name=\"").skip(1).filter_map(|it| it.split('"').next());
             open.extend(names.map(|name| format!("{}/{name}", path.trim_end_matches('/'))));
             if text.contains("org.keepalived") {
@@ -442,7 +448,7 @@ mod tests {
         let call = |path, interface, method| {
             objects.answer(&Call { path, interface, method, words: Vec::new() })
         };
-        let announce = Answer::Order(RouterRequest::Announce { instance: "A".into() });
+        let announce = CallResult::Command(RouterRequest::Announce { instance: "A".into() });
         assert_eq!(call(A, Some(INSTANCE), "SendGarp"), Ok(announce));
         assert!(matches!(call(A, Some(DAEMON), "SendGarp"), Err(Error::UnknownInterface(_))));
         assert!(matches!(call(A, None, "ReloadConfig"), Err(Error::UnknownMethod(_))));

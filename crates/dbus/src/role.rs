@@ -1,4 +1,4 @@
-//! The role: what it starts with, its loop, its end.
+//! Startup, main loop and shutdown of the role.
 
 use std::cell::{Cell, RefCell};
 use std::fs::File;
@@ -70,10 +70,10 @@ fn give_up_privileges() {
     if let Some((uid, gid)) = ids
         && let Err(error) = sys::users::become_ids(Some(uid), Some(gid))
     {
-        log::warn!("D-Bus is not served as user {USER}: {error}");
+        log::warn!("D-Bus: cannot switch to user {USER}: {error}");
     }
     if let Err(error) = sys::caps::keep_only(&[]) {
-        log::warn!("the dbus role keeps its capabilities: {error}");
+        log::warn!("the dbus role cannot drop its capabilities: {error}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Random numbers that a seed repeats (SplitMix64).
+//! Seeded, reproducible random numbers (SplitMix64).
 
 /// The numbers of one seed.
 pub struct Dice(u64);

@@ -1,11 +1,11 @@
-//! What the end-to-end test programs share: the runner, a fixed environment, and helpers for soak tests.
+//! Shared code of the end-to-end tests: the runner, a fixed environment, and helpers for soak tests.
 //!
 //! No test is ever repeated. A time limit is extended by the time for which the machine stalled
 //! ([`lab::heartbeat`]), and a missing program is a failure.
 //!
 //! | variable | effect |
 //! |---|---|
-//! | `STANDFAST_COMPARE` | `1`: run only the plays of Keepalived and HAProxy ([`lab::subject::Mode`]) |
+//! | `STANDFAST_COMPARE` | `1`: run only the scenarios for Keepalived and HAProxy ([`lab::subject::Mode`]) |
 //! | `STANDFAST_BIN`, `KEEPALIVED_BIN`, `HAPROXY_BIN` | the programs under test |
 //! | `CI` | a test that needs real root fails without it, and is not ignored |
 #![forbid(unsafe_code)]

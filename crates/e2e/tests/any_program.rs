@@ -1,5 +1,5 @@
-//! The laboratory runs any program that can be described as a [`Subject`]: here nginx, which a client
-//! on another machine asks for a page.
+//! The lab can run any program that is described as a [`Subject`]. This test runs nginx and
+//! requests a page from another machine.
 
 use std::process::ExitCode;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! BFD with Keepalived and with FRR's bfdd: sessions come up, timers agree, and a path that is cut
-//! moves the address.
+//! BFD against Keepalived and FRR's bfdd: sessions come up, timers agree, and a broken path causes
+//! a failover.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
@@ -187,7 +187,7 @@ fn change_source(ours: &Subject) -> Outcome {
     let changed = lab.now();
     lab.write(1, &ours.config, &path(1))?;
     lab.daemon(1).reload();
-    told("Entering Down state (the neighbour ended the session on purpose)", changed)?;
+    told("Entering Down state (the neighbour shut the session down administratively)", changed)?;
     told("Entering Up state", changed)?;
     Ok(())
 }
@@ -202,7 +202,7 @@ fn stand_still(ours: &Subject) -> Outcome {
         let router = router(priority, &tracks);
         let conf = format!("{path}{router}");
         lab.start(number, ours, &conf.replace("advert_int 0.2", "advert_int 1"))?;
-        let ready = if number == 1 { "Entering MASTER STATE" } else { "is watched by BFD" };
+        let ready = if number == 1 { "Entering MASTER STATE" } else { "is monitored by BFD" };
         lab.daemon(number).wait_line(ready, Duration::ZERO, LIMIT).ok_or_else(|| lab.story())?;
     }
     let told = |number, text, since| {

@@ -1,5 +1,5 @@
-//! Somebody is woken at night, and asks the nodes: do `standfast explain`, `timeline` and `doctor` name the
-//! cause in their first lines? The plays are scenarios of `standfast lab --scenario`.
+//! Checks that `standfast explain`, `timeline` and `doctor` name the cause of an incident in their
+//! first lines. The incidents are scenarios of `standfast lab --scenario`.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -7,9 +7,9 @@ use std::time::Duration;
 use e2e::Test;
 use lab::cluster::Cluster;
 use lab::journal::wait_slowly;
+use lab::narrator::Narrator;
 use lab::scenario::{ALL, Scenario};
 use lab::subject::Subject;
-use lab::teller::Teller;
 
 fn main() -> ExitCode {
     // They wait most of the time.
@@ -28,7 +28,7 @@ fn main() -> ExitCode {
 fn play(scenario: &Scenario, subject: &Subject) -> Result<(), String> {
     let mut cluster = scenario.build([subject, subject]).map_err(|error| error.to_string())?;
     let mut told = Vec::new();
-    let played = scenario.play(&mut cluster, &mut Teller(&mut told));
+    let played = scenario.play(&mut cluster, &mut Narrator(&mut told));
     let told = String::from_utf8_lossy(&told);
     played.map_err(|error| format!("{told}\n{error}"))?;
     if scenario.name == "descriptors" { answers_again(&cluster) } else { Ok(()) }

@@ -1,6 +1,6 @@
-//! Three nodes behind a router that spreads clients over them: one is added, drained, loses a process, and is
-//! switched off. What clients lost is printed. The routers' programs are FRR's, with the configuration of
-//! `docs/many-nodes.md` as it stands there.
+//! Three nodes behind a router that distributes clients over them. One node is added, drained,
+//! loses a process and is powered off; the impact on clients is printed. Routing uses FRR with the
+//! exact configuration from `docs/many-nodes.md`.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -297,7 +297,7 @@ fn play(ours: &Subject) -> Result<(), LabError> {
     cluster.program(3, "bgpd")?.kill_tree();
     clients.wait_only(cluster.lab(), &[1, 2])?;
     let told = cluster.lab().node(3).command("/run/lab/standfast explain web")?;
-    assert!(told.contains("bgpd does not run"), "{told}");
+    assert!(told.contains("bgpd is not running"), "{told}");
     let told = cluster.lab().node(3).command("/run/lab/standfast explain 2001:db8:80::80")?;
     assert!(told.contains("web is "), "{told}");
     clients.tell("bgpd is killed", since);

@@ -1,13 +1,13 @@
-//! What widely read tutorials promise, with real web servers and databases: the scenarios of
-//! `standfast lab --scenario`, played with Standfast; with `STANDFAST_COMPARE=1`, with Keepalived
-//! and HAProxy. `make tutorials` fetches what they need.
+//! Runs the tutorial scenarios of `standfast lab --scenario` with real web servers and databases:
+//! with Standfast, or with Keepalived and HAProxy if `STANDFAST_COMPARE=1`. `make tutorials`
+//! fetches the dependencies.
 
 use std::process::ExitCode;
 
 use e2e::Test;
+use lab::narrator::Narrator;
 use lab::scenario::Scenario;
 use lab::subject::Subject;
-use lab::teller::Teller;
 
 fn main() -> ExitCode {
     e2e::run(2, || {
@@ -28,6 +28,6 @@ fn play(name: &str, subject: &Subject) -> Result<(), String> {
     let mut cluster = scenario.build([subject, subject]).map_err(|error| error.to_string())?;
     let mut told = Vec::new();
     scenario
-        .play(&mut cluster, &mut Teller(&mut told))
+        .play(&mut cluster, &mut Narrator(&mut told))
         .map_err(|error| format!("{}\n{error}", String::from_utf8_lossy(&told)))
 }

@@ -1,5 +1,5 @@
-//! SNMP: the same questions and the same failover, with Keepalived and with Standfast behind the same
-//! `snmpd`. What managers see and are told must be the same.
+//! SNMP: the same queries and the same failover, with Keepalived and with Standfast behind the same
+//! `snmpd`. Values and traps must match.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -360,7 +360,7 @@ fn new_roles(standfast: &Subject) -> Outcome {
     let failover = role(&cluster, "failover")?;
     kill(failover, Signal::SIGSTOP)?;
     kill(role(&cluster, "snmp")?, Signal::SIGKILL)?;
-    logs(&cluster, "serves our objects", at)?;
+    logs(&cluster, "accepted the registration", at)?;
     kill(failover, Signal::SIGKILL)?;
     cluster.lab().node(1).command("ip link set eth1 down")?;
     told(&cluster, ".9586.100.5.2.1.1.3 = INTEGER: 3")?;

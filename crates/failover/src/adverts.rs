@@ -1,5 +1,5 @@
-//! Sends adverts. A router whose adverts cannot be sent is a master that nobody hears: this is told
-//! once, and again when it recovers.
+//! Sends adverts. A send failure makes a master invisible to its peers, so it is logged once, and again on
+//! recovery.
 
 use std::collections::HashSet;
 

@@ -1,5 +1,5 @@
-//! Tells neighbours where an address lives now, by gratuitous ARP (RFC 5227 §3, as a request, like
-//! Keepalived) and unsolicited neighbour advertisements (RFC 4861 §7.2.6).
+//! Announces a moved address to neighbours, by gratuitous ARP (RFC 5227 §3, as a request, like Keepalived) and
+//! unsolicited neighbour advertisements (RFC 4861 §7.2.6).
 
 use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, Ipv6Addr};

@@ -5,10 +5,10 @@
 //!  trackers ──► Machine ──► addresses on sf-announced ──► zebra, bgpd ──► routers
 //! ```
 //!
-//! The addresses are on the interface `sf-service` from start to stop, so that services can listen on them and
-//! checks can ask them. Those on `sf-announced` are what a routing daemon redistributes: there is nothing to
-//! say to it, and nothing to repeat when it is started again. Supervisor and role hold both interfaces
-//! (`sys::tun`), and the kernel removes them with the last of both: nobody announces a dead node.
+//! The addresses stay on the interface `sf-service` from start to stop, so that services can bind to them and
+//! checks can reach them. A routing daemon redistributes the addresses on `sf-announced`, so it needs no commands,
+//! even after a restart. The supervisor and the role both hold the interfaces open (`sys::tun`). The kernel removes
+//! them when both have exited, so a dead node is never announced.
 
 mod machine;
 
@@ -73,10 +73,10 @@ impl Anycast {
             let reply = match standing.map(|it| it.state) {
                 Some(Reach::Draining) => return true,
                 Some(Reach::Withdrawn) => Reply::Done(format!(
-                    "{name} is withdrawn, and only nodes that still announce it get its clients"
+                    "{name} is withdrawn; its clients go to the nodes that still announce it"
                 )),
                 Some(Reach::Announced) => {
-                    Reply::Error(format!("the handover of {name} was called off"))
+                    Reply::Error(format!("the handover of {name} was cancelled"))
                 }
                 None => Reply::Error(format!("a reload has removed or renamed {name}")),
             };
@@ -181,8 +181,8 @@ impl Role {
         let Change { name, from, to, cause } = change;
         let (severity, what) = match to {
             Reach::Announced => (Severity::Info, "announced to the routers"),
-            Reach::Draining => (Severity::Info, "withdrawn; it serves what is on its way"),
-            Reach::Withdrawn if from == Reach::Draining => (Severity::Info, "no longer serves"),
+            Reach::Draining => (Severity::Info, "withdrawn; draining connections"),
+            Reach::Withdrawn if from == Reach::Draining => (Severity::Info, "finished draining"),
             Reach::Withdrawn => (Severity::Warning, "withdrawn"),
         };
         let record = Record {
@@ -298,14 +298,15 @@ impl Role {
         let daemon = &of.routing_daemon;
         let Some(link) = self.kernel.link(ANNOUNCED) else {
             return Some(format!(
-                "there is no interface {ANNOUNCED}: a reload makes it, or the log says why not (/dev/net/tun)"
+                "interface {ANNOUNCED} does not exist: reload to create it; if that fails, see \
+                 the log (/dev/net/tun)"
             ));
         };
         if !link.flags.contains(netlink::LinkFlags::UP) {
-            return Some(format!("{ANNOUNCED} is switched off (ip link set {ANNOUNCED} up)"));
+            return Some(format!("{ANNOUNCED} is down (ip link set {ANNOUNCED} up)"));
         }
         let process = self.trackers.get(TrackKind::Process, daemon)?;
-        (process.state == TrackerState::Down).then(|| format!("{daemon} does not run"))
+        (process.state == TrackerState::Down).then(|| format!("{daemon} is not running"))
     }
 }
 

@@ -1,7 +1,7 @@
-//! Tells which program has sent a netlink request.
+//! Identifies the program that sent a netlink request.
 //!
-//! The kernel tells the port of its socket. By convention that is a process id, but one of the sender's
-//! PID namespace: in ours, another process may have it.
+//! The kernel reports the port ID of the sender's socket. By convention that is a process ID, but in the sender's
+//! PID namespace, so it may belong to a different process in ours.
 
 use std::fs;
 

@@ -1,5 +1,5 @@
-//! Finds out whether this machine's own firewall drops adverts, when another router falls silent or does not
-//! seem to hear us, or when ours cannot be sent. A ruleset can be large, so a thread reads it.
+//! Checks whether the local firewall drops adverts. The check runs when another router goes silent or seems not to
+//! receive our adverts, or when sending fails. A ruleset can be large, so a separate thread reads it.
 
 use std::sync::mpsc::TryRecvError;
 use std::time::Duration;
@@ -63,7 +63,7 @@ impl Barriers {
         let now = match seen {
             Ok(now) => now,
             Err(error) => {
-                log::debug!("the rules of the firewall are not known: {error}");
+                log::debug!("cannot read the firewall rules: {error}");
                 // Where there are no rules to read, there will be none soon.
                 let is_lasting =
                     matches!(error, KernelError::Refused { .. } | KernelError::Socket(_));
@@ -119,7 +119,7 @@ impl Role {
         };
         match std::thread::Builder::new().name("firewall".into()).spawn(look) {
             Ok(_) => self.barriers.looking = Some(answer),
-            Err(error) => log::debug!("the firewall is not looked at: {error}"),
+            Err(error) => log::debug!("cannot check the firewall: {error}"),
         }
     }
 
@@ -141,7 +141,7 @@ impl Role {
             self.frame.note(Severity::Error, None, "firewall-drops", text, remedy);
         }
         if news.all_gone {
-            let text = "the firewall lets adverts pass again".to_owned();
+            let text = "the firewall no longer drops adverts".to_owned();
             self.frame.note(Severity::Info, None, "firewall-passes", text, None);
         }
         if news.again {
@@ -158,7 +158,7 @@ impl Role {
 
 #[cfg(test)]
 mod tests {
-    use netlink::nftables::Place;
+    use netlink::nftables::RuleLocation;
 
     use super::*;
 
@@ -182,7 +182,7 @@ mod tests {
             interface: "eth0".into(),
             leaves: false,
             protocol: 112,
-            place: Place { family: "inet", table, chain, rule: None },
+            place: RuleLocation { family: "inet", table, chain, rule: None },
         };
         let at = Timestamp::from_micros;
         let mut barriers = Barriers::default();

@@ -1,4 +1,4 @@
-//! A proxy that was told to stop waits until what depends on it (`track_proxy`) is on another node.
+//! Delays a stopping proxy until the instances that track it (`track_proxy`) have moved to another node.
 
 use std::time::Duration;
 
@@ -60,7 +60,7 @@ impl Role {
             let Some(router) = self.engine.find(&instance.name) else { continue };
             self.departure.dependents.push(router);
             if self.engine.state(router) == Some(State::Master) {
-                log::info!("({}) the proxy is told to stop: handing over first", instance.name);
+                log::info!("({}) the proxy is stopping: handing over first", instance.name);
                 self.departure.routers.push(router);
                 if !under_way.contains(&router) {
                     self.departure.returning.push(router);

@@ -1,6 +1,7 @@
-//! Finds a second MASTER that sends no adverts. Keepalived 2.2 becomes one when it rejects ours: it takes the addresses,
-//! sends one advert, and restarts its timer at each packet of ours. So after an advert that does not fit, a MASTER
-//! asks by ARP whether the sender has its addresses. That only reports; no election depends on it.
+//! Detects a second MASTER that sends no adverts. Keepalived 2.2 behaves like this when it rejects our adverts: it
+//! takes the addresses, sends one advert, and restarts its timer at each of our packets. So after a mismatched
+//! advert, a MASTER uses ARP to check whether the sender holds its addresses. The result is only reported and does
+//! not affect the election.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -21,7 +22,7 @@ use crate::role::Role;
 /// The interval of questions.
 const AGAIN: Duration = Duration::from_secs(3);
 /// How long answers are awaited.
-const PATIENCE: Duration = Duration::from_millis(500);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a router is asked after its last advert or answer. The engine tells of the same trouble only every five minutes.
 const SUSPICION: Duration = Duration::from_secs(320);
 /// So many equal results in a row count: a former master keeps its addresses for a moment, and a frame may be lost.
@@ -175,9 +176,9 @@ fn ask(mut inquiries: Vec<Inquiry>) -> Results {
     while let Some(&Inquiry { ifindex, mac, .. }) = inquiries.first() {
         let here: Vec<_> = inquiries.extract_if(.., |it| it.ifindex == ifindex).collect();
         let questions: BTreeSet<_> = here.iter().flat_map(Inquiry::questions).collect();
-        match who_has(ifindex, mac, &Vec::from_iter(questions), PATIENCE) {
+        match who_has(ifindex, mac, &Vec::from_iter(questions), PROBE_TIMEOUT) {
             Ok(answers) => results.extend(here.into_iter().map(|it| (it.held(&answers), it))),
-            Err(error) => log::debug!("nobody is asked for the virtual IPs: {error}"),
+            Err(error) => log::debug!("cannot send ARP probes for the virtual IPs: {error}"),
         }
     }
     results
@@ -228,7 +229,7 @@ impl Role {
         };
         match std::thread::Builder::new().name("arp".into()).spawn(work) {
             Ok(_) => self.duplicates.asking = Some(results),
-            Err(error) => log::debug!("nobody is asked for the virtual IPs: {error}"),
+            Err(error) => log::debug!("cannot send ARP probes for the virtual IPs: {error}"),
         }
     }
 
@@ -286,11 +287,12 @@ impl Role {
         let subject = Some(instance.as_str());
         if let Some((ip, _)) = holds {
             let text = format!(
-                "({instance}) two nodes are MASTER: {address} answers for {ip} too; earlier: {sign}"
+                "({instance}) two nodes are MASTER: {address} also replies to ARP for {ip}; earlier: {sign}"
             );
             self.frame.note(Severity::Warning, subject, "duplicate-address", text, hint);
         } else {
-            let text = format!("({instance}) {address} no longer answers for the virtual IP");
+            let text =
+                format!("({instance}) {address} no longer replies to ARP for the virtual IP");
             self.frame.note(Severity::Info, subject, "duplicate-gone", text, None);
         }
     }

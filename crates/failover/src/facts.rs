@@ -1,7 +1,8 @@
-//! Tracked objects and source addresses that change in the same moment reach the engine and the announcements as one
-//! input. One by one they could lead through a state that was never true: a FAULT that only changes its reason would end.
+//! Batches simultaneous changes of tracked objects and source addresses into one input. Applied one by one, they
+//! could pass through a state that never existed: for example, a router would briefly leave FAULT when only the
+//! reason changes.
 
-use vrrp::{Facts, Input, RouterId, Source, TrackerId, TrackerState};
+use vrrp::{Changes, Input, RouterId, Source, TrackerId, TrackerState};
 
 use crate::role::Role;
 
@@ -11,7 +12,7 @@ impl Role {
         if self.gathered.is_some() {
             return look(self);
         }
-        self.gathered = Some(Facts::default());
+        self.gathered = Some(Changes::default());
         let result = look(self);
         if let Some(facts) = self.gathered.take() {
             self.decide(facts);
@@ -27,11 +28,11 @@ impl Role {
         }
     }
 
-    fn decide(&mut self, facts: Facts) {
+    fn decide(&mut self, facts: Changes) {
         let has_trackers = !facts.trackers.is_empty();
         if has_trackers || !facts.sources.is_empty() {
             let now = self.now();
-            self.engine.handle(Input::Facts(facts), now);
+            self.engine.handle(Input::Changes(facts), now);
         }
         if has_trackers {
             self.follow_anycast();

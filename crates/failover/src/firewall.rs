@@ -1,8 +1,8 @@
 //! Firewall rules: drop traffic to virtual addresses that do not accept any (`no_accept`, strict
 //! mode), and send a VMAC's membership reports through its parent interface.
 //!
-//! The tables exist from start to stop. An address is closed from before a router adds it until it is
-//! removed again: a BACKUP may serve it from `lo`, as a real server of direct routing does.
+//! The tables exist from start to stop. An address is blocked only from just before a router adds it until it is
+//! removed, because a BACKUP may serve it from `lo` as a direct-routing real server.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -57,7 +57,7 @@ impl Firewall {
         let told = &model.global.firewall;
         if (told.iptables.is_some() || told.ipsets.is_some()) && !self.told_iptables {
             self.told_iptables = true;
-            log::info!("vrrp_iptables and vrrp_ipsets: nftables does their work here");
+            log::info!("vrrp_iptables and vrrp_ipsets: nftables is used instead");
         }
         let options = options(model);
         if self.table.as_ref().is_some_and(|(known, _)| *known != options) && !self.remove() {
@@ -113,12 +113,12 @@ impl Firewall {
         match watch {
             Ok(watch) => self.watch = Some(watch),
             Err(error) if sys::script::is_shortage(&error) => {
-                log::warn!("packet filter (nftables): not watched: {error}; it is tried again");
+                log::warn!("packet filter (nftables): cannot monitor changes: {error}; retrying");
                 // The rules may be removed unnoticed until then.
                 table.distrust();
                 return false;
             }
-            Err(error) => log::debug!("changes of nftables by others are not noticed: {error}"),
+            Err(error) => log::debug!("cannot monitor nftables for external changes: {error}"),
         }
         true
     }
@@ -142,14 +142,14 @@ impl Firewall {
         let at_once = self.budget.take(now);
         if at_once {
             log::warn!(
-                "somebody removed the packet filter's rules for virtual addresses; they are put back"
+                "another program removed the packet filter's rules for virtual addresses; restoring them"
             );
         } else if !std::mem::replace(&mut self.told_rival, true) {
             log::warn!(
-                "the packet filter's rules are removed again and again; they are put back once a second"
+                "the packet filter's rules keep being removed; restoring them once a second"
             );
             log::warn!(
-                "  hint: daemons side by side need a table each: `nftables NAME` in global_defs"
+                "  hint: each daemon on this machine needs its own table: `nftables NAME` in global_defs"
             );
         }
         at_once
@@ -173,7 +173,7 @@ impl Firewall {
         {
             let error = error.to_string();
             if self.complaint.as_ref() != Some(&error) {
-                log::warn!("packet filter (nftables): rules are not removed: {error}");
+                log::warn!("packet filter (nftables): cannot remove the rules: {error}");
                 self.complaint = Some(error);
             }
             return false;

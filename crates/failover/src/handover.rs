@@ -62,12 +62,12 @@ impl Handovers {
                 given_up(name, &format!("within {}", seconds(*after)))
             }
             EventKind::HandoverFailed { waited } => Reply::Error(format!(
-                "nobody took over within {}: {name} stays MASTER on this node",
+                "no node took over within {}: {name} stays MASTER on this node",
                 seconds(*waited)
             )),
-            EventKind::Reclaimed => Reply::Error(format!("the handover of {name} was called off")),
+            EventKind::Reclaimed => Reply::Error(format!("the handover of {name} was cancelled")),
             EventKind::Transition { to: to @ (State::Fault | State::Init), cause, .. } => {
-                Reply::Error(format!("{name} is {to} before anybody took over: {cause}"))
+                Reply::Error(format!("{name} entered {to} before any node took over: {cause}"))
             }
             _ => return,
         };
@@ -80,7 +80,8 @@ pub(crate) fn repeated(name: &str, router: RouterId, all: &Snapshot) -> Reply {
     if all.routers.iter().any(|it| it.id == router && it.state == State::Fault) {
         return Reply::Done(format!(
             "{name} is handed over\n\
-             warning: it is in FAULT, and does not hear who is MASTER: run `standfast status` on the other node"
+             warning: it is in FAULT and cannot see which node is MASTER: run `standfast status` \
+             on the other node"
         ));
     }
     let group = all.groups.iter().find(|group| group.members.contains(&router));
@@ -95,9 +96,9 @@ pub(crate) fn repeated(name: &str, router: RouterId, all: &Snapshot) -> Reply {
 /// A member of a sync group has gone with the others, without a successor.
 fn given_up(name: &str, when: &str) -> Reply {
     Reply::Error(format!(
-        "{name} was given up, but nobody was heard to take over {when}\n\
-         the rest of its sync group has gone to a node that may not reach this network\n\
-         look there; `standfast handover {name} --undo` ends the handover"
+        "{name} was released, but no node was seen to take over {when}\n\
+         the rest of its sync group has moved to a node that may not reach this network\n\
+         check that node; `standfast handover {name} --undo` ends the handover"
     ))
 }
 
@@ -109,7 +110,7 @@ fn doubt(router: &RouterSnapshot) -> Option<String> {
     let (theirs, highest) = (i64::from(master.priority?), i64::from(master.highest_priority));
     if theirs == 1 && router.terms.iter().all(|term| term.weight.is_none()) {
         return Some(
-            "\nwarning: its priority is 1, as that of an unfit node: run `standfast status` there"
+            "\nwarning: its priority is 1, so it may be unfit: run `standfast status` there"
                 .to_owned(),
         );
     }
@@ -169,7 +170,7 @@ mod tests {
             ),
             (
                 EventKind::HandoverFailed { waited: Duration::from_millis(1046) },
-                Reply::Error("nobody took over within 1.0 s: A stays MASTER on this node".into()),
+                Reply::Error("no node took over within 1.0 s: A stays MASTER on this node".into()),
             ),
         ] {
             let (answer, answers) = sync_channel(1);

@@ -1,5 +1,4 @@
-//! Handles inputs other than packets: the supervisor's orders, netlink events, the worker's
-//! reports, clients' requests.
+//! Handles inputs other than packets: supervisor commands, netlink events, worker reports and client requests.
 
 use std::time::Duration;
 
@@ -31,13 +30,14 @@ fn keep_off(program: Option<&str>) -> &'static str {
         }
         // Nobody renews the lease of an unmanaged interface, or sets its address at the next start.
         Some("NetworkManager") => {
-            "see why it reconfigures: journalctl -u NetworkManager; leave the interface unmanaged only if \
-             something else gives it its own address"
+            "find out why it reconfigures the interface: journalctl -u NetworkManager; make the \
+             interface unmanaged only if something else sets its primary address"
         }
-        Some(_) => "find out why it does so, or stop it",
+        Some(_) => "find out why it does this, or stop it",
         None => {
-            "systemd-networkd and NetworkManager do this when they reconfigure: set KeepConfiguration= or \
-             ManageForeignRoutes=no for the former, and see the journal of the latter"
+            "systemd-networkd and NetworkManager do this when they reconfigure an interface: for \
+             systemd-networkd set KeepConfiguration= or ManageForeignRoutes=no; for \
+             NetworkManager see its journal"
         }
     }
 }
@@ -71,7 +71,7 @@ impl Role {
                 RoleCommand::Orphaned => {
                     let _ = self.events.deregister(self.frame.channel());
                     if !self.frame.is_stopping() {
-                        let text = "the supervisor is gone; giving the addresses up".to_owned();
+                        let text = "the supervisor has exited; releasing the addresses".to_owned();
                         self.frame.note(Severity::Error, None, "orphaned", text, None);
                     }
                     self.stop();
@@ -150,7 +150,7 @@ impl Role {
                     }
                 }
                 MonitorEvent::Overrun => {
-                    log::debug!("netlink events were lost; reading everything anew");
+                    log::debug!("netlink events were lost; reloading the kernel state");
                     self.read_kernel_again();
                     break;
                 }
@@ -232,18 +232,22 @@ impl Role {
                     owner,
                     Severity::Error,
                     "kernel-refused",
-                    format!("the kernel refuses {text}: {error}"),
-                    Some("it is tried again until it is there"),
+                    format!("the kernel rejected {text}: {error}"),
+                    Some("retrying until it is added"),
                 ),
-                KernelNotice::Set { owner, text } => {
-                    (owner, Severity::Info, "kernel-accepted", format!("{text} is there now"), None)
-                }
+                KernelNotice::Set { owner, text } => (
+                    owner,
+                    Severity::Info,
+                    "kernel-accepted",
+                    format!("{text} has now been added"),
+                    None,
+                ),
                 KernelNotice::Duplicate { owner, ip } => (
                     owner,
                     Severity::Info,
                     "kernel-accepted",
                     format!(
-                        "{ip} had failed duplicate address detection, and was set anew without it"
+                        "{ip} failed duplicate address detection, and was added again without it"
                     ),
                     None,
                 ),
@@ -251,20 +255,20 @@ impl Role {
                     owner,
                     Severity::Error,
                     "kernel-keeps",
-                    format!("{text} should be gone, but the kernel refuses: {error}"),
-                    Some("it is tried again until it is gone"),
+                    format!("cannot remove {text}: {error}"),
+                    Some("retrying until it is removed"),
                 ),
                 KernelNotice::Removed { owner, text, times, slowed, by } => {
                     let slowly = if slowed { "; from now on once a second" } else { "" };
                     let by = by.and_then(name_by_netlink_port);
                     let hint = (times == 1 || by.is_some()).then(|| keep_off(by.as_deref()));
-                    let by = by.as_deref().unwrap_or("somebody else");
+                    let by = by.as_deref().unwrap_or("another program");
                     (
                         owner,
                         Severity::Warning,
                         REMOVED,
                         format!(
-                            "{text} was removed by {by} and is put back (time {times}){slowly}"
+                            "{text} was removed by {by}; restoring it (occurrence {times}){slowly}"
                         ),
                         hint,
                     )
@@ -291,6 +295,7 @@ impl Role {
             Report::CheckOutput { name, line } => self.trackers.note_output(name, line),
             Report::ProxyLeaves { parts } => self.proxy_leaves(&parts),
             Report::ProxyLeft => self.proxy_left(),
+            Report::ProxyCrashLoop { active } => self.proxy_crash_loop_reported(active),
             _ => {}
         }
     }
@@ -313,7 +318,7 @@ impl Role {
                 if *events {
                     ""
                 } else {
-                    ", counted periodically: the kernel tells no events here"
+                    ", polled because kernel process events are not available"
                 }
             ),
             TrackerDetail::Proxy(finding) => finding.to_string(),
@@ -329,11 +334,11 @@ impl Role {
             (TrackKind::Script, true) => Some(format!("VRRP_Script({name}) succeeded")),
             (TrackKind::Script, false) => Some(format!("VRRP_Script({name}) failed ({detail})")),
             (TrackKind::Process, true) if self.is_routing_daemon(name) => {
-                Some(format!("{name} runs: routers hear which addresses are announced"))
+                Some(format!("{name} is running: the announced addresses reach the routers"))
             }
-            (TrackKind::Process, false) if self.is_routing_daemon(name) => {
-                Some(format!("{name} does not run: no router hears of the announced addresses"))
-            }
+            (TrackKind::Process, false) if self.is_routing_daemon(name) => Some(format!(
+                "{name} is not running: the announced addresses do not reach any router"
+            )),
             (TrackKind::Process, true) => Some(format!("Quorum gained for tracked process {name}")),
             (TrackKind::Process, false) => Some(format!("Quorum lost for tracked process {name}")),
             // Another reason is no event: each stop would be told twice.
@@ -358,7 +363,7 @@ impl Role {
     fn run_text(&self, name: &str, run: &Run, in_a_row: u32) -> String {
         let times = if in_a_row > 1 { format!(", {in_a_row} in a row") } else { String::new() };
         let Some(took) = run.took else {
-            return format!("{}{times}; known without running the script", run.reason);
+            return format!("{}{times}; determined without running the script", run.reason);
         };
         let mut text = run.outcome.to_string();
         // The reason for a failed start is a sentence of its own.
@@ -415,7 +420,7 @@ impl Role {
                 }
                 ClientRequest::Own(RouterRequest::Dump { what }) => {
                     self.dump(what);
-                    Reply::Done("the file is written".to_owned())
+                    Reply::Done("the file was written".to_owned())
                 }
             };
             // The client may have disconnected.
@@ -436,7 +441,7 @@ impl Role {
             ));
         }
         if self.frame.is_stopping() {
-            return Err("this node is stopping, and hands everything over".to_owned());
+            return Err("this node is stopping and is handing everything over".to_owned());
         }
         self.outlast_departure(router);
         let now = self.now();
@@ -454,7 +459,7 @@ impl Role {
         let now = self.now();
         self.engine.handle(Input::Reclaim { router }, now);
         Reply::Done(match is_handed_over {
-            true => format!("{instance} takes part in elections again"),
+            true => format!("{instance} has rejoined the election"),
             false => format!("{instance} is not handed over on this node"),
         })
     }

@@ -3,16 +3,16 @@
 //!
 //! | what | where |
 //! |---|---|
-//! | the kernel as it tells itself | here |
-//! | what each owner wants, and the difference | `holdings` |
-//! | requests and answers | `sending` |
-//! | what is not as it shall be, and when it is tried again | `goals` |
-//! | what others take away, and what the kernel drops | `repair` |
-//! | whose something is | `ownership` |
+//! | the mirror of the kernel's state | here |
+//! | the desired state of each owner, and its difference from the kernel | `holdings` |
+//! | requests and responses | `sending` |
+//! | pending changes and their retries | `goals` |
+//! | restoring objects that other programs or the kernel remove | `repair` |
+//! | who added an object | `ownership` |
 //! | which address of a subnet is the first | `order` |
-//! | IPv6 addresses that the kernel takes for duplicates | `dad` |
+//! | IPv6 addresses that failed duplicate address detection | `dad` |
 //! | which hops of a route can be used | `hops` |
-//! | when two things are the same | `form` |
+//! | comparing objects | `form` |
 
 mod addresses;
 mod dad;
@@ -40,7 +40,7 @@ use self::goals::Goals;
 use self::holdings::Slot;
 use self::order::Subnet;
 use self::repair::Disrupted;
-pub(crate) use self::repair::{Budget, Ways};
+pub(crate) use self::repair::{Budget, HopInterfaces};
 use self::sending::{Job, Removal};
 
 /// Who holds addresses, routes and rules.
@@ -126,7 +126,7 @@ pub(crate) struct KernelState {
     inherited: Option<HashSet<String>>,
     unmarked_changed: bool,
     /// The interfaces that the kernel had chosen for the routes of an earlier process.
-    inherited_ways: Ways,
+    inherited_ways: HopInterfaces,
     ways_changed: bool,
 }
 
@@ -170,7 +170,7 @@ impl KernelState {
             marks: false,
             inherited: None,
             unmarked_changed: false,
-            inherited_ways: Ways::new(),
+            inherited_ways: HopInterfaces::new(),
             ways_changed: false,
         };
         for link in links {

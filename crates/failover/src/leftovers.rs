@@ -1,4 +1,4 @@
-//! Takes the virtual addresses away that a dead process has left, without a process of its own.
+//! Removes the virtual addresses left by a dead role process, without starting a new one.
 
 use std::fs::File;
 
@@ -58,7 +58,7 @@ pub fn take_away(configuration: &File, store: &File, keep_addresses: bool) -> Re
         && let Err(error) = stop_sync_daemon(model.global.ipvs_namespace())
         && !error.is_missing()
     {
-        log::error!("lvs_sync_daemon is not stopped: {error}");
+        log::error!("cannot stop lvs_sync_daemon: {error}");
     }
     Ok(())
 }

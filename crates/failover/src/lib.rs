@@ -5,30 +5,30 @@
 //!  netlink monitor ──────┤     ┌──────────────────┐       ├── addresses, routes, rules (netlink)
 //!  VRRP packets ─────────┼───► │ Role: one thread │ ◄───► ├── gratuitous ARP, ND (sys)
 //!  worker's reports ─────┤     │   vrrp::Engine   │       ├── worker thread: scripts, FIFOs (notify)
-//!  clients' questions ───┘     └──────────────────┘       └── state store (memfd), journal, clients
+//!  clients' requests ────┘     └──────────────────┘       └── state store (memfd), journal, clients
 //! ```
 //!
 //! | what happens | where |
 //! |---|---|
 //! | the model becomes settings of each part | `plan`, `scripts` |
-//! | the main loop, how it begins, reloads and ends | `role`, `startup`, `reload`, `shutdown` |
-//! | orders, events, reports, questions | `inputs` |
-//! | what the engine says is done | `outputs` |
+//! | the main loop, start, reload and shutdown | `role`, `startup`, `reload`, `shutdown` |
+//! | commands, events, reports, requests | `inputs` |
+//! | carrying out the engine's outputs | `outputs` |
 //! | adverts, and frames to the neighbours | `adverts`, `sockets`, `announce`, `pacing`, `extra` |
-//! | what should be in the kernel, and is | `kernel`, `vmac`, `firewall`, `reconcile` |
+//! | desired and actual kernel state | `kernel`, `vmac`, `firewall`, `reconcile` |
 //! | BFD sessions | `sessions` |
-//! | interfaces, scripts, files, processes and proxies that count | `interfaces`, `linkbeat`, `trackers`, `facts` |
+//! | tracked interfaces, scripts, files, processes and proxies | `interfaces`, `linkbeat`, `trackers`, `facts` |
 //! | why the node is unfit | `fitness` |
-//! | what explains that others are silent, or that we were | `barriers`, `mishaps` |
+//! | diagnosing lost adverts and stalls | `barriers`, `mishaps` |
 //! | a second MASTER that sends no adverts | `duplicates` |
-//! | masters are watched by BFD | `watch` decides, `watching` joins |
+//! | monitoring masters with BFD | `watch` decides, `watching` joins |
 //! | a proxy that stops waits for a handover | `departure` |
 //! | addresses of many nodes, announced to routers | `anycast` |
 //! | connections that the kernel's IPVS shares with other nodes | `sync_daemon` |
-//! | what scripts, FIFOs and mail are told | `notifications`, `mail` |
-//! | what people are told | `records`, `report`, `text`, `dumps`, `handover` |
-//! | what the next process needs | `store` |
-//! | what a dead one has left, if there is no next one | `leftovers` |
+//! | notifications for scripts, FIFOs and mail | `notifications`, `mail` |
+//! | logs, status and dump files | `records`, `report`, `text`, `dumps`, `handover` |
+//! | saved state for the next process | `store` |
+//! | cleanup after a process that is not restarted | `leftovers` |
 #![forbid(unsafe_code)]
 
 mod adverts;

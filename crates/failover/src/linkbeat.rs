@@ -1,5 +1,5 @@
-//! Asks drivers for the link of interfaces each second (`linkbeat_interfaces`, `linkbeat_use_polling`): some never
-//! tell the kernel that a cable was pulled. A driver may take its time, so a thread asks.
+//! Polls drivers for the link state every second (`linkbeat_interfaces`, `linkbeat_use_polling`), because some
+//! never report a lost link. A driver can be slow, so a separate thread polls.
 
 use std::collections::{BTreeMap, HashSet};
 use std::io;
@@ -141,7 +141,7 @@ impl Role {
                 self.linkbeat.thread = Some(Thread { lists, told });
             }
             Err(error) => {
-                log::error!("no driver is asked for its link: {error}");
+                log::error!("cannot poll drivers for the link state: {error}");
                 self.linkbeat.without_link.clear();
             }
         }

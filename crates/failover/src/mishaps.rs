@@ -1,4 +1,4 @@
-//! What happens to the whole machine and explains what routers do: it stands still, or its clock is set.
+//! Detects machine-wide events that explain the routers' behaviour: stalls and clock steps.
 
 use std::time::Duration;
 
@@ -61,11 +61,11 @@ impl Role {
         }
         self.mishap(
             STOOD_STILL,
-            format!("this node stood still for {}", span(late.as_secs_f64())),
-            "the machine was suspended, or the daemon was stopped, waited for the kernel or got no processor time: \
-             others may have taken over",
-            "a snapshot or migration by the hypervisor? Otherwise too much load: `vmstat 1` (columns r, st); \
-             vrrp_rt_priority helps the daemon against other programs",
+            format!("this node stalled for {}", span(late.as_secs_f64())),
+            "the machine was suspended, or the daemon was stopped, blocked in the kernel or \
+             starved of CPU time: another node may have taken over",
+            "check for a hypervisor snapshot or migration, then for high load: `vmstat 1` \
+             (columns r, st); vrrp_rt_priority gives the daemon priority over other programs",
         );
     }
 
@@ -80,8 +80,8 @@ impl Role {
         self.mishap(
             CLOCK_SET,
             format!("the clock was set {way} by {}", span(step)),
-            "no timer of VRRP depends on it, but auth_hmac, certificates and logs do",
-            "let NTP keep it: `timedatectl set-ntp true`, `chronyc tracking`",
+            "VRRP timers do not depend on it, but auth_hmac, certificates and logs do",
+            "synchronise it with NTP: `timedatectl set-ntp true`, `chronyc tracking`",
         );
     }
 

@@ -1,4 +1,4 @@
-//! What scripts, FIFOs and mail are told about instances and groups.
+//! Builds the notifications about instances and groups for scripts, FIFOs and mail.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::Duration;
@@ -208,7 +208,7 @@ impl Role {
             .map(|it| (vrrp::Subject::Instance, Some(it.id), it.name, it.effective_priority));
         let groups = groups.into_iter().map(|name| (vrrp::Subject::Group, None, name, 0));
         for (subject, router, name, priority) in instances.chain(groups) {
-            log::info!("({name}) an address was put back: scripts are told MASTER again");
+            log::info!("({name}) an address was restored: notifying scripts of MASTER again");
             let notify = Notify { subject, router, name, kind: NotifyKind::Master, priority };
             let (_, notification) = self.notifications.of(&notify, &self.plan);
             self.frame.defer(notification);

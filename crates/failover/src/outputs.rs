@@ -142,8 +142,9 @@ impl Role {
             EventKind::SecondMaster { address, .. } => {
                 if let Some(source) = source.filter(is_virtual) {
                     log::warn!(
-                        "({}) adverts leave from the virtual IP {source}, and {address} drops them while it holds that: \
-                         set the sysctl net.ipv4.conf.INTERFACE.accept_local=1 there",
+                        "({}) adverts are sent from the virtual IP {source}, and {address} drops \
+                         them while it holds that address: set the sysctl \
+                         net.ipv4.conf.INTERFACE.accept_local=1 there",
                         event.name
                     );
                 }
@@ -160,7 +161,8 @@ impl Role {
                 && self.devices.accept_local(name)
             {
                 log::info!(
-                    "({}) {name} gets accept_local: the other node sends its adverts from the virtual IP {owner}",
+                    "({}) setting accept_local on {name}: the other node sends its adverts from \
+                     the virtual IP {owner}",
                     plan.name
                 );
             }
@@ -248,8 +250,8 @@ impl Role {
                 self.frame.note(Severity::Info, Some(&name), "adverts-sent", text, None);
                 continue;
             };
-            let hint = "the other nodes hear nothing of it; look at the routes to unicast peers and \
-                        at packet filters on output";
+            let hint = "the other nodes receive no adverts from it; check the routes to unicast peers and \
+             the firewall's output rules";
             self.frame.note(
                 Severity::Error,
                 Some(&name),

@@ -249,7 +249,8 @@ pub(crate) fn plan(
     plan.interfaces = interfaces.list;
     for name in vrfs(model) {
         if machine.mtu(name).is_some() && machine.vrf_table(name).is_none() {
-            plan.notices.push(format!("{name} is no VRF: the routes in its table cannot be set"));
+            plan.notices
+                .push(format!("{name} is not a VRF: the routes in its table cannot be set"));
         }
     }
     plan

@@ -43,7 +43,7 @@ impl Role {
         let read = self.kernel.read_again(now);
         self.kernel.was_done(Goal::Known, read.is_ok(), now);
         if let Err(error) = read {
-            log::warn!("netlink events were lost, and reading everything anew failed: {error}");
+            log::warn!("netlink events were lost, and reloading the kernel state failed: {error}");
             return;
         }
         self.adverts.sockets.check_groups();
@@ -129,7 +129,7 @@ impl Role {
                 Owner::Announced => "announced".to_owned(),
                 Owner::Router(_) => self.owner_name(owner).unwrap_or_default() + ":",
             };
-            format!("{name} {text} should be gone and is still here: {error}")
+            format!("{name} {text} could not be removed: {error}")
         });
         let strays = self.routers.ids.iter().filter_map(|&router| {
             let owner = Owner::Router(router);
@@ -140,7 +140,7 @@ impl Role {
                 count => format!(" (and {count} more)"),
             };
             let name = self.owner_name(owner)?;
-            Some(format!("{name} is not MASTER, but somebody else has set {ip} on {link}{more}"))
+            Some(format!("{name} is not MASTER, but another program has set {ip} on {link}{more}"))
         });
         statics
             .chain(stuck)

@@ -25,7 +25,7 @@ impl Role {
             self.carry_out_sessions();
         }
         if let Err(error) = self.monitor.subscribe(plan::monitored(&model)) {
-            log::warn!("routes and rules that others remove may go unnoticed: {error}");
+            log::warn!("cannot monitor routes and rules for external removal: {error}");
         }
         self.devices.settle(&mut model, &mut self.kernel);
         self.devices.create(&model, &mut self.kernel);

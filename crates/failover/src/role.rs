@@ -19,7 +19,7 @@ use sys::arp::FrameSocket;
 use sys::caps::Capability;
 use sys::clock::{Clock, unix_now};
 use sys::event_loop::{EventLoop, Interest, Token};
-use vrrp::{Engine, Facts, Input, Now, Output, RouterId, Time};
+use vrrp::{Changes, Engine, Input, Now, Output, RouterId, Time};
 
 use crate::adverts::Adverts;
 use crate::announce::Announcements;
@@ -98,7 +98,7 @@ pub struct Role {
     pub(crate) trackers: Trackers,
     pub(crate) fitness: Fitness,
     /// What the engine is about to be told, during [`Role::together`].
-    pub(crate) gathered: Option<Facts>,
+    pub(crate) gathered: Option<Changes>,
     pub(crate) store: Store,
     pub(crate) events: EventLoop,
     pub(crate) timers: Timers,

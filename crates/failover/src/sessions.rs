@@ -1,9 +1,8 @@
-//! BFD sessions: those of the configuration, and what follows when one goes up or down.
+//! The configured BFD sessions, and the reactions to their state changes.
 //!
-//! The sessions live in the timing thread, beside VRRP: a router that tracks one acts in the same
-//! turn. Roles that follow a session too hear of it through the supervisor. Others than the
-//! configuration may add sessions to [`Sessions::bfd`] at any time, and hear of them in
-//! [`Role::session_changed`].
+//! The sessions run in the timing thread with VRRP, so a router that tracks one reacts in the same loop iteration.
+//! Other roles are notified through the supervisor. Other modules may add sessions to [`Sessions::bfd`] at any
+//! time, and receive their changes in [`Role::session_changed`].
 
 mod hearing;
 mod sockets;
@@ -118,7 +117,7 @@ impl Role {
             let name = instance.name.text.clone();
             let known = self.trackers.get(TrackKind::Bfd, &name).map(|fact| fact.state);
             if self.frame.launch.options.no_bfd {
-                let detail = "BFD is switched off (--no_bfd)".to_owned();
+                let detail = "BFD is disabled (--no_bfd)".to_owned();
                 self.session_is(&instance, Some(false), detail);
                 continue;
             }
@@ -142,7 +141,7 @@ impl Role {
             self.sessions.standings.insert(id, standing);
             let waits = standing.waits(session);
             if waits.is_some() || known != Some(tracker_state(standing.works)) {
-                let unheard = || format!("{} was not heard yet", instance.neighbor);
+                let unheard = || format!("no packet from {} yet", instance.neighbor);
                 self.session_is(&instance, standing.works, waits.unwrap_or_else(unheard));
             } else {
                 self.pass_session_on(&instance, standing.works);
@@ -165,7 +164,7 @@ impl Role {
             let is_new = self.trackers.get(TrackKind::Bfd, &instance.name).is_none();
             if !instance.to_vrrp {
                 if !is_new {
-                    let detail = "it is for checkers alone".to_owned();
+                    let detail = "it is used by checkers only".to_owned();
                     self.tracker_is(TrackKind::Bfd, &instance.name, TrackerState::Unknown, detail);
                 }
                 continue;
@@ -189,8 +188,7 @@ impl Role {
         let is_wanted = !self.plan.sessions.is_empty();
         let severity = if is_wanted { Severity::Error } else { Severity::Info };
         for complaint in self.sessions.sockets.open(needed, &self.events, now) {
-            let hint = "only one program of a machine can have BFD sessions: Keepalived, FRR's bfdd, \
-                        BIRD or this one";
+            let hint = "only one program on a machine can run BFD: Keepalived, FRR's bfdd, BIRD or Standfast";
             let kind = "bfd-port";
             self.frame.note(severity, None, kind, complaint, Some(hint.to_owned()));
         }
@@ -271,7 +269,7 @@ impl Role {
 
     /// Tells once why a session with a neighbour that is heard does not come up.
     fn session_refuses(&mut self, from: IpAddr, reason: Rejection) {
-        let text = format!("BFD packet from {from} refused: {reason}");
+        let text = format!("BFD packet from {from} rejected: {reason}");
         let waits =
             |session: &bfd::Session| session.key().remote == from && session.state() != State::Up;
         if reason == Rejection::UnknownSession
@@ -327,7 +325,7 @@ impl Role {
                 continue;
             };
             let (instance, detail) =
-                (instance.clone(), format!("{} does not answer", instance.neighbor));
+                (instance.clone(), format!("{} does not respond", instance.neighbor));
             let text = format!("({name}) counts as down: {detail}");
             self.frame.note(Severity::Warning, None, "tracker-down", text, None);
             self.session_is(&instance, Some(false), detail);

@@ -1,4 +1,4 @@
-//! Ends the role: as planned, or by removing everything at once.
+//! Stops the role, either gracefully or by removing everything immediately.
 
 use std::time::Duration;
 

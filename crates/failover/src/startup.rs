@@ -17,7 +17,7 @@ use crate::sockets;
 use crate::trackers::{SavedTrackers, Trackers};
 
 /// So long a MASTER keeps a configured source address that is gone.
-const SOURCE_PATIENCE: Duration = Duration::from_secs(3);
+const SOURCE_GRACE: Duration = Duration::from_secs(3);
 /// Maximum number of routers whose inputs are in the journal: each takes some 3 KB at the start.
 const RECORDED: usize = 256;
 
@@ -330,7 +330,7 @@ impl Role {
             (true, _) => String::new(),
             (false, None) => "it does not exist".to_owned(),
             (false, Some(link)) if !link.flags.contains(netlink::LinkFlags::UP) => {
-                "it is switched off".to_owned()
+                "it is administratively down".to_owned()
             }
             (false, Some(link)) if link.is_running() && self.linkbeat.is_lost(name) => {
                 "its driver reports no link".to_owned()
@@ -340,7 +340,7 @@ impl Role {
         let before = self.trackers.get(TrackKind::Interface, name).map(|fact| fact.state);
         if before != Some(state) && (before.is_some() || !up) {
             let (severity, kind, text) = match up {
-                true => (Severity::Info, "tracker-up", format!("interface {name} works again")),
+                true => (Severity::Info, "tracker-up", format!("interface {name} is up again")),
                 false => (Severity::Warning, "tracker-down", format!("interface {name}: {detail}")),
             };
             self.frame.note(severity, None, kind, text, None);
@@ -387,7 +387,7 @@ impl Role {
     /// meanwhile. It does not hear them, so the moment ends.
     pub(crate) fn feed_sources(&mut self) {
         if self.feed_sources_but_keep(true) {
-            let end = self.now().mono + SOURCE_PATIENCE;
+            let end = self.now().mono + SOURCE_GRACE;
             self.timers.source.get_or_insert(end);
         } else {
             self.timers.source = None;

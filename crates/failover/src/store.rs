@@ -15,7 +15,7 @@ use vrrp::{Engine, Event, EventKind, RouterId, SavedRouter, State, Time, Transmi
 
 use crate::anycast::Standing;
 use crate::duplicates::Suspect;
-use crate::kernel::Ways;
+use crate::kernel::HopInterfaces;
 use crate::routers::Routers;
 use crate::sessions::SavedSession;
 use crate::trackers::SavedTrackers;
@@ -56,7 +56,7 @@ pub(crate) struct GeneralData {
     /// Addresses that somebody has removed, for which scripts have yet to be told MASTER again.
     pub(crate) lost: BTreeSet<IpAddr>,
     /// The interfaces of routes that name none.
-    pub(crate) ways: Ways,
+    pub(crate) ways: HopInterfaces,
     /// When the delay of the start ends, or has ended.
     pub(crate) begins: Option<Time>,
     /// Our interfaces that are left without IPv6, with what to tell.
@@ -283,7 +283,7 @@ fn bring_up_to_date(routers: &mut [SavedRouter], trackers: &SavedTrackers) {
         }
         if router.state == State::Fault {
             // Its source address may have gone since, or a socket have failed. The first look at them ends this.
-            router.obstacle.get_or_insert_with(|| "its link is not examined yet".to_owned());
+            router.obstacle.get_or_insert_with(|| "its link has not been checked yet".to_owned());
         }
     }
 }

@@ -85,7 +85,7 @@ impl SyncDaemons {
     pub(crate) fn notice(&self) -> Option<String> {
         self.settings.as_ref()?;
         let trouble = self.trouble.try_lock().ok()?.clone()?;
-        Some(format!("lvs_sync_daemon does not run: {}", trouble.lines().next()?))
+        Some(format!("lvs_sync_daemon is not running: {}", trouble.lines().next()?))
     }
 
     /// The instance to follow, if any.
@@ -184,21 +184,21 @@ fn start_thread(namespace: Option<String>, trouble: Trouble) -> Option<Thread> {
     let body = move || {
         // Dropped when the thread ends for any reason.
         let _end: Sender<()> = end;
-        let keeper = Keeper::new(|| open_ipvs(namespace.as_deref(), true));
-        Keeper { trouble, ..keeper }.run(&inbox);
+        let keeper = Reconciler::new(|| open_ipvs(namespace.as_deref(), true));
+        Reconciler { trouble, ..keeper }.run(&inbox);
     };
     let thread = std::thread::Builder::new().name("sync-daemon".into()).stack_size(STACK);
     match thread.spawn(body) {
         Ok(_) => Some(Thread { orders, ended }),
         Err(error) => {
-            log::error!("lvs_sync_daemon does not run: {error}");
+            log::error!("lvs_sync_daemon is not running: {error}");
             None
         }
     }
 }
 
 /// Keeps the kernel's daemons in the desired state.
-struct Keeper<K, O> {
+struct Reconciler<K, O> {
     open: O,
     kernel: Option<K>,
     interface: SyncInterface,
@@ -207,7 +207,7 @@ struct Keeper<K, O> {
     trouble: Trouble,
 }
 
-impl<K: IpvsKernel, O: FnMut() -> Result<K, OpenError>> Keeper<K, O> {
+impl<K: IpvsKernel, O: FnMut() -> Result<K, OpenError>> Reconciler<K, O> {
     fn new(open: O) -> Self {
         Self {
             open,
@@ -284,7 +284,10 @@ impl<K: IpvsKernel, O: FnMut() -> Result<K, OpenError>> Keeper<K, O> {
     fn complain(&mut self, text: String) {
         if self.complaint.as_ref() != Some(&text) {
             for (n, line) in text.lines().enumerate() {
-                log::warn!("{}{line}", if n == 0 { "lvs_sync_daemon does not run: " } else { "" });
+                log::warn!(
+                    "{}{line}",
+                    if n == 0 { "lvs_sync_daemon is not running: " } else { "" }
+                );
             }
             self.complaint = Some(text);
         }

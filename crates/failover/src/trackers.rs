@@ -1,4 +1,4 @@
-//! What is known of tracked objects: interfaces, scripts, files, processes, BFD sessions.
+//! The last known state of tracked objects: interfaces, scripts, files, processes, BFD sessions.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 

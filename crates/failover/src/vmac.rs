@@ -99,7 +99,7 @@ impl Devices {
         let left: Vec<String> = kernel.links().filter(is_left).map(|it| it.name.clone()).collect();
         for name in &left {
             log::warn!(
-                "{name} has the MAC and the place of a VMAC: it was left behind, and is removed"
+                "removing {name}: its MAC address and parent interface show that it is a leftover VMAC"
             );
         }
         self.delete_all(kernel, left);
@@ -109,7 +109,7 @@ impl Devices {
         let names = names::instead(&devices, is_foreign);
         for (old, new) in &names {
             log::warn!(
-                "there is another interface {old}: that of the virtual router is called {new}"
+                "the interface name {old} is in use: the virtual router's interface is named {new}"
             );
         }
         names::change(model, &names);
@@ -176,7 +176,7 @@ impl Devices {
         if let Some(there) = kernel.link(device.name) {
             if !self.owns(device, there, kernel) {
                 self.created.remove(device.name);
-                return Err("there is another interface of this name".to_owned());
+                return Err("the interface name is already in use".to_owned());
             }
             let is_it = device.is(there, &parent) && there.master == vrf;
             // One that is off may be half made. If we have completed it, somebody wants it to be off.
@@ -279,7 +279,9 @@ impl Devices {
             && let Some(level) = path_filter(ALL_FILTER)
         {
             log::info!(
-                "{name}: somebody has set all/rp_filter to {level}, which may drop clients and adverts: 0 again, and {level} for the other interfaces"
+                "{name}: another program set all/rp_filter to {level}, which may drop client \
+                 traffic and adverts: resetting it to 0, and setting {level} on the other \
+                 interfaces"
             );
             self.spread_rp_filter(kernel);
         }
@@ -296,7 +298,8 @@ impl Devices {
         // A new interface is told of with the value that it has inherited.
         if let Some(level) = path_filter(&key) {
             log::info!(
-                "{name}: somebody has set rp_filter to {level}, which may drop clients and adverts: 0 again"
+                "{name}: another program set rp_filter to {level}, which may drop client traffic \
+                 and adverts: resetting it to 0"
             );
         }
         self.pin(&key, "0");
@@ -369,7 +372,7 @@ impl Devices {
             Ok(_) => {}
             Err(error) if sys::script::is_shortage(&error) => {
                 if !was_postponed {
-                    log::warn!("kernel setting {key} = {value}: {error}; it is tried again");
+                    log::warn!("kernel setting {key} = {value}: {error}; retrying");
                 }
                 let (key, value) = (key.to_owned(), value.to_owned());
                 self.postponed.push(Setting { key, value, restore });

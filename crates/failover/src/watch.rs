@@ -1,10 +1,10 @@
-//! Which BFD sessions the failover needs by itself: each BACKUP has the path to its master watched, and a
-//! MASTER lets its neighbours watch it. Decisions only; `bfd` sends and receives.
+//! Decides which BFD sessions fast takeover needs: each BACKUP monitors its master, and a MASTER accepts sessions
+//! from its neighbours. No I/O.
 //!
 //! - There is one session for each pair of addresses on an interface, whatever the number of instances
-//!   and whoever watches whom.
-//! - Only the master sends often: who does not watch asks for a packet a second.
-//! - A neighbour that does not know BFD (Keepalived) is asked ever less often, and nothing changes.
+//!   and whichever side monitors the other.
+//! - Only the master sends often: a side that does not monitor requests one packet per second.
+//! - A neighbour without BFD (Keepalived) is retried with backoff, with no other effect.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! Joins the engine and the BFD sessions by which masters are watched ([`crate::watch`] decides which).
+//! Connects the engine to the BFD sessions that monitor masters ([`crate::watch`] selects them).
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -35,7 +35,7 @@ impl Role {
         if let Some((MasterPath { master, .. }, state @ PathState::Lost)) = &mut known
             && let Some(when) = sessions.hearing.excuse(*master, now)
         {
-            log::info!("BFD lost {master} {when}: adverts count");
+            log::info!("BFD lost {master} {when}: using adverts only");
             *state = PathState::Unwatched;
         }
         self.paths_are(known);

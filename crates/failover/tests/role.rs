@@ -32,7 +32,7 @@ use sys::channel::{Channel, Incoming};
 use sys::vrrp_socket::{Receiver, ReceiverConfig, RecvBatch};
 
 /// A test that takes longer has failed.
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_LIMIT: Duration = Duration::from_secs(20);
 const ROLE: &str = "STANDFAST_TEST_ROLE";
 
 fn main() -> ExitCode {
@@ -152,7 +152,7 @@ fn cable() {
     }
     sys::sysctl::swap("net/ipv4/conf/all/rp_filter", "0").unwrap();
     // The kernel tells of the carrier a little later; until then the role would be in FAULT.
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_LIMIT;
     let up = || Command::new("ip").args(["link", "show", "near", "up"]).output().unwrap().stdout;
     while !String::from_utf8_lossy(&up()).contains("state UP") {
         assert!(Instant::now() < deadline, "the cable has no carrier");
@@ -217,7 +217,7 @@ impl Node {
 
     fn await_word(&self, wanted: &FromRole) {
         let channel = self.channel.as_ref().unwrap();
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_LIMIT;
         loop {
             match channel.receive().unwrap() {
                 Incoming::Message { bytes, .. } => {
@@ -242,7 +242,7 @@ impl Node {
 
     /// Waits until the kernel is so.
     fn await_that(&mut self, mut so: impl FnMut(&mut Self) -> bool) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_LIMIT;
         while !so(self) {
             wait(self.news.as_fd(), deadline);
             self.hear();
@@ -271,7 +271,7 @@ impl Node {
     fn await_end(&mut self) {
         // The channel's end is the role's.
         let channel = self.channel.take().unwrap();
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_LIMIT;
         while !matches!(channel.receive().unwrap(), Incoming::Closed) {
             wait(channel.as_fd(), deadline);
         }
@@ -348,7 +348,7 @@ impl Ear {
     }
 
     fn await_advert(&mut self, count: usize) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_LIMIT;
         self.hear();
         while self.heard.len() < count {
             wait(self.receiver.as_fd(), deadline);
@@ -421,7 +421,7 @@ fn fault_alone() {
         tracking("script", 53),
     );
     let _node = Node::start(&text);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_LIMIT;
     let mut told = String::new();
     while told.lines().count() < 4 {
         wait(fifo.as_fd(), deadline);
@@ -568,7 +568,7 @@ fn what_is_renamed_keeps_its_state() {
         )
     };
     let told_until = |word: &str, count| {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_LIMIT;
         let mut told = String::new();
         while told.matches(word).count() < count {
             wait(fifo.as_fd(), deadline);

@@ -1,4 +1,4 @@
-//! The codes of findings: a closed list for each language, assembled from one enum per family.
+//! Finding codes: a closed list per configuration language, built from one enum per family.
 
 /// What there is to know about a code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,8 +117,8 @@ macro_rules! codes {
         fn no_two_codes_share_an_identifier_or_a_name() {
             let mut seen = std::collections::HashSet::new();
             for code in Code::all() {
-                assert!(seen.insert(code.id()), "{} stands twice", code.id());
-                assert!(seen.insert(code.name()), "{} stands twice", code.name());
+                assert!(seen.insert(code.id()), "{} is declared twice", code.id());
+                assert!(seen.insert(code.name()), "{} is declared twice", code.name());
             }
         }
     };

@@ -1,7 +1,6 @@
-//! Where configuration text is read from: the running system, or memory.
+//! File access for configuration readers, backed by the real file system or by memory.
 //!
-//! What a configuration says depends on the files, on which files a pattern matches and on
-//! environment variables; they come through here.
+//! File contents, glob matches and environment variables are all read through this module.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! One finding: what is wrong, how bad it is, where, why, and what to do.
+//! A finding: its message, severity, source locations and suggested fix.
 
 use crate::Language;
 use crate::meant::Guess;

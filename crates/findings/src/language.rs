@@ -1,4 +1,4 @@
-//! What a configuration language brings, so that findings about its files can be made and shown.
+//! The trait that a configuration language implements so that its findings can be created and rendered.
 
 use std::fmt::Debug;
 use std::ops::Range;

@@ -1,12 +1,12 @@
-//! Findings about configuration files, whatever their language: where text came from, what is
-//! wrong with it, and how that is shown to people and programs.
+//! Language-independent diagnostics for configuration files: source maps, findings, and their rendering
+//! as text, JSON and log lines.
 //!
 //! ```text
 //!  files ──► source map ──► (a language: words with spans) ──► findings ──► text, JSON, log lines
 //! ```
 //!
-//! A language brings its codes ([`family!`], [`codes!`]) and one `impl` of [`Language`];
-//! `tests/second_language.rs` is a small one.
+//! A language provides its codes ([`family!`], [`codes!`]) and one `impl` of [`Language`];
+//! `tests/second_language.rs` is a small example.
 #![forbid(unsafe_code)]
 
 mod code;

@@ -1,4 +1,4 @@
-//! "Did you mean": which known word somebody may have wanted to write.
+//! "Did you mean" suggestions: finds the known word that is closest to a misspelt one.
 
 /// What somebody may have wanted to write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,6 +8,7 @@
 //! | in a value that may be text, or that other nodes must share | kept, with a warning | kept, with a warning |
 //! | in text for people | kept | kept |
 //!
+//! On a line with other non-ASCII text, joiners and bytes that are not UTF-8 are kept, with a warning.
 //! A file that has the comment line [`LITERAL`] is exempt.
 
 mod characters;
@@ -146,6 +147,7 @@ impl<'l> Pasted<'l> {
         }
         let mut roles = roles(&Words::new(line, syntax)).into_iter().peekable();
         let mut nests_quotes = false;
+        let has_other_text = line.chars().any(|c| !c.is_ascii() && Character::of(c).is_none());
         for (at, c, quoting) in scan(line, syntax) {
             let Some(mut character) = Character::of(c) else { continue };
             while roles.next_if(|(place, _)| place.end <= at).is_some() {}
@@ -154,6 +156,7 @@ impl<'l> Pasted<'l> {
             let outcome = match named.unwrap_or(usual) {
                 Role::Text => continue,
                 Role::Kept => Outcome::Kept,
+                _ if has_other_text && character.may_be_spelling() => Outcome::Kept,
                 Role::Words if is_blank(c) => Outcome::Separates,
                 Role::Words | Role::Value => Outcome::Refused,
             };

@@ -1,4 +1,4 @@
-//! Findings for people (the user's own lines with the words underlined) and for programs (JSON).
+//! Renders findings as annotated source snippets or as JSON.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -81,7 +81,7 @@ pub fn group<L: Language>(group: &Repeated<'_, L>, sources: &SourceMap, style: S
             let at = within(file.text(), other.span, &range);
             snippet = snippet.patch(Patch::new(at, other.replacement.clone()));
         }
-        let title = if finding.is_guess { "perhaps it should be" } else { "write it so" };
+        let title = if finding.is_guess { "possible fix" } else { "suggested fix" };
         parts.push(Level::HELP.secondary_title(title).element(snippet));
     }
     let renderer = if style.colour { Renderer::styled() } else { Renderer::plain() };
@@ -92,7 +92,7 @@ pub fn group<L: Language>(group: &Repeated<'_, L>, sources: &SourceMap, style: S
 fn others<L: Language>(group: &Repeated<'_, L>, sources: &SourceMap) -> Vec<String> {
     if group.is_literal() {
         let places = repeated::places(group, sources);
-        return places.into_iter().map(|place| format!("the same in {place}")).collect();
+        return places.into_iter().map(|place| format!("also in {place}")).collect();
     }
     let home = group.first.primary.as_ref().map(|it| sources.outermost(it.span).file);
     let line = |finding: &&Finding<L>| match &finding.primary {
@@ -157,8 +157,8 @@ fn snippets<'a, L: Language>(
         }
         for step in steps {
             let text = match &step.expander {
-                Expander::Definition(name) => format!("through ${name} here"),
-                Expander::Round(values) => format!("in the round {values}"),
+                Expander::Definition(name) => format!("expanded from ${name} here"),
+                Expander::Round(values) => format!("in iteration {values}"),
             };
             labels.entry(step.used_at.file).or_default().push((
                 AnnotationKind::Context,
@@ -332,10 +332,10 @@ pub fn wrap(text: &str, width: usize) -> String {
     result
 }
 
-/// A place, for programs. Lines and columns count from 1, columns in characters; the end is
+/// A source range in JSON output. Lines and columns count from 1, columns in characters; the end is
 /// behind the last character.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Place {
+pub struct SourceRange {
     /// The file, as it was opened.
     pub path: String,
     /// First line.
@@ -351,7 +351,7 @@ pub struct Place {
     pub text: String,
 }
 
-impl Place {
+impl SourceRange {
     fn new(span: Span, text: &str, sources: &SourceMap) -> Self {
         let file = sources.file(span.file);
         let (start, end) = (file.location(span.start), file.location(span.end));
@@ -382,25 +382,25 @@ pub struct Record {
     pub message: String,
     /// Where.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub place: Option<Place>,
+    pub place: Option<SourceRange>,
     /// Other places that explain it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub related: Vec<Place>,
+    pub related: Vec<SourceRange>,
     /// Where text that came by `$NAME` or `~SEQ` was asked for, innermost first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub expanded_from: Vec<Place>,
+    pub expanded_from: Vec<SourceRange>,
     /// The include lines that led to the file, innermost first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub included_from: Vec<Place>,
+    pub included_from: Vec<SourceRange>,
     /// What to know or to do.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub help: Vec<String>,
     /// What to replace, and by what (`text`).
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub suggestion: Option<Place>,
+    pub suggestion: Option<SourceRange>,
     /// Other replacements that belong to it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub further_suggestions: Vec<Place>,
+    pub further_suggestions: Vec<SourceRange>,
     /// The suggestion is a guess, which `check --fix` does not write.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_guess: bool,
@@ -410,8 +410,8 @@ pub struct Record {
 #[must_use]
 pub fn record<L: Language>(finding: &Finding<L>, sources: &SourceMap) -> Record {
     let finding = without_password(finding, sources);
-    let place = |label: &Label| Place::new(label.span, &label.text, sources);
-    let replaced = |it: &Suggestion| Place::new(it.span, &it.replacement, sources);
+    let place = |label: &Label| SourceRange::new(label.span, &label.text, sources);
+    let replaced = |it: &Suggestion| SourceRange::new(it.span, &it.replacement, sources);
     let primary = finding.primary.as_ref();
     let info: CodeInfo = finding.code.into();
     Record {
@@ -428,12 +428,12 @@ pub fn record<L: Language>(finding: &Finding<L>, sources: &SourceMap) -> Record 
                     Expander::Definition(name) => format!("${name}"),
                     Expander::Round(values) => values.to_string(),
                 };
-                Place::new(step.used_at, &text, sources)
+                SourceRange::new(step.used_at, &text, sources)
             };
             sources.trail(label.span).map(step).collect()
         }),
         included_from: primary.map_or_else(Vec::new, |label| {
-            sources.includes(label.span).map(|span| Place::new(span, "", sources)).collect()
+            sources.includes(label.span).map(|span| SourceRange::new(span, "", sources)).collect()
         }),
         help: finding.help.clone(),
         suggestion: finding.suggestion.as_ref().map(replaced),
@@ -499,12 +499,12 @@ pub fn summary<L: Language>(findings: &[Finding<L>]) -> String {
     let parts: Vec<String> = [
         (count(Severity::Error), "error", "errors"),
         (count(Severity::Warning), "warning", "warnings"),
-        (count(Severity::Deprecated), "deprecated word", "deprecated words"),
-        (count(Severity::Advice), "piece of advice", "pieces of advice"),
+        (count(Severity::Deprecated), "deprecation", "deprecations"),
+        (count(Severity::Advice), "suggestion", "suggestions"),
     ]
     .into_iter()
     .filter(|(n, ..)| *n > 0)
     .map(|(n, one, many)| format!("{n} {}", if n == 1 { one } else { many }))
     .collect();
-    if parts.is_empty() { "nothing to complain about".to_owned() } else { parts.join(", ") }
+    if parts.is_empty() { "no problems found".to_owned() } else { parts.join(", ") }
 }

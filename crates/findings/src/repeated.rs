@@ -1,5 +1,4 @@
-//! Findings that say the same of many places, put together: who has copied a file from a web page
-//! wants to read once that its spaces are wrong, not seventy times.
+//! Groups findings that report the same problem at many locations, so that it is shown once.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;

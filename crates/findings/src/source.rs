@@ -1,8 +1,8 @@
-//! Where every piece of text came from: files, byte spans, and the trail of expansions.
+//! The source map: files, byte spans and expansion history.
 //!
-//! A [`Span`] always points at characters that the user wrote in some file. When those characters
-//! took part through a definition, a variable or a repetition, the span also carries a [`TrailId`]: the chain of
-//! places that asked for them, innermost first ([`SourceMap::trail`]).
+//! A [`Span`] always points at characters that the user wrote in a file. If they were inserted by a definition, a
+//! variable or a sequence, the span also carries a [`TrailId`]: the chain of expansion sites, innermost first
+//! ([`SourceMap::trail`]).
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};

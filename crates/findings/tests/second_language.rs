@@ -113,7 +113,7 @@ fn a_misspelt_word_of_the_second_file_has_its_remedy() {
     let (sources, found) = check(&two_files());
     let text = render::text(&found[1], &sources, Style::default());
     assert!(text.contains("--> /etc/proxy/20-site.cfg:2:1\n"), "{text}");
-    assert!(text.contains("help: write it so\n"), "{text}");
+    assert!(text.contains("help: suggested fix\n"), "{text}");
     assert!(text.contains("+ bind :443"), "{text}");
 }
 

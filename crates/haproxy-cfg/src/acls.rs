@@ -1,5 +1,5 @@
-//! The `acl` lines of a section as a whole: all lines of a name are one ACL, wherever they stand, and one
-//! that no rule names is told.
+//! Groups the `acl` lines of a section: all lines with the same name form one ACL, wherever they appear. Reports
+//! ACLs that no rule uses.
 
 use std::collections::{HashMap, HashSet};
 
@@ -100,7 +100,7 @@ pub(crate) fn unused(section: &Section, context: &mut Context<'_>) {
         unused.iter().map(String::as_str).filter(|it| !named.contains(it)).collect();
     for line in &section.lines {
         if let Some(unused) = name(line).filter(|name| unused.remove(name)) {
-            let message = format!("no rule names the ACL '{unused}'");
+            let message = format!("no rule uses the ACL '{unused}'");
             let finding = Finding::advice(Consistency::Unused, message).at(line.words[1].place, "");
             context.findings.push(finding);
         }

@@ -1,4 +1,4 @@
-//! `acme` sections, and the words by which a certificate is left to one of them.
+//! `acme` sections, and the keywords that assign a certificate to one.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -18,9 +18,10 @@ use crate::global::socket;
 use crate::keyword::{Keyword, Table, field, ignored, key, option, place::ANY};
 use crate::lexer::Word;
 use crate::model::Config;
-use crate::model::acme::{Authority, Managed, Ready};
+use crate::model::acme::{Ca, Managed, Ready};
 use crate::model::bind::{Certificate, OwnTls};
 use crate::reader::Section;
+use crate::reference::{Entry, entries};
 use crate::small_sections::{lines, resolvers};
 use crate::tls::based;
 use crate::value::{CHOICE, Choice, NAME, ON_OFF, SECONDS, set, text, words};
@@ -34,7 +35,7 @@ struct Draft {
     challenge: ChallengeKind,
     ready: Option<Ready>,
     delay: Option<Duration>,
-    patience: Option<Duration>,
+    dns_timeout: Option<Duration>,
     rsa: bool,
     bits: Option<u32>,
     curve: Option<Curve>,
@@ -105,7 +106,7 @@ static SECTION: Table<Draft> = &[&[
         Ok(())
     }),
     field("dns-delay", SECONDS, |it| &mut it.delay),
-    field("dns-timeout", SECONDS, |it| &mut it.patience),
+    field("dns-timeout", SECONDS, |it| &mut it.dns_timeout),
     field("keytype", words(&[("RSA", true), ("ECDSA", false)]), |it| &mut it.rsa),
     key("bits", "2048|3072|4096|8192", ANY, |_, it, args| {
         let sizes = [("2048", 2048), ("3072", 3072), ("4096", 4096), ("8192", 8192)];
@@ -142,7 +143,7 @@ static SECTION: Table<Draft> = &[&[
     }),
     field("eab-mac-alg", CHOICE, |it| &mut it.external.2),
     // For tools that read HAProxy's sink `dpapi`.
-    ignored(&["provider-name", "acme-vars"], ANY),
+    ignored(&["provider-name", "acme-vars"], ANY).because("there is no dpapi sink"),
 ]];
 
 /// A file that the authority's user got from it.
@@ -205,7 +206,7 @@ pub(crate) fn section(section: &Section, context: &mut Context<'_>, config: &mut
     };
     let is_by_hand = draft.challenge == ChallengeKind::Dns;
     let ready = Ready { told: is_by_hand, delayed: false, seen: false };
-    config.authorities.push(Arc::new(Authority {
+    config.authorities.push(Arc::new(Ca {
         name: name.text.as_str().into(),
         account_file: context.overlay.whole(&account),
         account: pem,
@@ -213,7 +214,7 @@ pub(crate) fn section(section: &Section, context: &mut Context<'_>, config: &mut
         challenge: draft.challenge,
         ready: draft.ready.unwrap_or(ready),
         delay: draft.delay.unwrap_or(Duration::from_secs(30)),
-        patience: draft.patience.unwrap_or(Duration::from_secs(600)),
+        dns_timeout: draft.dns_timeout.unwrap_or(Duration::from_secs(600)),
         key: key_kind,
         reuses_key: draft.reuses_key,
         map: draft.map,
@@ -437,4 +438,9 @@ pub(crate) fn leave(
         certificate.managed = Some(Arc::clone(&managed));
     }
     Ok(found)
+}
+
+/// The section's keywords, for the reference.
+pub(crate) fn reference() -> Vec<Entry> {
+    entries(SECTION, Some(Draft::default()), &[])
 }

@@ -1,6 +1,6 @@
-//! Actions of rules: what there is, and how each is read. One that changes a message, or how the proxy treats it, is a
-//! row in a file of `action`, and nothing else. One for which the proxy waits, asks somebody or answers is a variant and
-//! its row here, and what `proxy/src/rules.rs` does with it.
+//! The table of rule actions and their parsers. An action that edits a message or changes a setting is just a row
+//! in a submodule of `action`. An action that waits, contacts another service or sends a response has a variant and
+//! a row here, and is executed in `proxy/src/rules.rs`.
 
 mod counters;
 mod edit;
@@ -274,7 +274,7 @@ static SERVICES: &[Row] = &[
             name if name.starts_with("lua.") => lua_files::service(context, word),
             "prometheus-exporter" if context.list == REQUEST => Ok(Action::Prometheus),
             "prometheus-exporter" => {
-                Err(bad(word, "this service needs HTTP: use 'http-request use-service'"))
+                Err(bad(word, "this service requires HTTP: use 'http-request use-service'"))
             }
             name => {
                 let message = format!("'use-service' : unknown service '{name}'");
@@ -360,7 +360,7 @@ static IGNORED: &[Row] = &[
 
 /// A list with commas.
 fn header_names(args: &mut Args<'_>) -> Result<Vec<String>, Fault> {
-    let names = args.text("names of headers")?.to_ascii_lowercase();
+    let names = args.text("header names")?.to_ascii_lowercase();
     let names = names.split(',').map(str::trim).filter(|name| !name.is_empty());
     Ok(names.map(|name| name.replace('_', "-")).collect())
 }

@@ -1,4 +1,4 @@
-//! Addresses as `bind`, `server`, `log`, `source` and their like have them: `:80`, `[::1]:80-90`,
+//! Parses the addresses of `bind`, `server`, `log`, `source` and similar lines: `:80`, `[::1]:80-90`,
 //! `unix@/run/x`, `fd@3`, `+100`.
 
 use std::borrow::Cow;
@@ -224,7 +224,7 @@ pub(crate) fn socket(
         (Port::Range(first, last), _) if first == last => first,
         (Port::None, Some(port)) => port,
         (Port::None, None) => return Err(format!("missing port specification in '{text}'")),
-        _ => return Err(format!("one port is needed in '{text}'")),
+        _ => return Err(format!("expected a single port in '{text}'")),
     };
     Ok(SocketAddr::new(ip, port))
 }

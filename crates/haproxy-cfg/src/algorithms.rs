@@ -1,5 +1,5 @@
-//! OpenSSL's names of ciphers, curves and signature schemes, and what the TLS library has for them: AES-GCM and
-//! ChaCha20 with ephemeral keys.
+//! Maps OpenSSL's names of ciphers, curves and signature schemes to those that the TLS library supports: AES-GCM
+//! and ChaCha20 with ephemeral keys.
 
 use findings::source::Span;
 use rustls::{CipherSuite, NamedGroup, SignatureScheme as Scheme};
@@ -107,7 +107,7 @@ impl List {
         };
         if !missing.is_empty() {
             let mut warning = no_effect(&format!("a part of {}", args.keyword), word.place)
-                .help(format!("the TLS library lacks '{}'", missing.join(":")));
+                .help(format!("the TLS library does not support '{}'", missing.join(":")));
             if self == Self::Ciphers && ciphers(text).0.is_empty() {
                 warning =
                     warning.help("no cipher is left for TLS 1.2, so only TLS 1.3 is available");

@@ -1,4 +1,4 @@
-//! The arguments of a keyword: taken one after the other, as words, numbers, times, sizes.
+//! Reads the arguments of a keyword in order, as words, numbers, times or sizes.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -97,10 +97,10 @@ impl<'l> Args<'l> {
             return Some(word);
         }
         self.rest();
-        let message = "the rest of the line behind an empty word is not read";
+        let message = "the rest of the line after an empty argument is ignored";
         // HAProxy 2.6 says nothing of it, so `zero-warning` must not count it.
         let finding = Finding::warning(Usage::Arguments, message).class(HaproxyLevel::Notice);
-        self.warnings.push(finding.at(word.place, "").help("is it a variable that is not set?"));
+        self.warnings.push(finding.at(word.place, "").help("check for an unset variable"));
         None
     }
 
@@ -160,11 +160,11 @@ impl<'l> Args<'l> {
         let end = word.text.find(|character: char| !character.is_ascii_digit());
         let (digits, rest) = word.text.split_at(end.unwrap_or(word.text.len()));
         let text = if word.text.starts_with('$') {
-            Some(("0", "variables are replaced between double quotes only"))
+            Some(("0", "variables are expanded only inside double quotes"))
         } else if !digits.is_empty() && rest.starts_with(|it: char| it.is_ascii_alphabetic()) {
-            Some((digits, "numbers have no unit here"))
+            Some((digits, "this number takes no unit"))
         } else if !digits.is_empty() && !rest.is_empty() {
-            Some((digits, "nothing stands behind a number"))
+            Some((digits, "characters after the number are ignored"))
         } else {
             None
         };
@@ -205,7 +205,7 @@ impl<'l> Args<'l> {
             _ => u64::try_from(written).unwrap_or(most).min(most),
         };
         if i128::from(amount) != written {
-            self.read_as(&self.words[at], amount, "it is outside of what this keyword can have");
+            self.read_as(&self.words[at], amount, "the value is out of range for this keyword");
         }
         Ok(amount)
     }
@@ -217,7 +217,7 @@ impl<'l> Args<'l> {
             return false;
         }
         let place = self.word().map_or(self.place, |word| word.place);
-        self.read_as(&Word::made("", place), value, "is it a variable that is not set?");
+        self.read_as(&Word::made("", place), value, "check for an unset variable");
         true
     }
 
@@ -285,7 +285,7 @@ impl<'l> Args<'l> {
         // As behind other numbers, HAProxy overlooks what ends a line in other languages.
         let text = word.text.trim_end_matches([';', ',']);
         if let Some(size) = text.strip_suffix(['b', 'B']).and_then(size) {
-            self.read_as(word, size, "a size is written as 16384 or 16k");
+            self.read_as(word, size, "write a size as 16384 or 16k");
             return Ok(size);
         }
         size(text).ok_or_else(|| {

@@ -1,4 +1,4 @@
-//! How a server is chosen: `balance`, `hash-type`, `cookie` and `retry-on`.
+//! Server selection: `balance`, `hash-type`, `cookie` and `retry-on`.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Limits of bandwidth: `filter bwlim-in`, `filter bwlim-out`, and `set-bandwidth-limit`, which applies them.
+//! Bandwidth limits: `filter bwlim-in`, `filter bwlim-out`, and `set-bandwidth-limit`, which applies them.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -99,10 +99,10 @@ static OPTIONS: &[Keyword<Draft>] = &[
         let mut name = Args::new(&args.keyword, args.place, slice::from_ref(&word), args.prefix);
         put(&mut it.quic.congestion, name.choice(Congestion::WORDS)?)
     })
-    .note("the window has no effect"),
+    .note("the window argument has no effect"),
     // ---- TLS ----------------------------------------------------------------------------------
     field("ssl", ON, |it| &mut it.ssl),
-    option("crt", "<file or folder> [acme <name> domains <domains>]", |context, it, args| {
+    option("crt", "<file or directory> [acme <name> domains <domains>]", |context, it, args| {
         let word = args.need("a certificate file")?;
         let wish = acme::behind(context, args)?;
         it.tls
@@ -149,7 +149,7 @@ static OPTIONS: &[Keyword<Draft>] = &[
     field("no-tls-tickets", ON, |it| &mut it.tls.no_tickets),
     field("tls-tickets", OFF, |it| &mut it.tls.no_tickets),
     option("tls-ticket-keys", "<file>", |context, it, args| {
-        let word = args.need("a file with keys")?;
+        let word = args.need("a key file")?;
         let text = context.file(word, &word.text)?;
         let keys = ticket_keys(&text);
         let keys = keys.map_err(|error| bad(word, format!("'{}' : {error}", word.text)))?;
@@ -226,7 +226,7 @@ pub(crate) fn protocol(context: &mut Context<'_>, args: &mut Args<'_>) -> Result
 pub(crate) fn mode(args: &mut Args<'_>) -> Result<u32, Fault> {
     let word = args.need("an octal mode")?;
     u32::from_str_radix(&word.text, 8)
-        .map_err(|_| bad(word, "'mode' : a mode such as 600 or 660 is needed"))
+        .map_err(|_| bad(word, "'mode' : expected an octal mode such as 600 or 660"))
 }
 
 fn draft(context: &Context<'_>, place: Span) -> Draft {
@@ -273,10 +273,10 @@ pub(crate) fn line(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Bin
             return refuse("QUIC addresses need a 'bind' line of their own");
         }
         if bind.accept_proxy || bind.accept_netscaler.is_some() {
-            return refuse("there is no 'accept-proxy' and no 'accept-netscaler-cip' with QUIC");
+            return refuse("'accept-proxy' and 'accept-netscaler-cip' are not supported with QUIC");
         }
         if !(tls.alpn.is_empty() || tls.alpn.iter().any(|name| name == b"h3")) {
-            return refuse("QUIC carries HTTP/3 only: write 'alpn h3'");
+            return refuse("QUIC supports only HTTP/3: use 'alpn h3'");
         }
         ssl = true;
         tls.alpn = vec![b"h3".to_vec()];
@@ -308,7 +308,7 @@ pub(crate) fn line(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Bin
                     context.name
                 );
                 let fault = Finding::error(Usage::Arguments, message).at(place, "");
-                return Err(Box::new(fault.help("name the authority with 'ca-sign-file'")));
+                return Err(Box::new(fault.help("specify the CA with 'ca-sign-file'")));
             }
             Some(_) => {}
             None => tls.issuer = None,
@@ -349,8 +349,8 @@ pub(crate) fn api(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Bind
     options(TABLES, "'stats socket'", context, &mut draft, args)?;
     if draft.ssl || draft.tls.verify != Verify::None {
         let what = if draft.ssl { "ssl" } else { "verify" };
-        let mut fault = unenforced(what, draft.bind.place, "a stats socket has no TLS");
-        let help = "use a unix socket, and a 'listen' section with TLS that has it as its server";
+        let mut fault = unenforced(what, draft.bind.place, "a stats socket does not support TLS");
+        let help = "use a unix socket, and forward to it from a 'listen' section with TLS";
         fault.help.push(help.to_owned());
         return Err(fault);
     }

@@ -1,4 +1,4 @@
-//! `cache` sections, and the lines of proxies that name one.
+//! `cache` sections, and the proxy lines that refer to one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,8 +27,10 @@ static KEYWORDS: Table<Cache> = &[&[
         let digits = word.text.bytes().take_while(u8::is_ascii_digit).count();
         let seconds = word.text[..digits].parse::<u32>().unwrap_or(0);
         if digits < word.text.len() {
-            let message =
-                format!("'max-age' is a number of seconds: '{}' counts as {seconds}", word.text);
+            let message = format!(
+                "'max-age' takes a number of seconds: '{}' is read as {seconds}",
+                word.text
+            );
             args.warnings.push(Finding::warning(Usage::Value, message).at(word.place, ""));
         }
         put(&mut it.longest, Duration::from_secs(seconds.into()))

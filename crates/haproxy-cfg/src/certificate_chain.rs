@@ -1,5 +1,4 @@
-//! What belongs to a certificate beside its own file: which files are looked for, and the certificates of the
-//! authorities between it and those that clients know.
+//! The extra files of a certificate, and the intermediate CA certificates that complete its chain.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

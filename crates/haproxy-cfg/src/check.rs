@@ -1,5 +1,5 @@
-//! What is asked of servers: `option httpchk` and its siblings, `http-check`, `tcp-check`. A check of a protocol of its
-//! own is a file in `check`, and a row in [`OPTIONS`].
+//! Health check keywords: `option httpchk` and the other check options, `http-check` and `tcp-check`. Each
+//! protocol-specific check has a file in `check` and a row in [`OPTIONS`].
 
 mod conversation;
 mod ldap;

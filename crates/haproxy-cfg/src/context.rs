@@ -1,5 +1,5 @@
-//! What the tables share while a configuration is read: the world outside, settings of `global` that
-//! change what follows, and the compiler of expressions.
+//! Parser state that the keyword tables share: the environment, `global` settings that affect later lines, and the
+//! expression compiler.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -317,7 +317,7 @@ impl<'a> Context<'a> {
                 .then(|| variables::Name { scope, name: Arc::from(name) })
         });
         named.ok_or_else(|| {
-            bad(word, format!("invalid variable name '{}': it begins with 'txn.', 'sess.', 'req.' or the like", word.text))
+            bad(word, format!("invalid variable name '{}': it must start with a scope such as 'txn.', 'sess.' or 'req.'", word.text))
         })
     }
 
@@ -413,7 +413,7 @@ impl<'a> Context<'a> {
             _ => return Ok(()),
         };
         let message =
-            format!("'{}' looks at the {what}, which is not there when this runs", word.text);
+            format!("'{}' reads the {what}, which is not available at this stage", word.text);
         Err(bad(word, message))
     }
 
@@ -434,7 +434,7 @@ impl<'a> Context<'a> {
         self.note(args.place);
         if let [word] = words {
             let runs = if word.text == "if" { "never" } else { "always" };
-            let message = format!("no ACL stands behind '{}': the rule {runs} runs", word.text);
+            let message = format!("no ACL follows '{}': the rule {runs} runs", word.text);
             self.findings.push(Finding::advice(Usage::Never, message).at(word.place, ""));
         }
         self.looked_at |= made.needs();
@@ -442,7 +442,7 @@ impl<'a> Context<'a> {
             return Ok(Some(made));
         }
         let message = format!(
-            "a part of the condition '{}' never matches: it looks at what is not there in '{}' rules",
+            "part of the condition '{}' never matches: it reads data that is not available in '{}' rules",
             made.text(),
             args.keyword
         );
@@ -545,5 +545,5 @@ impl sample::Files for ExpressionFiles<'_> {
 /// A user or group that this machine does not have.
 fn nobody(word: &Word, message: String) -> Fault {
     let fault = *bad(word, message);
-    Box::new(fault.help(format!("make it: adduser --system --group {}", word.text)))
+    Box::new(fault.help(format!("create it: adduser --system --group {}", word.text)))
 }

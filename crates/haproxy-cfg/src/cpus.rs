@@ -1,4 +1,4 @@
-//! `cpu-map`: which processors each thread may run on.
+//! `cpu-map`: the CPUs that each thread may run on.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! `crt-store`: certificates that have a name before `bind` lines use them.
+//! `crt-store`: named certificates that `bind` lines can refer to.
 
 use std::path::{Path, PathBuf};
 
@@ -10,6 +10,7 @@ use crate::lexer::Word;
 use crate::model::bind::Certificate;
 use crate::pem;
 use crate::reader::Section;
+use crate::reference::{Entry, entries};
 use crate::small_sections::lines;
 use crate::tls::{self, based};
 use crate::value::{NAME, ON_OFF, put, set, text};
@@ -49,10 +50,10 @@ impl HasAcmeOptions for Load {
 
 static SECTION: Table<Draft> = &[&[
     key("crt-base", "<folder>", ANY, |_, it, args| {
-        set(&mut it.crt_base, args.text("a folder").map(PathBuf::from))
+        set(&mut it.crt_base, args.text("a directory").map(PathBuf::from))
     }),
     key("key-base", "<folder>", ANY, |_, it, args| {
-        set(&mut it.key_base, args.text("a folder").map(PathBuf::from))
+        set(&mut it.key_base, args.text("a directory").map(PathBuf::from))
     }),
     key("load", "crt <file> [<option>…]", ANY, load),
 ]];
@@ -63,7 +64,7 @@ static OPTIONS: &[Keyword<Load>] = &[
     option("crt", "<file>", |_, it, args| {
         put(&mut it.file, Some(args.need("a certificate file")?.clone()))
     }),
-    field("key", text("<file>", "a file with a key"), |it| &mut it.key),
+    field("key", text("<file>", "a key file"), |it| &mut it.key),
     field("alias", NAME, |it| &mut it.alias),
     field("ocsp", text("<file>", "a file"), |it| &mut it.response),
     field("ocsp-update", ON_OFF, |it| &mut it.ocsp_update),
@@ -144,6 +145,11 @@ pub(crate) fn find(
 pub(crate) fn of_entry(context: &Context<'_>, entry: &Path) -> Option<Certificate> {
     let file = context.overlay.whole(entry);
     context.stored.iter().flat_map(|it| &it.certificates).find(|it| it.file == file).cloned()
+}
+
+/// The section's keywords and the options of `load`, for the reference.
+pub(crate) fn reference() -> [Vec<Entry>; 2] {
+    [entries(SECTION, None, &[]), entries(LOAD, None, &[])]
 }
 
 #[cfg(test)]

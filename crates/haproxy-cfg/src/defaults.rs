@@ -1,4 +1,4 @@
-//! `defaults` sections: what proxies are made of, and which proxies can run the rules in them.
+//! `defaults` sections: inheritance by proxies, and which proxies can run their rules.
 
 use findings::source::Span;
 use sample::Mention;
@@ -93,8 +93,8 @@ impl Defaults {
                 && before & (NAMED | UNNAMED) != NAMED | UNNAMED
                 && self.users & (NAMED | UNNAMED) == NAMED | UNNAMED =>
             {
-                let message = "the last defaults section is used here without its name, and by its name \
-                               elsewhere: always name it, or add one that nobody names";
+                let message = "the last defaults section is used implicitly here and by name elsewhere: \
+                               always use 'from', or add a defaults section that no 'from' refers to";
                 let finding = Finding::warning(Consistency::Inherited, message).at(place, "");
                 return Some(finding.also(self.place, "the defaults section"));
             }
@@ -139,6 +139,6 @@ impl Defaults {
             "Proxy '{name}': unable to find table '{name}' referenced by a 'track-sc' rule"
         );
         let finding = Finding::error(Consistency::Undefined, message).at(rule.place, "");
-        Some(finding.help("name a table: 'track-sc0 src table <backend>'"))
+        Some(finding.help("specify a table: 'track-sc0 src table <backend>'"))
     }
 }

@@ -1,5 +1,4 @@
-//! Everything outside the text that decides what a haproxy.cfg says: files, folders, the environment,
-//! users, groups and host names.
+//! The external inputs of a haproxy.cfg: files, directories, environment variables, users, groups and host names.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;

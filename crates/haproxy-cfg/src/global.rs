@@ -136,7 +136,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
             "ipv6" => Some(false),
             "ipv4,ipv6" | "ipv6,ipv4" => None,
             _ if has("auto") => None,
-            _ => return Err(bad(word, "'dns-accept-family' takes 'ipv4', 'ipv6', both or 'auto'")),
+            _ => return Err(bad(word, "'dns-accept-family' expects 'ipv4', 'ipv6', both, or 'auto'")),
         };
         Ok(())
     }),
@@ -269,7 +269,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
             }
             let extras = &mut context.extras;
             if words.is_empty() || (words.len() > 1 && (has("none") || has("all"))) {
-                return Err(args.missing("one of these words, 'none' and 'all' alone"));
+                return Err(args.missing("one or more file types, or only 'none' or 'all'"));
             }
             (extras.bundles, extras.keys, extras.responses, extras.issuers) =
                 (has("bundle"), has("key"), has("ocsp"), has("issuer"));
@@ -283,9 +283,9 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
         put(&mut context.extras.skips_roots, true)
     }),
     key("issuers-chain-path", "<folder>", ANY, |context, _, args| {
-        let word = args.need("a folder with certificate chains")?;
+        let word = args.need("a directory with certificate chains")?;
         let entries = context.environment.folder(Path::new(&word.text)).ok_or_else(|| {
-            bad(word, format!("'issuers-chain-path' : '{}' is no folder", word.text))
+            bad(word, format!("'issuers-chain-path' : '{}' is not a directory", word.text))
         })?;
         context.extras.chains = crate::pem::found_files(context, word, entries)?;
         Ok(())
@@ -529,7 +529,7 @@ const CODES: &str = "[+|-]<status>[-<status>][,…]…";
 
 /// Words that add statuses to a set (`+`), take some away (`-`), or replace it.
 fn codes(set: &mut Vec<(RangeInclusive<u16>, bool)>, args: &mut Args<'_>) -> Result<(), Fault> {
-    let first = args.need("a range of statuses")?;
+    let first = args.need("a range of status codes")?;
     for word in std::iter::once(first).chain(args.rest()) {
         let ranges = word.text.strip_prefix(['+', '-']).unwrap_or_else(|| {
             set.push((0..=u16::MAX, false));

@@ -1,4 +1,4 @@
-//! `h1-case-adjust` and its file: how names of fields are written for peers that mind their case.
+//! `h1-case-adjust` and its file: header name spelling for peers that are case-sensitive.
 
 use crate::arguments::{Fault, bad};
 use crate::context::Context;
@@ -7,7 +7,7 @@ use crate::lexer::Word;
 /// A name in lower case, and as it is to go out. A slip must not rename a field: it may be the length of the body.
 pub(crate) fn pair(from: &str, to: &str, word: &Word) -> Result<(String, String), Fault> {
     if !from.eq_ignore_ascii_case(to) {
-        return Err(bad(word, format!("'{from}' and '{to}' must differ only in their case")));
+        return Err(bad(word, format!("'{from}' and '{to}' must differ only in case")));
     }
     Ok((from.to_ascii_lowercase(), to.to_owned()))
 }

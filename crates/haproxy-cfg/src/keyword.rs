@@ -1,5 +1,5 @@
-//! Tables of keywords: a row names the keyword, where it may stand, its arguments, and the function
-//! that puts it into the model. Everything known of a keyword stands in its row.
+//! Keyword tables. A row defines a keyword completely: its name, the sections that allow it, its arguments, and the
+//! function that stores it in the model.
 
 pub(crate) mod reason;
 

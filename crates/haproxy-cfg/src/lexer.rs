@@ -1,4 +1,4 @@
-//! A line becomes words: both quotes, escapes, and variables in double quotes.
+//! Splits a line into words, handling quotes, escapes, and variables inside double quotes.
 
 use findings::source::Span;
 

@@ -1,8 +1,8 @@
-//! haproxy.cfg: from text to a checked model, with findings. Reads files only, through
+//! haproxy.cfg: parses the text into a validated model, with findings. Its only I/O is reading, through
 //! [`Environment`].
 //!
 //! ```text
-//!  files ─► reader (words, variables, `.if`) ─► sections ─► tables of keywords ─► resolve ─► model::Config
+//!  files ─► reader (words, variables, `.if`) ─► sections ─► keyword tables ─► resolve ─► model::Config
 //! ```
 //!
 //! | part | module |
@@ -11,23 +11,23 @@
 //! | Unicode spaces, typographic quotes and dashes | `pasted` |
 //! | findings in lists, maps and other named files | `side_files` |
 //! | files, `.if`, sections | `reader`, `conditional` |
-//! | the lines that count, for a comparison | `outline` |
-//! | secrets that a variable leaves empty | `unset` |
+//! | the effective lines, for comparing files | `outline` |
+//! | secrets left empty by an unset variable | `unset` |
 //! | OpenSSL's names of ciphers, curves and signatures | `algorithms` |
 //! | times, sizes, addresses | `arguments`, `address` |
-//! | what a row of a table is, and how lines are read by it | `keyword` |
+//! | table rows, and parsing a line with them | `keyword` |
 //! | the keyword reference, generated from the tables | `reference` |
-//! | plain settings: how the value of a field is read | `value` |
+//! | parsing the values of simple settings | `value` |
 //! | the tables: one for each kind of line | `global`, `proxy`, `option`, `stats`, `bind`, `server`, `action`, `check`, `small_sections`, `cache`, `fcgi`, `spoe` |
-//! | what tables share: expressions, files, users | `context` |
+//! | shared parser state: expressions, files, users | `context` |
 //! | `acme` and `crt-store` | `acme`, `crt_store` |
 //! | the lines of an ACL | `acls` |
 //! | `source` of proxies and servers | `source` |
-//! | files of Lua | `lua_files` |
+//! | Lua files | `lua_files` |
 //! | the order in which sections are read | `sections` |
-//! | names, modes, what is missing | `resolve` |
+//! | name resolution and consistency checks | `resolve` |
 //! | environment variables and paths, as the file changes them | `overlay` |
-//! | what works until something fails | `outages` |
+//! | valid configurations that risk an outage | `outages` |
 #![forbid(unsafe_code)]
 
 mod acls;

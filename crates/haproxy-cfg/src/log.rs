@@ -111,7 +111,7 @@ pub(crate) fn target(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<T
                     let port = match address.port {
                         Port::None => 514,
                         Port::Range(first, last) if first == last => first,
-                        _ => return Err(wrong(format!("one port is needed in '{text}'"))),
+                        _ => return Err(wrong(format!("expected a single port in '{text}'"))),
                     };
                     let ip = host.ip(context.environment);
                     let ip = ip.ok_or_else(|| wrong(format!("invalid address: '{text}'")))?;

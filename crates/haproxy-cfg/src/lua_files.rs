@@ -1,4 +1,4 @@
-//! Files of Lua: they are loaded as soon as `global` is read, since they add words to the language.
+//! Lua files. They are loaded right after `global` is parsed, because they register new keywords.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -172,7 +172,7 @@ impl lua::Host for Loading<'_, '_> {
             "load map" => self.context.load_map(&text(0), &text(1)).map(|_| Vec::new()),
             "look up" => {
                 let map = self.context.load_map(&text(0), &text(1))?;
-                let key = args.get(2).and_then(Datum::text).ok_or("a key is needed")?;
+                let key = args.get(2).and_then(Datum::text).ok_or("a key is required")?;
                 let found = map.look_up(&key).map_err(|error| error.to_string())?;
                 Ok(vec![found.map(|found| found.bytes().into_owned()).into()])
             }
@@ -195,7 +195,7 @@ impl lua::Host for Loading<'_, '_> {
             "statistics" if let Some(config) = self.config => {
                 Ok(vec![server(config, &text(0), &text(2)).unwrap_or_default()])
             }
-            _ => Err(format!("'{name}' is not possible while the configuration is read")),
+            _ => Err(format!("'{name}' is not available while the configuration is loading")),
         }
     }
 }
@@ -215,7 +215,7 @@ fn function<'g>(
     }
     let own = |name: &str| format!("lua.{}", name.rsplit(' ').next().unwrap_or_default());
     let names: Vec<String> = known.by_ref().map(|it| own(&it.name)).collect();
-    let message = format!("no script has registered '{}' for this place", own(name));
+    let message = format!("no script has registered '{}' for use here", own(name));
     Err(Box::new(similar_name(message, word, names.iter().map(String::as_str))))
 }
 

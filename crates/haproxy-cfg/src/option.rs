@@ -1,10 +1,12 @@
-//! `option …` of proxies, and `timeout …`.
+//! The `option …` and `timeout …` keywords of proxies.
 
 use crate::arguments::{Args, Fault, bad};
 use crate::diagnostics::{Finding, Usage};
 use crate::keyword::place::{ALL, BACK, FRONT, FRONTEND};
 use crate::keyword::{Keyword, SectionInfo, done, field_in, ignored, key, misplaced, reason};
-use crate::model::proxy::{ConnectionMode, Dispatch, Forwarded, ForwardedFor, Timeouts, Told};
+use crate::model::proxy::{
+    ConnectionMode, Dispatch, Forwarded, ForwardedFor, ForwardedValue, Timeouts,
+};
 use crate::proxy::{Draft, LogFormat};
 use crate::reference::Support;
 use crate::value::{SWITCH, TIMEOUT, put};
@@ -212,7 +214,7 @@ fn told(
 ) -> Result<Forwarded, Fault> {
     let mut told = Forwarded::default();
     if args.peek().is_none() {
-        (told.scheme, told.client.0) = (true, Told::Yes);
+        (told.scheme, told.client.0) = (true, ForwardedValue::Yes);
     }
     context.list = crate::rule::list::REQUEST;
     while let Some(word) = args.word() {
@@ -233,16 +235,16 @@ fn told(
             "for_port" => &mut told.client.1,
             _ => {
                 let message = format!(
-                    "'{}' has no argument '{name}'; it takes proto, and host, by, by_port, for, for_port, \
-                     each also with -expr",
+                    "'{}' has no argument '{name}'; valid arguments are proto, host, by, \
+                     by_port, for and for_port, all but proto also with -expr",
                     args.keyword
                 );
                 return Err(bad(word, message));
             }
         };
         *part = match own {
-            true => Told::Yes,
-            false => Told::As(context.expression(args.need("an expression")?)?),
+            true => ForwardedValue::Yes,
+            false => ForwardedValue::As(context.expression(args.need("an expression")?)?),
         };
     }
     Ok(told)

@@ -1,5 +1,5 @@
-//! What works until something fails: findings for `standfast check`. HAProxy says none of them, and the
-//! start does not look for them.
+//! Findings of `standfast check` for valid configurations that risk an outage. HAProxy reports none of them, and
+//! these checks do not run at startup.
 
 use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
@@ -22,10 +22,11 @@ use crate::{Environment, HaproxyLevel};
 /// Who serves clients as root, if root starts it.
 #[must_use]
 pub fn privileged(config: &Config) -> Option<Finding> {
-    let message = "no `user`: started by root, the proxy serves its clients as root".to_owned();
+    let message =
+        "no `user` is set: when started by root, the proxy handles clients as root".to_owned();
     config.global.uid.is_none().then(|| {
         Finding::advice(Outages::Privileged, message)
-            .help("in `global`: `user haproxy` and `group haproxy`")
+            .help("add `user haproxy` and `group haproxy` to `global`")
     })
 }
 
@@ -103,7 +104,7 @@ fn open_statistics(proxy: &Proxy) -> Option<Finding> {
     let page = proxy.stats.as_ref().filter(|_| !proxy.disabled)?;
     (page.hides_users && page.users.is_empty() && page.rules.is_empty()).then(|| {
         let message = format!(
-            "the statistics of '{}' ask for no password: `stats auth` of `defaults` does not count for them",
+            "the statistics page of '{}' requires no password: it does not inherit `stats auth` from `defaults`",
             proxy.name
         );
         warning(Outages::OpenStatistics, proxy.place, message)
@@ -128,9 +129,9 @@ fn open_administration(proxy: &Proxy) -> Option<Finding> {
     let is_open = obeys_all && page.users.is_empty() && has_no_guard && proxy.redirects.is_empty();
     let bind = proxy.binds.iter().find(|bind| is_open && is_for_everybody(bind))?;
     let message =
-        format!("everybody who reaches the statistics of '{}' may take servers out", proxy.name);
+        format!("anyone who can reach the statistics page of '{}' can disable servers", proxy.name);
     let finding = warning(Outages::OpenAdministration, bind.place, message);
-    Some(finding.help("add `stats auth USER:PASSWORD`, or write `stats admin if LOCALHOST`"))
+    Some(finding.help("add `stats auth USER:PASSWORD`, or use `stats admin if LOCALHOST`"))
 }
 
 /// It listens on all addresses or on a public one, and demands no certificate.
@@ -171,10 +172,10 @@ fn same_addresses(config: &Config) -> Vec<Finding> {
                 );
                 let who = match endpoint {
                     Endpoint::Unix(_) => "only the last one gets clients",
-                    _ => "the system gives each new connection to one of them, as it likes",
+                    _ => "the kernel assigns each new connection to either one",
                 };
                 let finding = warning(Outages::SameAddress, bind.place, message);
-                findings.push(finding.also(place, "the other one").help(who));
+                findings.push(finding.also(place, "the other listener").help(who));
                 break;
             }
         }
@@ -190,7 +191,7 @@ fn too_many_connections(config: &Config, environment: &dyn Environment) -> Optio
     let text = environment.read(Path::new("/proc/sys/fs/nr_open")).ok()?;
     let has: u64 = String::from_utf8(text).ok()?.trim().parse().ok()?;
     let message =
-        format!("{maxconn} connections need {needs} descriptors; fs.nr_open allows {has}");
+        format!("{maxconn} connections need {needs} file descriptors; fs.nr_open allows {has}");
     let remedy = "lower `maxconn`, or raise the sysctl fs.nr_open";
     (has < needs).then(|| warning(Outages::Descriptors, place, message).help(remedy))
 }
@@ -202,12 +203,12 @@ fn unreachable_limit(config: &Config) -> Option<Finding> {
     let (proxy, own) =
         fronts.filter_map(|it| Some((it, it.maxconn?))).find(|(_, it)| *it > most)?;
     let message = format!(
-        "{} '{}' may have {own} connections, and the whole process {most}",
+        "{} '{}' allows {own} connections, but the whole process allows only {most}",
         kind(proxy.kind),
         proxy.name
     );
     let finding = Finding::advice(Outages::ProxyLimit, message).at(proxy.place, "");
-    Some(finding.also(place, "the limit of all together"))
+    Some(finding.also(place, "the process-wide limit"))
 }
 
 /// Addresses of `bind` lines that the machine does not have and does not get.
@@ -222,9 +223,10 @@ pub fn absent(config: &Config, has: impl Fn(SocketAddr) -> bool) -> Vec<Finding>
         Some((addresses.find(|it| !has(*it))?, bind.place))
     });
     let finding = |(address, place): (SocketAddr, Span)| {
-        let message = format!("no interface has {}: the start will fail", address.ip());
+        let message =
+            format!("no interface has the address {}, so the start will fail", address.ip());
         warning(Outages::AbsentAddress, place, message)
-            .help("a virtual IP must be in the keepalived.conf of this machine")
+            .help("a virtual IP must be listed in this host's keepalived.conf")
     };
     lacking.map(finding).collect()
 }
@@ -254,7 +256,7 @@ fn unused(config: &Config) -> Vec<Finding> {
     });
     all.filter(|(_, it)| !it.disabled && !tracked(&it.name))
         .map(|(_, it)| {
-            let message = format!("no frontend leads to backend '{}'", it.name);
+            let message = format!("no frontend uses backend '{}'", it.name);
             Finding::advice(Consistency::Unused, message).at(it.place, "")
         })
         .collect()
@@ -268,11 +270,13 @@ fn unchecked(proxy: &Proxy) -> Option<Finding> {
     let unchecked: Vec<_> = active().filter(|it| is_blind(it)).collect();
     let first = unchecked.first().filter(|_| active().count() > 1)?;
     let message = match unchecked.len() {
-        1 => format!("server '{}' gets clients also when it is dead", first.name),
-        many => format!("{many} servers of '{}' get clients also when they are dead", proxy.name),
+        1 => format!("server '{}' receives traffic even when it is down", first.name),
+        many => {
+            format!("{many} servers of '{}' receive traffic even when they are down", proxy.name)
+        }
     };
     let finding = warning(Outages::Unchecked, first.place, message);
-    Some(finding.help("write `check` behind each, or once `default-server check` above them"))
+    Some(finding.help("add `check` to each server, or `default-server check` above them"))
 }
 
 /// `option mysql-check` without a user.
@@ -303,14 +307,14 @@ fn held_processes(proxy: &Proxy) -> Option<Finding> {
     let all_reused = proxy.reuse == Reuse::Always;
     let server = proxy.servers.iter().filter(asked).find(|it| it.maxconn == 0 || !all_reused)?;
     let message = format!(
-        "server '{}' may get more connections than '{}' has processes: clients wait in vain",
+        "server '{}' may get more connections than '{}' has processes, so clients can time out",
         server.name, application.name
     );
     let finding = warning(Outages::HeldProcesses, server.place, message);
     Some(
         finding
-            .help("write `maxconn` with their number behind the server, as in pm.max_children")
-            .help("write `http-reuse always`, or a connection that waits holds a process for one client"),
+            .help("set `maxconn` on the server to the number of processes (pm.max_children)")
+            .help("add `http-reuse always`; otherwise an idle connection reserves a process for one client"),
     )
 }
 
@@ -325,14 +329,14 @@ fn returning_writer(proxy: &Proxy) -> Option<Finding> {
         return None;
     }
     let message = format!(
-        "when '{}' is back, it gets all new writes at once, while others still go to '{}'",
+        "when '{}' recovers, it gets all new connections while existing ones still write to '{}'",
         writer.name, backup.name
     );
     let finding = warning(Outages::ReturningWriter, writer.place, message);
     Some(
         finding
-            .also(backup.place, "its connections stay")
-            .help("to stay here until this one fails: `stick-table type ip size 1` and `stick on dst`")
-            .help("to go back at one moment: `on-marked-up shutdown-backup-sessions` on the first"),
+            .also(backup.place, "keeps its existing connections")
+            .help("to stay on the backup until it fails: `stick-table type ip size 1` and `stick on dst`")
+            .help("to switch all connections back at once: `on-marked-up shutdown-backup-sessions` on the primary"),
     )
 }

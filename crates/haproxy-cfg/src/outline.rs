@@ -1,5 +1,5 @@
-//! The sections and lines that count in a text, for who compares two texts. What the lines mean is not looked at, so
-//! their secrets may be masked, and the files that they name may be gone.
+//! The effective sections and lines of a file, for comparing two files. The lines are not interpreted, so their
+//! secrets may be masked and the files that they refer to may be missing.
 
 use findings::source::{SourceMap, Span};
 

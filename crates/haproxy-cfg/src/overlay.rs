@@ -1,5 +1,5 @@
-//! The environment as the configuration changes it: `setenv` and its siblings set variables for the lines below
-//! them, and `default-path` says where relative paths begin.
+//! Changes that the configuration makes to its environment: `setenv` and related keywords set variables for later
+//! lines, and `default-path` sets the base of relative paths.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

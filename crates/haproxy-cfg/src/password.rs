@@ -1,4 +1,4 @@
-//! Where the keywords of haproxy.cfg take a password.
+//! Locates the password arguments of haproxy.cfg keywords.
 
 use std::ops::Range;
 

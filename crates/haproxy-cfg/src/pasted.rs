@@ -58,8 +58,8 @@ fn roles(words: &Words<'_>) -> Roles {
         let (last, role) = match argument {
             Argument::Body => (words.last_joined(at, AFTER_BODY), Role::Text),
             Argument::Message => (at, Role::Text),
-            Argument::Output if text.starts_with(STATEMENT.quotes) => (at, Role::Text),
-            Argument::Output | Argument::Variable => (at, Role::Kept),
+            Argument::LogFormat if text.starts_with(STATEMENT.quotes) => (at, Role::Text),
+            Argument::LogFormat | Argument::Output | Argument::Variable => (at, Role::Kept),
         };
         roles.push((between(at, last), role));
         at = last + 1;
@@ -74,7 +74,9 @@ enum Argument {
     Body,
     /// Another text for people.
     Message,
-    /// What is sent or logged. Without straight quotes around it, typographic ones may have been meant as quotes.
+    /// A log format. Without straight quotes around it, typographic ones may have been meant as quotes.
+    LogFormat,
+    /// A header value or the payload of a check, which may be text or a credential.
     Output,
     /// The value of a variable, which may become text, a pattern or a password.
     Variable,
@@ -91,7 +93,7 @@ fn argument(line: &[&str], word: &str) -> Option<(usize, Argument)> {
         "realm" | "reason" if is_http => (1, Argument::Message),
         "comment" | "on-error" | "on-success" if is_check => (1, Argument::Message),
         "log-format" | "log-format-sd" | "error-log-format" if word == keyword => {
-            (1, Argument::Output)
+            (1, Argument::LogFormat)
         }
         "body" | "body-lf" if is_check => (1, Argument::Output),
         "send" | "send-lf" if keyword == "tcp-check" => (1, Argument::Output),

@@ -1,4 +1,4 @@
-//! `peers`: with whom stick tables are shared.
+//! `peers` sections: the nodes that stick tables are synchronized with.
 
 use findings::source::Span;
 

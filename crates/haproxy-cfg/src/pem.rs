@@ -1,4 +1,4 @@
-//! The text of PEM files, as editors and scripts leave it.
+//! Reads PEM files, tolerating the formatting that editors and scripts leave.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! The keywords of `defaults`, `frontend`, `backend` and `listen`, but for `option` and `timeout`.
+//! The keywords of `defaults`, `frontend`, `backend` and `listen`, except `option` and `timeout`.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};

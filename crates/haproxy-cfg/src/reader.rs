@@ -1,4 +1,4 @@
-//! Files and folders become sections of lines: conditional blocks are decided, variables expanded.
+//! Reads files and directories into sections of lines, evaluating conditional blocks and expanding variables.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -103,7 +103,7 @@ pub(crate) fn read(paths: &[PathBuf], options: &Options, environment: &dyn Envir
     }
     let named = environment.variable(WRITTEN_FOR);
     if let Some(named) = named.filter(|it| conditional::named_version(it).is_none()) {
-        let message = format!("{WRITTEN_FOR} is '{named}': a version such as 3.2 is needed");
+        let message = format!("{WRITTEN_FOR} is '{named}': expected a version such as 3.2");
         let finding = Finding::error(Syntax::Version, message);
         findings.push(where_set(finding, [WRITTEN_FOR, &named], &sections));
     }
@@ -113,7 +113,7 @@ pub(crate) fn read(paths: &[PathBuf], options: &Options, environment: &dyn Envir
         None | Some("") => {}
         Some("new-worker") => config.global.renews_worker = true,
         Some(other) => {
-            let message = format!("{RELOAD} is '{other}': only 'new-worker' is known");
+            let message = format!("{RELOAD} is '{other}': the only valid value is 'new-worker'");
             let finding = Finding::error(Usage::Value, message);
             findings.push(where_set(finding, [RELOAD, other], &sections));
         }
@@ -157,7 +157,7 @@ fn where_set(finding: Finding, variable: [&str; 2], sections: &[Section]) -> Fin
     });
     match line {
         Some([.., value]) => finding.at(value.place, ""),
-        _ => finding.help("no line sets it: it comes from the environment of the process"),
+        _ => finding.help("the value comes from the process environment, not from this file"),
     }
 }
 
@@ -358,10 +358,10 @@ impl<'a> Reader<'a> {
 fn unsure(condition: &str) -> Finding {
     let version = crate::VERSION;
     let message = format!(
-        "'{condition}' is decided as by HAProxy {version}; later versions take other lines"
+        "'{condition}' is evaluated as in HAProxy {version}; later versions select different lines"
     );
     Finding::warning(Syntax::Version, message).help(format!(
-        "name the version that ran this file in 'global', above this line: 'setenv {WRITTEN_FOR} 3.2', or 2.6"
+        "specify the HAProxy version that ran this file in 'global', above this line: 'setenv {WRITTEN_FOR} 3.2', or 2.6"
     ))
 }
 

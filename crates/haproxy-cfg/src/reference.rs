@@ -9,7 +9,10 @@ use crate::keyword::{Handling, Table, place, reason};
 use crate::model::section::Ring;
 use crate::rule::list;
 use crate::small_sections::{HTTP_ERRORS, KINDS, LOG_FORWARD, MAILERS, PROGRAM, RESOLVERS, RING};
-use crate::{action, bind, cache, check, fcgi, peers, proxy, sections, server, spoe, users};
+use crate::{
+    acme, action, bind, cache, check, crt_store, fcgi, peers, proxy, sections, server, spoe, tls,
+    users,
+};
 
 /// The keywords of one table.
 #[derive(Clone, Debug)]
@@ -45,6 +48,7 @@ const RULE_SETS: Contexts = &[
 /// The whole reference.
 pub fn groups() -> Vec<Group> {
     let [agent, message, spoe_group] = spoe::reference();
+    let [store, load] = crt_store::reference();
     let groups = [
         ("sections", "Keywords that start a section.", section_entries()),
         ("global", "Keywords of the global section.", entries(sections::GLOBAL, None, &[])),
@@ -67,7 +71,11 @@ pub fn groups() -> Vec<Group> {
         ("fetches", "Sample fetches.", sample::reference::fetches()),
         ("criteria", "ACL criteria that include a match method.", sample::reference::criteria()),
         ("converters", "Sample converters.", sample::reference::converters()),
+        ("acme", "Keywords of an acme section.", acme::reference()),
         ("cache", "Keywords of a cache section.", cache::reference()),
+        ("crt-list", "Options inside the brackets of a crt-list line.", tls::reference()),
+        ("crt-store", "Keywords of a crt-store section.", store),
+        ("load", "Options of a load line in a crt-store section.", load),
         ("fcgi-app", "Keywords of an fcgi-app section.", fcgi::reference()),
         ("healthcheck", "Keywords of a healthcheck section.", check::section::reference()),
         ("http-errors", "Keywords of an http-errors section.", entries(HTTP_ERRORS, None, &[])),
@@ -142,9 +150,6 @@ each one means. `standfast keywords --haproxy WORD` shows the same entries in a 
 | Deprecated | HAProxy has removed it. It still works, with a warning. |
 | No effect | It is accepted with a warning and does nothing. `standfast check --strict` fails. |
 | Refused | It is an error. So is any unknown keyword. |
-
-The `acme` and `crt-store` sections and the options inside a `crt-list` are not listed. For `acme`, see
-[The proxy](proxy.md).
 
 This page is generated from the parser's tables. To update it, run
 `STANDFAST_WRITE_DOCS=1 cargo test -p standfast-haproxy-cfg --test keywords`.

@@ -1,4 +1,4 @@
-//! Answers of our own: `deny`, `tarpit`, `return`, `http-error`, `errorfile` and its siblings.
+//! Responses that the proxy generates: `deny`, `tarpit`, `return`, `http-error`, `errorfile` and related keywords.
 
 use std::sync::Arc;
 
@@ -181,7 +181,7 @@ pub(crate) fn errorfile(
         && context.environment.read(path.as_ref()) == Err(ReadError::Missing)
     {
         // Debian's file names its pages, which come and go with the package `haproxy`.
-        let message = format!("errorfile : '{path}' does not exist, the usual page is sent");
+        let message = format!("errorfile : '{path}' does not exist, so the default page is sent");
         context.findings.push(Finding::warning(Usage::Value, message).at(word.place, ""));
         return Ok(None);
     }

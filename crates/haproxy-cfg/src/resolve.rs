@@ -1,5 +1,4 @@
-//! The proxies as a whole: names become places, formats are compiled, and what does not go together
-//! is told.
+//! The pass over all proxies: resolves names to indexes, compiles formats and reports inconsistencies.
 
 mod logs;
 mod mapped_backends;
@@ -291,7 +290,7 @@ fn without_http(proxy: &mut Proxy, backends: &Backends, context: &mut Context<'_
         let mut finding = Finding::warning(Consistency::NeedsHttp, message).at(place, "");
         if goes_on {
             finding = finding.help(format!(
-                "HAProxy 3.0 acts on it: if the file is for that, add 'setenv {WRITTEN_FOR} 3.0' to 'global'"
+                "HAProxy 3.0 applies it: if the file was written for 3.0, add 'setenv {WRITTEN_FOR} 3.0' to 'global'"
             ));
         }
         context.findings.push(finding);
@@ -329,7 +328,8 @@ fn may_reach_http(proxy: &Proxy, backends: &Backends) -> bool {
 fn datagrams(proxy: &mut Proxy, context: &mut Context<'_>) {
     let (what, name) = (kind(proxy.kind), Arc::clone(&proxy.name));
     let mut refuse = |place, message: &str| {
-        let message = format!("{what} '{name}' is in 'mode udp', which has no {message}.");
+        let message =
+            format!("{what} '{name}' is in 'mode udp', which does not support {message}.");
         wrong(context, Consistency::Modes, place, message);
     };
     for bind in &mut proxy.binds {
@@ -337,11 +337,11 @@ fn datagrams(proxy: &mut Proxy, context: &mut Context<'_>) {
             match endpoint {
                 Endpoint::Ip(address) => *endpoint = Endpoint::Datagram(*address),
                 Endpoint::Datagram(_) => {}
-                _ => refuse(proxy.place, "listeners but those on IP addresses"),
+                _ => refuse(proxy.place, "listeners on anything but IP addresses"),
             }
         }
         if bind.tls.is_some() || bind.accept_proxy {
-            refuse(proxy.place, "'ssl' and no 'accept-proxy' on 'bind'");
+            refuse(proxy.place, "'ssl' or 'accept-proxy' on 'bind'");
         }
         if bind.accept_netscaler.is_some() {
             refuse(bind.place, "'accept-netscaler-cip'");
@@ -455,7 +455,7 @@ fn unreachable(rules: &[Rule], context: &mut Context<'_>) {
     if let Some(end) = rules.iter().position(|rule| ends(&rule))
         && let Some(next) = rules.get(end + 1)
     {
-        let message = "this rule is never reached: the one before it always ends the list";
+        let message = "this rule is unreachable: an earlier rule always stops the evaluation";
         let finding = Finding::advice(Consistency::Unreachable, message).at(next.place, "");
         context.findings.push(finding.also(rules[end].place, "has no condition"));
     }

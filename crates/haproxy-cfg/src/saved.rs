@@ -1,5 +1,5 @@
-//! The files of `load-server-state-from-file`: how the process before left its servers. For `init-addr last` they tell
-//! where servers with names were, also while no name server answers.
+//! The files of `load-server-state-from-file`: server states saved by the previous process. `init-addr last` takes
+//! addresses from them, which also works while DNS is down.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::IpAddr;
@@ -47,7 +47,7 @@ pub(crate) fn read_state(
     match environment.read(file).map(|bytes| textfile::decode(&bytes)) {
         Ok(Ok(whole)) if whole.is_empty() || whole.ends_with(b"\n") => (text(&whole), None),
         Ok(Ok(cut)) => {
-            let cause = "its last line does not end with LF, so it may be cut off and is ignored";
+            let cause = "its last line does not end with LF, so it may be truncated and is ignored";
             (text(&cut), Some(ReadError::Other(cause.to_owned())))
         }
         Ok(Err(nul)) => (text(nul.before()), Some(nul.into())),

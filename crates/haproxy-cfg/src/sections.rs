@@ -1,4 +1,5 @@
-//! Sections become a configuration: `global` first, then what others name, then the proxies in order.
+//! Builds a configuration from sections: first `global`, then the sections that others refer to, then the proxies
+//! in order.
 
 use std::collections::HashMap;
 use std::collections::btree_map::{BTreeMap, Entry};
@@ -375,7 +376,7 @@ fn one(
         let finding = Finding::deprecated(Usage::Removed, message).at(first.place, "");
         context
             .findings
-            .push(finding.help("an address on the section's own line is read as a 'bind' line"));
+            .push(finding.help("an address on the section header is read as a 'bind' line"));
         let mut args = Args::new("bind", first.place, addresses, Prefix::None);
         let bind = bind::line(context, &mut args);
         draft.proxy.binds.extend(context.keep(bind));

@@ -289,7 +289,7 @@ static OPTIONS: &[Keyword<Draft>] = &[
         });
         let list: Option<Vec<First>> = list.collect();
         it.first =
-            list.ok_or_else(|| bad(word, format!("'init-addr' cannot take '{}'", word.text)))?;
+            list.ok_or_else(|| bad(word, format!("'init-addr' does not accept '{}'", word.text)))?;
         Ok(())
     }),
     // ---- TLS ----------------------------------------------------------------------------------
@@ -390,7 +390,7 @@ impl Draft {
         self.server.takes_datagrams =
             address.foreign.as_ref().is_some_and(|it| it.starts_with("udp"));
         if let Some(protocol) = address.foreign.filter(|_| !self.server.takes_datagrams) {
-            return Err(wrong(format!("'{protocol}@' is not served")));
+            return Err(wrong(format!("'{protocol}@' is not supported here")));
         }
         self.server.address.port = match address.port {
             Port::None => model::Port::Offset(0),
@@ -413,7 +413,9 @@ impl Draft {
             Host::Ip(ip) => model::Host::Ip(ip),
             Host::Unix(path) => model::Host::Unix(path),
             Host::Abstract(name) => model::Host::Abstract(name),
-            Host::Descriptor(_) => return Err(wrong("'fd@' is for 'bind'".to_owned())),
+            Host::Descriptor(_) => {
+                return Err(wrong("'fd@' is valid only on 'bind' lines".to_owned()));
+            }
             Host::Name(name, v6) => {
                 family = v6;
                 let found = self.address(context, &name, v6, word)?;
@@ -489,8 +491,8 @@ impl Draft {
                     ),
                 );
                 fault.help.push(
-                    "add 'ca-file @system-ca' for certificates that browsers accept, 'ca-file <file>' for \
-                     your own authority, or 'verify none' on a network that you trust"
+                    "add 'ca-file @system-ca' for publicly trusted certificates, 'ca-file \
+                     <file>' for your own CA, or 'verify none' on a trusted network"
                         .to_owned(),
                 );
                 return Err(fault);
@@ -536,7 +538,8 @@ impl Draft {
                 return Ok(self.last(context, name));
             }
             let finding = Finding::error(Consistency::Unresolved, message).at(word.place, "");
-            let help = "name a 'resolvers' section: the system does not find SRV records";
+            let help =
+                "use a 'resolvers' section: the system resolver does not look up SRV records";
             return Err(Box::new(finding.help(help)));
         }
         let mut failed = false;
@@ -576,8 +579,7 @@ impl Draft {
         }
         let finding = Finding::error(Consistency::Unresolved, message).at(word.place, "");
         Err(Box::new(
-            finding
-                .help("with 'init-addr last,libc,none' it may be without an address at the start"),
+            finding.help("with 'init-addr last,libc,none' the server can start without an address"),
         ))
     }
 }

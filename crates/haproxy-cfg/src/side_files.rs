@@ -132,7 +132,7 @@ fn entry(line: &Line<'_>) -> Vec<Finding> {
     let trimmed = line.key().trim_end_matches([' ', '\t']);
     let (message, help, end) = match comment {
         Some(_) => (
-            "'#' starts no comment after an entry: it and the rest of the line are part of the entry",
+            "'#' does not start a comment after an entry: it and the rest of the line are part of the entry",
             "put the comment on a line of its own",
             checked.len(),
         ),

@@ -1,5 +1,4 @@
-//! The smaller sections: `resolvers`, `mailers`, `ring`, `http-errors`, and which sections
-//! there are.
+//! The smaller sections (`resolvers`, `mailers`, `ring`, `http-errors`), and the list of section types.
 
 use std::time::Duration;
 
@@ -120,12 +119,12 @@ fn name_server(
         let mut words = vec![name.clone(), name.with_text(address.to_string())];
         words.extend_from_slice(args.rest());
         context.begin("resolvers", &section.name);
-        let Server { tls, source, .. } = plain_server(context, args, &words, "a name server")?;
+        let Server { tls, source, .. } = plain_server(context, args, &words, "a nameserver")?;
         server.tls = tls.map(Into::into);
         if let Some(source) = source {
             server.source = source.address.map(|from| from.ip());
             if source.as_client.is_some() || source.interface.is_some() {
-                context.not_acted_on("usesrc or interface of a name server", args.place);
+                context.not_acted_on("usesrc or interface of a nameserver", args.place);
             }
         }
     }
@@ -296,7 +295,7 @@ pub(crate) static LOG_FORWARD: &[&[Keyword<Forward>]] = &[&[
     key("dgram-bind", "<address>[,…] [<option>…]", ANY, |context, it: &mut Forward, args| {
         let mut bind = bind::line(context, args)?;
         if bind.tls.is_some() {
-            return Err(unenforced("ssl", bind.place, "there is no TLS for datagrams"));
+            return Err(unenforced("ssl", bind.place, "TLS is not supported over UDP"));
         }
         for endpoint in &mut bind.endpoints {
             if let Endpoint::Ip(address) = endpoint {

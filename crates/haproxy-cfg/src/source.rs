@@ -1,4 +1,4 @@
-//! `source` of proxies and servers: where connections to servers come from.
+//! `source` of proxies and servers: the source address of server connections.
 
 use crate::address::{self, Port};
 use crate::arguments::{Args, Fault, bad};
@@ -37,7 +37,7 @@ pub(crate) fn source(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<S
                     Some(header) => {
                         let (name, number) = header.split_once(',').unwrap_or((header, "-1"));
                         let number = number.parse().map_err(|_| {
-                            bad(word, "'usesrc' : the number of a header value is needed")
+                            bad(word, "'usesrc' : expected the occurrence number of a header value")
                         })?;
                         UseSource::Header(name.to_lowercase(), number)
                     }

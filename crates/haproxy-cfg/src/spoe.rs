@@ -1,7 +1,7 @@
-//! `filter spoe`: a file of its own tells what an agent is sent, and when.
+//! `filter spoe` and its configuration file, which defines what is sent to an agent, and when.
 //!
-//! Its lines have no places among those of haproxy.cfg: what is wrong with them is told at the `filter` line,
-//! with the file and the line in the message.
+//! That file's lines have no spans in haproxy.cfg. Its errors are reported at the `filter` line, with the file name
+//! and line number in the message.
 
 use std::sync::Arc;
 
@@ -175,7 +175,7 @@ pub(crate) fn engine(
         context.begin(kind, &proxy);
         match kind.as_str() {
             "spoe-agent" if agent.is_some() => {
-                wrong(context, "only one 'spoe-agent' section may stand in a scope".to_owned());
+                wrong(context, "only one 'spoe-agent' section is allowed per scope".to_owned());
             }
             "spoe-agent" => {
                 let mut draft = new_agent(filter, name);

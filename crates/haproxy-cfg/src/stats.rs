@@ -80,7 +80,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     key("stats auth", "<user>:<password>", ALL, |_, draft, args| {
         let word = args.need("a user:password account")?;
         let (user, password) = word.text.split_once(':').unwrap_or_else(|| {
-            let message = "'stats auth' has no colon: this user gets in with an empty password";
+            let message = "'stats auth' has no colon: this user can log in with an empty password";
             args.warnings.push(Finding::warning(Usage::Value, message).at(word.place, ""));
             // What follows may be the password: no warning is to show it.
             args.rest();
@@ -91,7 +91,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
         }
         let users = &mut stats(draft).users;
         if users.iter().any(|(known, _)| known == user) {
-            let message = "'stats auth' : this user has a password already, the line is ignored";
+            let message = "'stats auth' : this user already has a password, so the line is ignored";
             args.warnings
                 .push(Finding::warning(Consistency::Duplicate, message).at(args.place, ""));
         } else {

@@ -49,7 +49,7 @@ pub(crate) fn table(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<St
                 }
                 if let Some((all, one)) = stored_twice(&settings.store) {
                     let message = format!(
-                        "stick-table: '{}' stands for an element of '{}', and both are stored",
+                        "stick-table: '{}' is an alias for an element of '{}', and both are stored",
                         one.word(),
                         all.word()
                     );

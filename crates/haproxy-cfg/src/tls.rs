@@ -1,4 +1,4 @@
-//! What `bind` and `server` lines have in common about TLS: versions, and files with certificates.
+//! TLS settings that `bind` and `server` lines share: versions and certificate files.
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
@@ -16,11 +16,12 @@ use crate::arguments::{Args, Fault, bad, no_effect};
 use crate::context::Context;
 use crate::crt_store;
 use crate::diagnostics::{Consistency, Finding, HaproxyLevel, Usage};
-use crate::keyword::{Keyword, Table, field, ignored_option, option};
+use crate::keyword::{Keyword, Table, field, ignored_option, option, reason};
 use crate::lexer::Word;
 use crate::model::bind::{Certificate, Listed, OwnTls, PemFile, Versions};
 use crate::pem::{self, first_certificate, lacks_root, readable_certificates, without_damage};
 use crate::reader::Prefix;
+use crate::reference::{Entry, entries};
 use crate::value::{CHOICE, FILE, ON, ON_OFF, PROTOCOLS, put, set};
 
 /// A line that may allow only some versions, ciphers and curves.
@@ -100,10 +101,10 @@ static OPTIONS: &[Keyword<OwnTls>] = &[
     option("ecdhe", "<curve>", |context, it, args| {
         set(&mut it.versions.curves, List::Curves.read(args, &mut context.findings))
     }),
-    ignored_option("allow-0rtt", ""),
+    ignored_option("allow-0rtt", "").because(reason::EARLY_DATA),
     field("ca-verify-file", FILE, |it| &mut it.unnamed_authorities),
     field("no-ca-names", ON, |it| &mut it.no_names),
-    ignored_option("npn", "<protocols>"),
+    ignored_option("npn", "<protocols>").because(reason::NPN),
     field("ocsp-update", ON_OFF, |it| &mut it.ocsp_update),
 ];
 
@@ -160,7 +161,7 @@ pub(crate) fn version_flag(versions: &mut Versions, word: &str) -> bool {
 
 /// The warning where [`Versions::settle`] has passed over a word of a line or of `global`.
 pub(crate) fn overruled(line: &Word) -> Finding {
-    let message = "'no-tlsv12' and 'no-tlsv13' are ignored beside 'ssl-min-ver', 'ssl-max-ver' or 'force-tlsv1x'";
+    let message = "'no-tlsv12' and 'no-tlsv13' are ignored when combined with 'ssl-min-ver', 'ssl-max-ver' or 'force-tlsv1x'";
     let finding = Finding::warning(Usage::Arguments, message).at(line.place, "");
     finding.help("use only 'ssl-min-ver' and 'ssl-max-ver', here and in 'global'")
 }
@@ -251,8 +252,8 @@ pub(crate) fn authorities(
 fn read_authorities(context: &mut Context<'_>, word: &Word, path: &Path) -> Result<PemFile, Fault> {
     if word.text == SYSTEM {
         return system(context).ok_or_else(|| {
-            let mut fault = bad(word, "this system has no list of authorities");
-            fault.help.push("install the package ca-certificates, or name a file".to_owned());
+            let mut fault = bad(word, "this host has no system CA bundle");
+            fault.help.push("install the ca-certificates package, or specify a file".to_owned());
             fault
         });
     }
@@ -274,9 +275,10 @@ pub(crate) fn seek_root(context: &mut Context<'_>, line: &Word, files: &[Option<
     let paths = paths.join("' and '");
     let texts: Vec<&[u8]> = files.iter().flatten().map(|it| &*it.pem).collect();
     if context.sought_roots.insert(paths.clone()) && lacks_root(&texts.join(&b'\n')) {
-        let message = format!("no root in '{paths}': intermediates alone vouch for nobody");
+        let message =
+            format!("no root CA in '{paths}': intermediate CAs alone cannot verify a certificate");
         let finding = Finding::warning(Consistency::Certificate, message).at(line.place, "");
-        let help = "add the root, which trusts all below it, or mark an intermediate with 'openssl x509 -addtrust'";
+        let help = "add the root CA, which trusts everything issued under it, or mark an intermediate as trusted with 'openssl x509 -addtrust'";
         context.findings.push(finding.class(HaproxyLevel::Notice).help(help));
     }
 }
@@ -325,7 +327,7 @@ pub(crate) fn certificates(
         let flaw = response.as_ref().and_then(|der| unfit(context, &certificate.pem, der));
         if let Some(flaw) = flaw {
             let message =
-                format!("OCSP response '{}' {flaw}: clients do not get it", beside.display());
+                format!("OCSP response '{}' {flaw}, so it is not stapled", beside.display());
             let finding = Finding::warning(Consistency::Certificate, message);
             context.findings.push(finding.at(word.place, ""));
         }
@@ -343,7 +345,7 @@ fn unfit(context: &Context<'_>, pem: &[u8], response: &[u8]) -> Option<&'static 
     }
     let now = context.environment.seconds()?;
     let counts = response.counts().is_some_and(|counts| counts.contains(&now));
-    (!counts).then_some("does not count at this time")
+    (!counts).then_some("is expired or not valid yet")
 }
 
 fn all_certificates(
@@ -375,9 +377,9 @@ fn all_certificates(
         return Ok(found);
     };
     if wish.authority.is_some() {
-        let message = format!("'acme' has no effect for the folder '{}'", path.display());
+        let message = format!("'acme' has no effect for the directory '{}'", path.display());
         let finding = Finding::warning(Usage::Arguments, message).at(word.place, "");
-        context.findings.push(finding.help("name a file: it need not exist yet"));
+        context.findings.push(finding.help("specify a file; it does not have to exist yet"));
     }
     let mut list = Vec::new();
     let folder = list_name(&path);
@@ -524,7 +526,7 @@ fn separate_key(
     let mut fault = bad(word, message);
     if context.environment.read(&named).is_ok() {
         let named = named.display();
-        fault.help.push(format!("'ssl-load-extra-del-ext' in 'global' lets '{named}' count"));
+        fault.help.push(format!("add 'ssl-load-extra-del-ext' to 'global' to load '{named}'"));
     }
     Err(fault)
 }
@@ -563,9 +565,13 @@ pub(crate) fn list(context: &mut Context<'_>, word: &Word) -> Result<Vec<Certifi
         let told = |what: &str| format!("'crt-list' : parsing [{}:{number}]: {what}", word.text);
         // As in HAProxy: a name behind it would lose its certificate, and the line's `verify`.
         if line.contains(" #") {
-            let message = told("'#' begins no comment here: it and what follows count as names");
+            let message = told(
+                "'#' does not start a comment here: it and the rest of the line are read as SNI filters",
+            );
             let finding = Finding::warning(Usage::Arguments, message).class(HaproxyLevel::Notice);
-            context.findings.push(finding.at(word.place, "").help("give comments their own lines"));
+            context
+                .findings
+                .push(finding.at(word.place, "").help("put comments on their own lines"));
         }
         let (path, options, rest) = match line.split_once('[') {
             Some((path, options)) => {
@@ -578,12 +584,13 @@ pub(crate) fn list(context: &mut Context<'_>, word: &Word) -> Result<Vec<Certifi
         if path.is_empty() || rest.contains(['[', ']']) {
             return Err(bad(
                 word,
-                told("a line has a file, options in one pair of brackets, and names"),
+                told("expected a file, optional settings in one pair of brackets, and SNI filters"),
             ));
         }
         let (path, early) = path.split_once(' ').unwrap_or((path, ""));
         if !early.is_empty() {
-            let message = told(&format!("names between file and options do not count: {early}"));
+            let message =
+                told(&format!("SNI filters between the file and the options are ignored: {early}"));
             context.findings.push(Finding::warning(Usage::Arguments, message).at(word.place, ""));
         }
         let words: Vec<_> = options.split_whitespace().map(|part| word.with_text(part)).collect();
@@ -669,4 +676,9 @@ fn listed(
         ..it
     };
     Ok(found.into_iter().map(complete).collect())
+}
+
+/// The options of a `crt-list` line, for the reference.
+pub(crate) fn reference() -> Vec<Entry> {
+    entries(TABLES, Some(OwnTls::default()), &[])
 }

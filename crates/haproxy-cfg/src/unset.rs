@@ -1,4 +1,4 @@
-//! Passwords and keys that are empty because their variable has no value.
+//! Detects passwords and keys that are empty because their variable has no value.
 
 use crate::diagnostics::{Finding, Usage};
 use crate::lexer::{self, Unset, Word};

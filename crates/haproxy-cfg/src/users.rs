@@ -97,9 +97,12 @@ fn user(context: &mut Context<'_>, it: &mut Draft, args: &mut Args<'_>) -> Resul
 
 /// HAProxy says nothing of it, so `zero-warning` must not count it.
 pub(crate) fn empty_password(word: &Word) -> Finding {
-    Finding::warning(Usage::Value, "the password is empty: whoever knows this user's name gets in")
-        .class(HaproxyLevel::Notice)
-        .at(word.place, "")
+    Finding::warning(
+        Usage::Value,
+        "the password is empty: anyone who knows this user name can log in",
+    )
+    .class(HaproxyLevel::Notice)
+    .at(word.place, "")
 }
 
 /// Reads a section, and those of the same name that follow it before any other list: HAProxy ignores only their heads.

@@ -1,5 +1,5 @@
-//! Plain settings. The row of a keyword names a field of the model and says what its value may be; the type of
-//! the field says how the value is read.
+//! Simple settings. A keyword's row names a model field and its valid range; the field's type determines how the
+//! value is parsed.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;

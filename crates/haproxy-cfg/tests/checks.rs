@@ -1,4 +1,4 @@
-//! Health checks of known protocols: bytes as Debian's HAProxy 2.6.12 sent them, and answers with what it made of them.
+//! Protocol-specific health checks: the bytes that Debian's HAProxy 2.6.12 sent, and its verdicts on responses.
 
 use std::path::PathBuf;
 

@@ -1,7 +1,7 @@
-//! Real files, and what HAProxy 2.6.12 made of them: nothing crashes or hangs, and the verdict is the
-//! same or differs for a reason that docs/differences-haproxy.md tells.
+//! Compares verdicts on real files with those of HAProxy 2.6.12. Nothing may crash or hang, and a verdict may
+//! differ only for a reason in docs/differences-haproxy.md.
 //!
-//! The files are not part of the repository: `STANDFAST_CONFIGS` names their folder.
+//! The files are not part of the repository: `STANDFAST_CONFIGS` is their directory.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! What `cache` and `filter spoe` mean, and what is said about them.
+//! Parsing and findings of `cache` and `filter spoe`.
 
 use std::path::PathBuf;
 use std::time::Duration;

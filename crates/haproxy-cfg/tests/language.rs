@@ -1,4 +1,4 @@
-//! What a haproxy.cfg means, and what is said about it.
+//! Parsing and findings of haproxy.cfg.
 
 #[path = "language/no_effect.rs"]
 mod no_effect;
@@ -345,7 +345,7 @@ fn an_acl_that_no_rule_names_is_told_here_and_not_by_haproxy() {
         let messages = loaded.findings.into_iter().map(|it| it.message);
         messages.collect::<Vec<_>>()
     };
-    assert_eq!(unused(" http-request deny if a"), ["no rule names the ACL 'b'"]);
+    assert_eq!(unused(" http-request deny if a"), ["no rule uses the ACL 'b'"]);
     assert_eq!(unused(" http-request deny if a !b"), [""; 0]);
 }
 
@@ -375,14 +375,14 @@ fn rules_on_new_connections_see_no_payload() {
     assert!(!rule("tcp-request content reject if HTTP").contains(never));
     assert_eq!(rule("tcp-request session reject if WAIT_END"), "");
     assert!(rule("http-response deny if { hdr(host) a }").contains("never matches"));
-    assert!(rule("tcp-request session set-var(sess.a) req.len").contains("looks at the payload"));
+    assert!(rule("tcp-request session set-var(sess.a) req.len").contains("reads the payload"));
 }
 
 #[test]
 fn a_method_that_haproxy_forgets_is_told() {
     let is_told = |acl: &str| {
         let loaded = read(&format!("listen l\n mode http\n http-request deny if {{ {acl} /a }}"));
-        loaded.findings.iter().any(|it| it.message.contains("compares the whole text"))
+        loaded.findings.iter().any(|it| it.message.contains("compares the whole string"))
     };
     assert!(is_told("path_beg,url_dec"));
     assert!(!is_told("path_beg") && !is_told("path,url_dec") && !is_told("path_beg,lower -m beg"));
@@ -456,8 +456,8 @@ fn quic_is_for_http_and_on_lines_of_its_own() {
     assert_eq!(said("http", " no-quic", good), (String::new(), Some(0)));
     for (mode, bind, part) in [
         ("http", ":443,quic4@:443 ssl crt site.pem", "need a 'bind' line of their own"),
-        ("http", "quic4@:443 crt site.pem alpn h2", "write 'alpn h3'"),
-        ("http", "quic4@:443 crt site.pem accept-proxy", "no 'accept-proxy'"),
+        ("http", "quic4@:443 crt site.pem alpn h2", "use 'alpn h3'"),
+        ("http", "quic4@:443 crt site.pem accept-proxy", "not supported with QUIC"),
         ("http", "quic4@:443", "no SSL certificate specified"),
         ("http", "quic4@:443 crt site.pem quic-cc-algo x", "quic-cc-algo"),
         ("tcp", good, "QUIC addresses need 'mode http'"),
@@ -473,7 +473,7 @@ fn a_counter_is_not_stored_under_two_names() {
         let loaded = read(&format!("backend b\n stick-table type ip size 1k store {store}\n"));
         loaded.lines(1)
     };
-    let told = "'gpc0' stands for an element of 'gpc'";
+    let told = "'gpc0' is an alias for an element of 'gpc'";
     for (store, wrong) in [("gpc(2),gpt0", false), ("gpc0,gpc(2)", true)] {
         let lines = table(store);
         assert_eq!(lines.contains(told), wrong, "{lines}");
@@ -491,7 +491,7 @@ fn what_the_system_and_its_package_bring_need_not_be_written() {
         load(&[PathBuf::from("a.cfg")], &Options::default(), &world)
     };
     let loaded = read(text);
-    assert!(loaded.lines(1).contains("the usual page is sent"), "{}", loaded.lines(1));
+    assert!(loaded.lines(1).contains("the default page is sent"), "{}", loaded.lines(1));
     let config = loaded.config.unwrap();
     let [default] = &config.resolvers[..] else { panic!("{:?}", config.resolvers) };
     assert_eq!((default.name.as_str(), default.servers[0].address.port()), ("default", 53));
@@ -568,7 +568,7 @@ fn mode_udp_refuses_what_needs_a_connection() {
     ] {
         let loaded = read(&format!("listen a\n mode udp\n bind :53\n {line}"));
         assert!(loaded.config.is_none(), "{line}");
-        assert!(loaded.lines(1).contains("is in 'mode udp', which has no"), "{line}");
+        assert!(loaded.lines(1).contains("is in 'mode udp', which does not support"), "{line}");
     }
 }
 
@@ -660,7 +660,7 @@ fn a_tcp_frontend_of_2_6_loses_its_page_and_is_not_told_that_its_rules_are_ignor
         "frontend a\n bind :81\n stats enable\n http-request deny\n default_backend b\nbackend b\n mode http",
     );
     let said = loaded.lines(1);
-    assert!(said.contains("HAProxy 3.0 acts on it") && !said.contains("rules ignored"), "{said}");
+    assert!(said.contains("HAProxy 3.0 applies it") && !said.contains("rules ignored"), "{said}");
     assert!(loaded.config.expect("a configuration").proxies[0].stats.is_none());
 }
 

@@ -1,4 +1,4 @@
-//! What works until something fails: each finding, and the file without it.
+//! Outage risks: each finding, and a file that does not trigger it.
 
 use std::path::PathBuf;
 

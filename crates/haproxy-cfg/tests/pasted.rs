@@ -101,15 +101,31 @@ fn text_may_be_typographic() {
         "description \u{201c}Shop\u{201d} \u{2013} 10\u{a0}GB",
         "http-request return content-type text/plain string \"it\u{2019}s\u{a0}down \u{2014} sorry\"",
         "http-request return content-type text/plain lf-string \u{ab}\u{a0}Bonjour\u{a0}\u{bb}",
-        "http-request set-header X-Note \"a \u{2013} b\"",
         "maxconn 5 # \u{201c}few\u{201d}\u{a0}",
         "http-request deny if { path /a\\xe2\\x80\\x93b }",
         "http-request deny if { path /a\u{2013}b }\n # standfast: literal",
     ] {
         assert_eq!(found(&read(line, "")), [""; 0], "{line}");
     }
-    let quoted = read("http-request set-header X-Proto \u{201c}https\u{201d}", "");
-    assert_eq!((quoted.verdict(), pasted(&quoted).severity), (Verdict::Good, Severity::Warning));
+}
+
+#[test]
+fn header_values_are_kept_with_a_warning() {
+    for value in ["\u{201c}https\u{201d}", "\"default-src \u{2018}self\u{2019}\""] {
+        let loaded = read(&format!("http-request set-header X-A {value}"), "");
+        assert_eq!(loaded.verdict(), Verdict::Good);
+        assert_eq!(pasted(&loaded).severity, Severity::Warning);
+    }
+}
+
+#[test]
+fn the_spelling_of_other_scripts_is_kept() {
+    let persian = "\u{634}\u{631}\u{637}\u{200c}\u{628}\u{646}\u{62f}\u{6cc}";
+    assert_eq!(patterns(&read(WHOLE, format!("{persian}\n"))), [[persian]]);
+    let shift_jis = read(WHOLE, *b"\x93\x8c\x8b\x9e\n");
+    assert_eq!(shift_jis.verdict(), Verdict::Good);
+    assert!(pasted(&shift_jis).is_guess, "--fix must not change it");
+    assert_eq!(read(WHOLE, "a\u{200c}b\n").verdict(), Verdict::Wrong);
 }
 
 #[test]

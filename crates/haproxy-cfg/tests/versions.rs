@@ -1,4 +1,4 @@
-//! Files and command lines of those who come from a later HAProxy than 2.6.
+//! Files and command lines written for HAProxy versions after 2.6.
 
 use haproxy_cfg::model::bind::Verify;
 use haproxy_cfg::{Loaded, Memory, Options, Verdict, load};

@@ -1,4 +1,4 @@
-//! What a message says to caches in `Cache-Control` (RFC 9111, section 5.2).
+//! The directives of the `Cache-Control` header (RFC 9111, section 5.2).
 
 use crate::{Head, list};
 

@@ -1,5 +1,5 @@
-//! Cookies in the fields `Cookie` and `Set-Cookie`, read as HAProxy reads them: `;` and `,` end a
-//! cookie, quotes hold them together, names that begin with `$` are no cookies.
+//! Parses the `Cookie` and `Set-Cookie` headers as HAProxy does: `;` and `,` end a cookie unless quoted, and names
+//! that start with `$` are not cookies.
 
 use std::ops::Range;
 
@@ -45,20 +45,20 @@ pub fn replace_set(field: &[u8], value: &[u8]) -> Option<Vec<u8>> {
     Some([&field[..place.value.start], value, &field[place.value.end..]].concat())
 }
 
-struct Place {
+struct CookieRanges {
     /// From the delimiter before it to that after it.
     whole: Range<usize>,
     name: Range<usize>,
     value: Range<usize>,
 }
 
-impl Place {
+impl CookieRanges {
     fn cookie<'a>(&self, field: &'a [u8]) -> Cookie<'a> {
         Cookie { name: &field[self.name.clone()], value: &field[self.value.clone()] }
     }
 }
 
-fn places(field: &[u8]) -> impl Iterator<Item = Place> {
+fn places(field: &[u8]) -> impl Iterator<Item = CookieRanges> {
     let mut next = 0;
     std::iter::from_fn(move || {
         while next < field.len() {
@@ -71,7 +71,7 @@ fn places(field: &[u8]) -> impl Iterator<Item = Place> {
             let equal = start + equal;
             let name = trimmed(field, start..equal);
             if !name.is_empty() && field[name.start] != b'$' {
-                return Some(Place {
+                return Some(CookieRanges {
                     whole: start..end,
                     name,
                     value: trimmed(field, equal + 1..end),

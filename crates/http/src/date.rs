@@ -1,4 +1,4 @@
-//! Dates as HTTP writes them: `Sun, 06 Nov 1994 08:49:37 GMT`.
+//! HTTP dates: `Sun, 06 Nov 1994 08:49:37 GMT`.
 
 /// A date in the form of `Date`, `Expires` and `Last-Modified`.
 pub type Text = [u8; 29];

@@ -1,5 +1,5 @@
-//! The field `Forwarded` (RFC 7239). Valid are the parameters that the RFC names, each once, with the values that
-//! it allows.
+//! The `Forwarded` header (RFC 7239). Only the RFC's parameters are valid, each at most once and with a value that
+//! the RFC allows.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

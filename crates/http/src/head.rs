@@ -1,8 +1,7 @@
-//! The head of a message, whatever version of HTTP it came in: a start line and fields in order.
+//! The head of a message in any HTTP version: a start line and ordered headers.
 //!
-//! All text stands in one buffer; start line and fields are places in it. An edit appends the new
-//! text and moves the place, so nothing is copied twice and nothing is allocated for a field. Names
-//! are in lower case.
+//! All text is in one buffer, and the start line and headers are ranges in it. An edit appends the new text and
+//! updates the range, so nothing is copied twice and a header needs no allocation. Names are lowercase.
 
 use std::cell::RefCell;
 use std::ops::Range;
@@ -39,12 +38,12 @@ impl Version {
 
 /// A place in the buffer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Place {
+struct TextRange {
     start: u32,
     end: u32,
 }
 
-impl Place {
+impl TextRange {
     fn new(range: Range<usize>) -> Self {
         Self { start: range.start as u32, end: range.end as u32 }
     }
@@ -56,8 +55,8 @@ impl Place {
 
 #[derive(Clone, Copy, Debug)]
 struct Field {
-    name: Place,
-    value: Place,
+    name: TextRange,
+    value: TextRange,
 }
 
 /// So many heads that nobody needs any more a thread keeps for the next messages.
@@ -74,11 +73,11 @@ pub struct Head {
     fields: Vec<Field>,
     version: Version,
     /// Method of a request, reason of a response.
-    word: Place,
+    word: TextRange,
     /// The method before a rule changed it; empty if none has.
-    asked: Place,
+    asked: TextRange,
     /// Target of a request.
-    target: Place,
+    target: TextRange,
     /// A rule wrote the target: servers of HTTP/1 get it as it stands.
     rewritten: bool,
     /// An earlier target began with `http://`.
@@ -140,26 +139,26 @@ impl Head {
         self.text.clear();
         self.fields.clear();
         self.status = 0;
-        self.word = Place::default();
-        self.asked = Place::default();
-        self.target = Place::default();
+        self.word = TextRange::default();
+        self.asked = TextRange::default();
+        self.target = TextRange::default();
         self.rewritten = false;
         self.was_http = false;
     }
 
     /// Adds text. Whatever a rule made of a client's bytes, it cannot end a line: CR, LF and NUL
     /// are encoded, as HAProxy does.
-    fn put(&mut self, text: &[u8]) -> Place {
+    fn put(&mut self, text: &[u8]) -> TextRange {
         if text_end(text, 0) == text.len() {
             let start = self.text.len();
             self.text.extend_from_slice(text);
-            return Place::new(start..self.text.len());
+            return TextRange::new(start..self.text.len());
         }
         self.put_encoded(text, |byte| matches!(byte, b'\r' | b'\n' | 0))
     }
 
     /// Adds text with some bytes as `%XX`.
-    fn put_encoded(&mut self, text: &[u8], encoded: impl Fn(u8) -> bool) -> Place {
+    fn put_encoded(&mut self, text: &[u8], encoded: impl Fn(u8) -> bool) -> TextRange {
         let start = self.text.len();
         let mut rest = text;
         while let Some(at) = rest.iter().position(|&byte| encoded(byte)) {
@@ -169,10 +168,10 @@ impl Head {
             rest = &rest[at + 1..];
         }
         self.text.extend_from_slice(rest);
-        Place::new(start..self.text.len())
+        TextRange::new(start..self.text.len())
     }
 
-    fn at(&self, place: Place) -> &[u8] {
+    fn at(&self, place: TextRange) -> &[u8] {
         &self.text[place.range()]
     }
 
@@ -180,14 +179,14 @@ impl Head {
 
     /// The start line of a text that [`Self::take_text`] brings.
     pub(crate) fn place_start(&mut self, word: Range<usize>, target: Range<usize>, status: u16) {
-        self.word = Place::new(word);
-        self.target = Place::new(target);
+        self.word = TextRange::new(word);
+        self.target = TextRange::new(target);
         self.status = status;
     }
 
     /// One more field of a text that [`Self::take_text`] brings.
     pub(crate) fn place_field(&mut self, name: Range<usize>, value: Range<usize>) {
-        self.fields.push(Field { name: Place::new(name), value: Place::new(value) });
+        self.fields.push(Field { name: TextRange::new(name), value: TextRange::new(value) });
     }
 
     /// Takes the text over in which the places lie, and puts names into lower case. `folded`: some
@@ -281,12 +280,12 @@ impl Head {
 
     /// The method that it came with, whatever [`Self::set_method`] has made of it.
     pub fn asked_method(&self) -> &[u8] {
-        if self.asked == Place::default() { self.method() } else { self.at(self.asked) }
+        if self.asked == TextRange::default() { self.method() } else { self.at(self.asked) }
     }
 
     /// Sets the method.
     pub fn set_method(&mut self, method: &[u8]) {
-        if self.asked == Place::default() {
+        if self.asked == TextRange::default() {
             self.asked = self.word;
         }
         self.word = self.put(method);

@@ -1,5 +1,4 @@
-//! HTTP messages as the proxy handles them: heads that know no version, and codecs at the edges.
-//! No I/O.
+//! HTTP messages for the proxy: version-independent heads, and a codec for each protocol. No I/O.
 #![forbid(unsafe_code)]
 
 pub mod cache_control;

@@ -1,4 +1,4 @@
-//! Fields that are lists of words: `Connection`, `Upgrade`, `Vary`.
+//! Headers that are token lists: `Connection`, `Upgrade`, `Vary`.
 
 /// The text without the spaces and tabs around it. Other bytes that count as white space elsewhere (a
 /// form feed) are none in HTTP: who takes them away sees another value than the next parser.

@@ -1,4 +1,4 @@
-//! Texts that stand behind a status in HTTP/1, as HAProxy 2.6 has them.
+//! HTTP/1 reason phrases, as in HAProxy 2.6.
 
 /// The usual reason of a status.
 pub fn reason(status: u16) -> &'static str {

@@ -1,4 +1,4 @@
-//! A request's target and its parts, parameters of a query, and the normalizers of `http-request normalize-uri`.
+//! The request target and its parts, query parameters, and the normalizers of `http-request normalize-uri`.
 
 use std::borrow::Cow;
 

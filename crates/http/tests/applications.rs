@@ -1,5 +1,5 @@
-//! Applications of FastCGI, good and hostile, cut anywhere: what `fuzz/src/fcgi.rs` demands holds for all of
-//! them. And what is sent to them.
+//! Checks the invariants of `fuzz/src/fcgi.rs` for valid and hostile FastCGI output, split at any byte, and checks
+//! what is sent to applications.
 
 extern crate standfast_http as http;
 

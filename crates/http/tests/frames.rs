@@ -1,5 +1,5 @@
-//! Frames of HTTP/2 and HTTP/3, good and hostile, cut anywhere: what the targets in
-//! `fuzz/src` demand holds for all of them.
+//! Checks the invariants of the targets in `fuzz/src` for valid and hostile HTTP/2 and HTTP/3 frames, split at any
+//! byte.
 
 extern crate standfast_http as http;
 

@@ -1,4 +1,4 @@
-//! A connection of HTTP/2 against clients that keep to the protocol, and against those that do not.
+//! An HTTP/2 connection with clients that follow the protocol and clients that violate it.
 
 extern crate standfast_http as http;
 

@@ -1,4 +1,4 @@
-//! What becomes of requests. Unless a line says otherwise, HAProxy 2.6.12 does the same with each.
+//! Request parsing. Unless noted otherwise, HAProxy 2.6.12 behaves the same in each case.
 
 extern crate standfast_http as http;
 
@@ -393,12 +393,12 @@ fn limits() {
     assert!(parse(&format!("{line}a: b\r\nc: d\r\n\r\n")).is_ok_and(|parsed| parsed.is_some()));
     assert!(
         parse(&format!("{line}a: b\r\nc: d\r\ne: f\r\n\r\n"))
-            .is_err_and(|error| error.what == "too many fields")
+            .is_err_and(|error| error.what == "too many headers")
     );
     assert!(parse(&format!("{line}a: {}", "x".repeat(40))).is_ok_and(|parsed| parsed.is_none()));
     for more in [41, 100] {
         let long = parse(&format!("{line}a: {}", "x".repeat(more)));
-        assert!(long.is_err_and(|error| error.what == "the head is too large"));
+        assert!(long.is_err_and(|error| error.what == "the headers are too large"));
     }
     assert!(parse(&"\r\n".repeat(40)).is_err());
 }

@@ -1,4 +1,4 @@
-//! What becomes of responses, as HAProxy 2.6.12 does it, and of bodies in chunks.
+//! Response parsing, as in HAProxy 2.6.12, and chunked bodies.
 
 extern crate standfast_http as http;
 
@@ -166,7 +166,7 @@ fn broken_chunks_are_refused() {
     assert!(!body.is_done(), "what follows is no message");
     let mut body = Body::new(Framing::Chunked);
     let endless = (0..100_000).find_map(|at| body.advance(if at == 0 { b"3" } else { b";" }).err());
-    assert_eq!(endless.map(|error| error.what), Some("a line among the chunks is too long"));
+    assert_eq!(endless.map(|error| error.what), Some("a chunk line is too long"));
     let mut body = Body::new(Framing::Chunked);
     body.advance(b"0\r\n").expect("the last chunk");
     body.advance(format!("x: {}\r\n", "y".repeat(15_000)).as_bytes()).expect("as long as a head");

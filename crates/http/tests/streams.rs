@@ -1,5 +1,4 @@
-//! Streams made of good and hostile parts, cut anywhere: what `fuzz/src/http_messages.rs` demands
-//! holds for all of them.
+//! Checks the invariants of `fuzz/src/http_messages.rs` for streams of valid and hostile parts, split at any byte.
 
 extern crate standfast_http as http;
 

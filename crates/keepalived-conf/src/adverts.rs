@@ -1,9 +1,9 @@
-//! Firewalls that drop the adverts of a configuration, its BFD, or clients: found in the rules, without a packet.
+//! Detects firewall rules that drop a configuration's adverts, BFD packets or client traffic, without sending packets.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
-use netlink::nftables::{Fate, Packet, Place, Ruleset, TCP, UDP};
+use netlink::nftables::{Fate, Packet, RuleLocation, Ruleset, TCP, UDP};
 
 use crate::model::vrrp::{Auth, OwnDevice, Transport, Version};
 use crate::model::{Family, Instance, Model};
@@ -25,7 +25,7 @@ pub struct Barrier {
     /// Their protocol number.
     pub protocol: u8,
     /// Where they are dropped.
-    pub place: Place,
+    pub place: RuleLocation,
 }
 
 /// The adverts of a configuration, as the firewall of a machine sees them.
@@ -134,8 +134,8 @@ impl AdvertPacket {
 
 impl fmt::Display for Barrier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let way = if self.leaves { "that leave" } else { "that arrive" };
-        write!(f, "the firewall drops adverts {way} by {}: {}", self.interface, self.place)
+        let way = if self.leaves { "outgoing" } else { "incoming" };
+        write!(f, "the firewall drops {way} adverts on {}: {}", self.interface, self.place)
     }
 }
 
@@ -144,16 +144,16 @@ impl Barrier {
     #[must_use]
     pub fn consequence(&self) -> &'static str {
         if self.leaves {
-            "no other node hears this one: when it is MASTER, another becomes MASTER too"
+            "no other node receives adverts from this one: when it is MASTER, another becomes MASTER too"
         } else {
-            "this node hears no MASTER and becomes one itself: two nodes hold the virtual IP"
+            "this node receives no adverts and becomes MASTER: two nodes hold the virtual IP"
         }
     }
 
     /// The command that lets them pass.
     #[must_use]
     pub fn remedy(&self) -> String {
-        let Place { family, table, chain, .. } = &self.place;
+        let RuleLocation { family, table, chain, .. } = &self.place;
         // Its table is written anew at each of its reloads, and may be its own alone.
         if table == "firewalld" && !self.leaves {
             let zone = chain.strip_prefix("filter_IN_").map(|it| format!(" --zone={it}"));
@@ -184,7 +184,11 @@ pub fn firewalld(change: &str) -> String {
 
 /// Where connections to this address are dropped, from whomever they come by this interface (name and index).
 #[must_use]
-pub fn drops_clients(rules: &Ruleset, interface: (&str, u32), to: SocketAddr) -> Option<Place> {
+pub fn drops_clients(
+    rules: &Ruleset,
+    interface: (&str, u32),
+    to: SocketAddr,
+) -> Option<RuleLocation> {
     let family = if to.is_ipv4() { Family::V4 } else { Family::V6 };
     drops_new(rules, interface, (family, Some(to.ip())), (TCP, to.port()))
 }
@@ -196,7 +200,7 @@ pub fn drops_datagrams(
     interface: (&str, u32),
     family: Family,
     port: u16,
-) -> Option<Place> {
+) -> Option<RuleLocation> {
     drops_new(rules, interface, (family, None), (UDP, port))
 }
 
@@ -205,7 +209,7 @@ fn drops_new(
     interface: (&str, u32),
     (family, to): (Family, Option<IpAddr>),
     (protocol, port): (u8, u16),
-) -> Option<Place> {
+) -> Option<RuleLocation> {
     let [high, low] = port.to_be_bytes().map(Some);
     let fate = rules.fate(&Packet {
         family,
@@ -285,12 +289,12 @@ vrrp_instance WEB {
             interface: "eth0".into(),
             leaves: false,
             protocol: 112,
-            place: Place { family, table: "filter".into(), chain: chain.into(), rule: None },
+            place: RuleLocation { family, table: "filter".into(), chain: chain.into(), rule: None },
         };
         let ours = barrier("inet", "input");
         assert_eq!(
             ours.to_string(),
-            "the firewall drops adverts that arrive by eth0: the policy of chain input in table inet filter"
+            "the firewall drops incoming adverts on eth0: the policy of chain input in table inet filter"
         );
         assert_eq!(ours.remedy(), "nft insert rule inet filter input meta l4proto 112 accept");
         assert_eq!(barrier("ip", "INPUT").remedy(), "iptables -I INPUT -p 112 -j ACCEPT");

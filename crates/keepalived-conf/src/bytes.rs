@@ -1,5 +1,5 @@
-//! Bytes that are not UTF-8 (Latin-1, GBK). In the text each has a stand-in, a character for private use, so that a
-//! password is the same as for Keepalived.
+//! Non-UTF-8 bytes (Latin-1, GBK). Each is mapped to a private-use character, so that a password keeps the same bytes
+//! as in Keepalived.
 
 /// The stand-in of a byte is this plus the byte: U+F780 to U+F7FF.
 const BASE: u32 = 0xf700;

@@ -1,4 +1,4 @@
-//! The running system's files, as far as Keepalived accepts them for a configuration.
+//! File system access that applies Keepalived's requirements for configuration files.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};

@@ -1,8 +1,7 @@
-//! The lexer: from a line to words and braces.
+//! The lexer: splits a line into words and braces.
 //!
-//! Words are separated by white space. `"…"` is one word whatever stands in it, and ends a word
-//! before it: `a"b c"d` is three words. `{` and `}` outside quotes are pieces of their own,
-//! wherever they stand.
+//! Words are separated by white space. `"…"` is always one word and ends the word before it: `a"b c"d` is three
+//! words. `{` and `}` outside quotes are always separate tokens.
 
 use std::ops::Range;
 

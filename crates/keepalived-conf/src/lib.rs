@@ -1,4 +1,4 @@
-//! keepalived.conf: from text to a checked model, with diagnostics. Reads files only.
+//! Parses keepalived.conf into a validated model, with diagnostics. Its only I/O is reading files.
 //!
 //! ```text
 //!  path ──► files ──► preprocess ──► lexer ──► parser ──► tree ──► lower ──► model ──► checks
@@ -9,7 +9,7 @@
 //! ```
 //!
 //! Start with [`load`]: it reads a file and everything that it includes into a
-//! [`tree::Tree`] whose words know where they were written.
+//! [`tree::Tree`] whose tokens carry their source locations.
 #![forbid(unsafe_code)]
 
 pub mod adverts;

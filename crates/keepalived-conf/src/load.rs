@@ -1,4 +1,4 @@
-//! Loading: from a path to the tree.
+//! Loads a configuration file and its includes into a syntax tree.
 
 use std::path::Path;
 

@@ -1,10 +1,10 @@
-//! Nests lines into blocks exactly as Keepalived does, also where a brace is missing or surplus: both nodes of a
-//! mixed pair must run the same configuration. Each such place is an error.
+//! Nests lines into blocks exactly as Keepalived does, even with a missing or extra brace: both nodes of a
+//! mixed pair must run the same configuration. Each such brace is an error.
 //!
 //! - A keyword that has a block opens it, whether a `{` follows or not.
 //! - Any other `{` is ignored.
 //! - A `}` ends the innermost block.
-//! - Each of its processes reads the file on its own, and skips the blocks of the others by counting braces.
+//! - Each Keepalived process reads the file on its own, and skips the blocks of the others by counting braces.
 
 use findings::source::{Span, TrailId};
 
@@ -205,15 +205,15 @@ impl Reader {
         let mut around = self.open.iter().map(|open| open.kind).chain([Some(BlockId::Root)]);
         match keyword.filter(|keyword| around.any(|kind| child(kind, keyword).is_some())) {
             Some(keyword) => {
-                self.unclosed().also(keyword.span, "this block cannot stand in it").help(
-                    "its lines count for the open block, and its `}` ends that, as in Keepalived",
+                self.unclosed().also(keyword.span, "this block is not allowed inside it").help(
+                    "its lines become part of the open block, which its `}` closes, as in Keepalived",
                 )
             }
             None => Syntax::UnexpectedBrace
                 .error("unexpected `{`")
-                .at(brace, "no block begins here")
-                .help("it is ignored, and the next `}` ends the block around it, as in Keepalived")
-                .help("a word with braces in it stands in quotes"),
+                .at(brace, "no block starts here")
+                .help("it is ignored, and the next `}` closes the enclosing block, as in Keepalived")
+                .help("quote a word that contains braces"),
         }
     }
 
@@ -265,7 +265,7 @@ impl Reader {
         if self.last == Last::Head {
             self.expect_brace(source);
         } else if !self.open.is_empty() && self.counts() {
-            self.unclosed().help("write a `}` where it ends").report_to(source);
+            self.unclosed().help("add a `}` at the end of the block").report_to(source);
         }
         while self.end_block(None, root) {}
         if let Some(keyword) = self.missed.take() {
@@ -285,7 +285,7 @@ impl Reader {
         }
         match self.suspect.take() {
             Some((opened, closed)) => diagnostic
-                .also(opened, "probably this block lacks its `}`")
+                .also(opened, "this block probably lacks its `}`")
                 .also(closed, "this one closes it, though it is indented further left"),
             None => diagnostic,
         }

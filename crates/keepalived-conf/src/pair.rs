@@ -1,8 +1,7 @@
-//! `check --pair`: what must agree between the nodes of a group, and does not.
+//! `check --pair`: finds settings that must match between the nodes of a group but differ.
 //!
-//! Half of all reports that "both are MASTER" come from two files that do not fit together. The
-//! virtual routers of the nodes are put together by what they are on the wire, not by name or
-//! interface: router id, IP version and addresses.
+//! Mismatched files are a common cause of two MASTERs. Virtual routers are matched across nodes by their identity on
+//! the wire (router id, IP version and addresses), not by name or interface.
 
 use std::collections::HashSet;
 use std::net::IpAddr;
@@ -70,7 +69,7 @@ fn announcements(sides: &[Side<'_>], found: &mut Vec<Diagnostic>) {
             Pair::OnlyHere
                 .warning(format!("{ip} is announced by one node only"))
                 .at(sides[index].shift.span(address.span), "no other node announces it")
-                .help("nobody serves it while this node is withdrawn")
+                .help("no node serves it while this node is withdrawn")
                 .report_to(found);
         }
     }
@@ -176,7 +175,7 @@ fn compare(group: &[Member<'_>], sides: &[Side<'_>], found: &mut Vec<Diagnostic>
             Pair::OnlyHere
                 .warning(format!("`{}` exists on one node only", one.instance.name))
                 .at(one.name(), "no other node has its addresses or its router id")
-                .help("nobody takes over from it")
+                .help("no other node can take over")
                 .report_to(found);
         }
         return;
@@ -219,10 +218,10 @@ fn identity(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnostic>) -
     let apart = ours.is_disjoint(&theirs) && !ours.is_empty() && !theirs.is_empty();
     if apart && a.vrid == b.vrid && a.name != b.name {
         Pair::SameRouterId
-            .warning(format!("router id {} stands for different addresses", a.vrid))
+            .warning(format!("router id {} is used for different addresses", a.vrid))
             .at(other.at("virtual_router_id"), format!("`{}`", b.name))
             .also(one.at("virtual_router_id"), format!("`{}`", a.name))
-            .help("on one network they would take each other for one virtual router")
+            .help("on a shared network they would be treated as one virtual router")
             .report_to(found);
         return false;
     }
@@ -268,7 +267,7 @@ fn excluded(has: &Member<'_>, lacks: &Member<'_>, found: &mut Vec<Diagnostic>) {
             .warning(format!("{} is an excluded address on one node only", address.ip()))
             .at(has.span(address.span), "here")
             .also(lacks.block("virtual_ipaddress_excluded"), "not here")
-            .help("nobody holds it while the other node is MASTER")
+            .help("no node holds it while the other node is MASTER")
             .report_to(found);
     }
 }
@@ -287,7 +286,7 @@ fn both(
 fn version(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnostic>) {
     if one.instance.version != other.instance.version {
         let diagnostic = Pair::Version
-            .error("the nodes speak different versions of the protocol")
+            .error("the nodes use different VRRP versions")
             .help("they ignore each other, and both become MASTER");
         let text = |i: &Instance| format!("version {}", i.version.number());
         both(diagnostic, one, other, "version", text).report_to(found);
@@ -300,11 +299,11 @@ fn interval(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnostic>) {
         let diagnostic = if one.instance.version == Version::V2 {
             Pair::Interval
                 .error(message)
-                .help("version 2 drops adverts with another interval: both become MASTER")
+                .help("version 2 drops adverts with a different interval: both become MASTER")
         } else {
             Pair::Interval
                 .warning(message)
-                .help("a BACKUP adopts the interval of the MASTER, so it depends on who that is")
+                .help("a BACKUP adopts the interval of the MASTER, so the timing depends on which node is MASTER")
         };
         let text = |i: &Instance| {
             let default = i.origin("advert_int").is_default();
@@ -322,8 +321,8 @@ fn interval(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnostic>) {
 }
 
 fn authentication(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnostic>) {
-    const STEPS: &str = "bring all nodes to `mode receive-only`, \
-                         then all to `permissive`, then all to `enforce`";
+    const STEPS: &str =
+        "switch all nodes to `mode receive-only`, then all to `permissive`, then all to `enforce`";
     let kind = |auth: &Auth| match auth {
         Auth::None => "none",
         Auth::Pass(_) => "PASS",
@@ -360,7 +359,8 @@ fn authentication(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnost
             for (signs, checks) in [(x, y), (y, x)] {
                 if signs.mode == HmacMode::ReceiveOnly {
                     if checks.mode == HmacMode::Enforce {
-                        let message = "one node does not sign, and the other insists on signatures";
+                        let message =
+                            "one node does not sign adverts, but the other requires signatures";
                         found.push(say(message, String::new(), String::new()).help(STEPS));
                     }
                     continue;
@@ -369,7 +369,7 @@ fn authentication(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnost
                 let known = checks.keys.iter().find(|key| key.id == signs.active_key);
                 let id = signs.active_key;
                 let message = match (active, known) {
-                    (_, None) => format!("key {id} signs on one node and is unknown on the other"),
+                    (_, None) => format!("key {id} is active on one node and unknown on the other"),
                     (Some(a), Some(b))
                         if a.secret != b.secret || file(one, id) != file(other, id) =>
                     {
@@ -433,7 +433,7 @@ fn transport(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnostic>) 
                 .error("the nodes use different multicast groups")
                 .at(other.block("mcast_dst_ip"), y.to_string())
                 .also(one.block("mcast_dst_ip"), x.to_string())
-                .help("they do not hear each other, and both become MASTER")
+                .help("they do not receive each other's adverts, and both become MASTER")
                 .report_to(found);
         }
         (Transport::Unicast { .. }, Transport::Multicast { .. })
@@ -443,7 +443,7 @@ fn transport(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnostic>) 
                 .error("one node uses unicast and the other multicast")
                 .at(other.block("unicast_peer"), word(b))
                 .also(one.block("unicast_peer"), word(a))
-                .help("they do not hear each other, and both become MASTER")
+                .help("they do not receive each other's adverts, and both become MASTER")
                 .report_to(found);
         }
         _ => {}
@@ -474,7 +474,7 @@ fn peers(from: &Member<'_>, to: &Member<'_>, found: &mut Vec<Diagnostic>) {
         .error(format!("{source} is not among the peers of the other node"))
         .at(from.block("unicast_peer"), "not listed here")
         .also(to.at("unicast_src_ip"), "the address of the other node")
-        .help("it hears nothing from here, and becomes MASTER beside this node")
+        .help("it receives no adverts from this node, and becomes a second MASTER")
         .report_to(found);
 }
 
@@ -507,7 +507,7 @@ fn copied(one: &Member<'_>, other: &Member<'_>, nodes: usize, found: &mut Vec<Di
             .error("two nodes have the same peers, so one node is left out")
             .at(other.block("unicast_peer"), "")
             .also(one.block("unicast_peer"), "")
-            .help("it becomes MASTER beside the other; on each node list the other nodes")
+            .help("it becomes a second MASTER; on each node, list the other nodes")
             .report_to(found);
     }
 }
@@ -536,7 +536,7 @@ fn priorities(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnostic>)
     } else {
         Pair::EqualPriority
             .warning(format!("both nodes have priority {value}"))
-            .help("then the higher address decides; give one node a higher priority")
+            .help("the higher IP address wins; give one node a higher priority")
     };
     let text = |i: &Instance| match i.origin("priority") {
         Origin::Default => format!("{value}, the default"),
@@ -570,17 +570,17 @@ fn weights(group: &[Member<'_>], found: &mut Vec<Diagnostic>) {
         format!("{} = {}", own.least_terms, own.least)
     };
     let need = own.least - rival.most + 1;
-    Election::WeightCannotDecide.warning(format!("the weights of `{}` can never move the addresses", winner.instance.name))
+    Election::WeightCannotDecide.warning(format!("the weights of `{}` can never cause a failover", winner.instance.name))
         .at(
             winner.span(weight_span(track)),
-            format!("with everything failed the priority is {sum}"),
+            format!("if all checks fail, the priority is {sum}"),
         )
         .also(
             next.at("priority"),
             format!("the other node reaches {} at most", rival.most),
         )
         .help(format!(
-            "take at least {need} more, or bring the priorities nearer to each other, or leave the weight out: then a failure is a FAULT"
+            "subtract at least {need} more, reduce the priority difference, or remove the weight so that a failure causes FAULT"
         )).report_to(found);
 }
 
@@ -596,7 +596,7 @@ fn tracked_peer(member: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnos
             Pair::TrackedPeer
                 .warning(format!("`{}` fails together with the other node", member.instance.name))
                 .at(member.span(track.name.span), "a session with the other node")
-                .help("then nobody is MASTER; give it a weight, or track a router instead")
+                .help("then no node is MASTER; give it a weight, or track a router instead")
                 .report_to(found);
         }
     }
@@ -636,10 +636,10 @@ fn sync_groups(groups: &[Vec<Member<'_>>], sides: &[Side<'_>], found: &mut Vec<D
                     .find(|(_, other)| other.is_none() || *other != first_group);
                 let Some((name, _)) = apart else { continue };
                 Pair::SyncGroup
-                    .warning(format!("`{}` keeps routers together on one node only", sync.name))
-                    .at(side.shift.span(sync.name.span), "together here")
-                    .also(first_name, "not in one group with")
-                    .also(name, "this one there")
+                    .warning(format!("`{}` groups these instances on only one node", sync.name))
+                    .at(side.shift.span(sync.name.span), "grouped here")
+                    .also(first_name, "on the other node, this instance")
+                    .also(name, "is not grouped with this one")
                     .report_to(found);
             }
         }

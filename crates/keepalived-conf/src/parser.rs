@@ -1,4 +1,4 @@
-//! The parser: from lines to words and braces, which [`crate::nesting`] makes a tree of.
+//! The parser: turns lines into words and braces, from which [`crate::nesting`] builds the tree.
 
 use std::sync::Arc;
 

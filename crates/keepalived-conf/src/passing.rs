@@ -1,5 +1,4 @@
-//! From the process that reads the configuration to those that act on it: the checked model as
-//! bytes.
+//! Serialises the validated model for transfer from the supervisor to the role processes.
 //!
 //! ```text
 //!  supervisor                                      role
@@ -7,10 +6,9 @@
 //!                                                    and each of these, still encoded
 //! ```
 //!
-//! Each role gets its [`Share`] only. The places of words stay behind with the text. Both ends are
-//! the same program, so the format needs no version: what the machine says ([`Outside`]), the number
-//! of virtual servers, the head and each of them, in postcard (no names, small numbers in one byte)
-//! after its length.
+//! Each role gets only its [`Share`], without source locations. Both ends are the same program, so the format is
+//! unversioned. It consists of the host snapshot ([`Outside`]), the number of virtual servers, the model without
+//! them, and each virtual server, as length-prefixed postcard records.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -44,7 +42,7 @@ pub struct PassingError(postcard::Error);
 
 impl fmt::Display for PassingError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "what was passed on is no configuration: {}", self.0)
+        write!(f, "the received configuration is invalid: {}", self.0)
     }
 }
 

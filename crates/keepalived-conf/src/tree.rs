@@ -1,4 +1,4 @@
-//! The syntax tree: what the text says before anybody asks what the keywords mean.
+//! The syntax tree: the structure of the text, before keywords are interpreted.
 //!
 //! ```text
 //! vrrp_instance VI_1 {          Item { keyword, args: [VI_1], block: Some }
@@ -8,7 +8,7 @@
 //! }
 //! ```
 //!
-//! Every token keeps its span, so that whoever finds fault with it can point at it.
+//! Every token keeps its span, so that findings can point at it.
 
 use std::fmt;
 

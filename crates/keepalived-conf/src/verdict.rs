@@ -1,7 +1,7 @@
-//! What `-t` returns: the exit status that Keepalived documents, the most severe finding winning.
+//! The exit status of `-t`: the status that Keepalived documents for the most severe finding.
 //!
-//! Keepalived keeps the numerically greatest status instead, so that a warning hides a finding
-//! that stops it, and returns 0 for a file that does not exist. We do neither.
+//! Keepalived itself returns the numerically greatest status, so a warning can hide a fatal finding, and it returns 0
+//! for a missing file. Standfast does neither.
 
 use crate::diagnostic::{Class, Diagnostic};
 

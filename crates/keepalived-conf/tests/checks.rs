@@ -471,7 +471,7 @@ fn the_message_about_weights_and_nopreempt() {
     let shown = text(&found[0], &sources, Style { colour: false, width: 80 });
     let lines: Vec<&str> = shown.lines().map(str::trim_end).collect();
     let expected = "\
-warning[SF0501]: with nopreempt, the weight of `s` never moves `V`
+warning[SF0501]: with nopreempt, the weight of `s` cannot fail over `V`
   --> /k.conf:13:2
    |
 11 | nopreempt
@@ -480,8 +480,8 @@ warning[SF0501]: with nopreempt, the weight of `s` never moves `V`
 13 |  s
    |  ^ changes the priority only
    |
-   = help: leave the weight out (or write `weight 0`): then a failure is a
-           FAULT, and another takes over
+   = help: remove the weight (or write `weight 0`): then a failure causes
+           FAULT, and another node takes over
    = help: or remove nopreempt on all nodes";
     assert_eq!(lines.join("\n"), expected);
 }

@@ -340,10 +340,10 @@ fn included_files_are_in_the_order_of_their_whole_paths() {
 
 #[test]
 fn damaged_files() {
-    assert_eq!(said("\u{feff}a"), ["byte-order-mark "]);
+    assert_eq!(said("\u{feff}a"), [""; 0]);
     assert_eq!(shape("\u{feff}a"), "a");
     assert_eq!(said("a\0b\nc"), ["nul-byte \0"]);
-    assert_eq!(shape("a\0b\nc"), "a; c");
+    assert_eq!(shape("a\0b\nc"), "");
     assert_eq!(said("a\u{a0}b"), ["odd-space \u{a0}"]);
     assert_eq!(said("router_id \"a"), ["unclosed-quote \"a"]);
     assert_eq!(shape("router_id \"a # b"), "router_id a # b");

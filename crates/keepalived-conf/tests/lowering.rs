@@ -410,11 +410,9 @@ fn keywords_of_long_ago_and_of_elsewhere() {
     assert!(help("vvrp_script a {\n}\n").contains("vrrp_script"));
     let assigned = read("vrrp_script a {\n script /bin/true\n weight=5\n}\n");
     assert_eq!(assigned.diagnostics[0].suggestion.as_ref().unwrap().replacement, "weight 5");
-    assert!(help(&router("prеempt")).contains("another alphabet"));
+    assert!(help(&router("prеempt")).contains("non-Latin letters"));
     assert!(help("delay_loop 5\n").contains("virtual_server"));
-    assert!(
-        help("virtual_server 192.0.2.1 80 {\n nat_mask 255.0.0.0\n}\n").contains("leave it out")
-    );
+    assert!(help("virtual_server 192.0.2.1 80 {\n nat_mask 255.0.0.0\n}\n").contains("remove it"));
 }
 
 #[test]

@@ -38,14 +38,14 @@ error[SF0101]: a `}` is missing
 1 | vrrp_instance A {
   | ^^^^^^^^^^^^^^^^^ this block is open
 2 |     virtual_ipaddress {
-  |     ----------------- probably this block lacks its `}`
+  |     ----------------- this block probably lacks its `}`
 3 |         10.0.0.1
 4 | }
   | - this one closes it, though it is indented further left
 5 | vrrp_instance B {
-  | ------------- this block cannot stand in it
+  | ------------- this block is not allowed inside it
   |
-  = help: its lines count for the open block, and its `}` ends that, as in
+  = help: its lines become part of the open block, which its `}` closes, as in
           Keepalived
 ",
     );
@@ -56,17 +56,17 @@ fn a_value_from_a_definition_shows_both_places() {
     check(
         "$A=$B\n$B=x${A}\nrouter_id y${A}\n",
         "
-error[SF0209]: $A leads back to itself
+error[SF0209]: $A refers to itself
  --> keepalived.conf:2:5
   |
 1 | $A=$B
-  | -- -- through $B here
+  | -- -- expanded from $B here
   | |
   | defined here
 2 | $B=x${A}
-  |     ^^^^ left as it is
+  |     ^^^^ left unexpanded
 3 | router_id y${A}
-  |            ---- through $A here
+  |            ---- expanded from $A here
 ",
     );
 }
@@ -76,14 +76,14 @@ fn a_suggestion_is_shown_as_a_change() {
     check(
         "$IP=10.0.0\nvirtual_ipaddress {\n    $IP.1\n}\n",
         "
-warning[SF0208]: $IP is defined, and not expanded here
+warning[SF0208]: $IP is defined, but not expanded here
  --> keepalived.conf:3:5
   |
 3 |     $IP.1
   |     ^^^ no white space follows it
   |
   = help: write `${IP}` where something else follows
-help: write it so
+help: suggested fix
   |
 3 -     $IP.1
 3 +     ${IP}.1
@@ -97,7 +97,7 @@ fn secrets_are_blotted_out() {
     check(
         "authentication {\n    auth_pass s3cret!x\n}\n",
         "
-advice[SF0110]: a comment starts directly behind a value
+advice[SF0110]: a comment starts directly after a value
  --> keepalived.conf:2:15
   |
 2 |     auth_pass ******!*
@@ -105,8 +105,8 @@ advice[SF0110]: a comment starts directly behind a value
   |               |
   |               the value ends here
   |
-  = help: write a space before the comment; if the sign belongs to the value,
-          put the value in double quotes
+  = help: add a space before the comment; if the character is part of the
+          value, put the value in double quotes
 ",
     );
 }
@@ -183,7 +183,7 @@ fn a_vertical_tab_is_shown_as_the_space_that_it_is() {
     check(
         "a\x0bb#c\n",
         "
-advice[SF0110]: a comment starts directly behind a value
+advice[SF0110]: a comment starts directly after a value
  --> keepalived.conf:1:3
   |
 1 | a b#c
@@ -191,8 +191,8 @@ advice[SF0110]: a comment starts directly behind a value
   |   |
   |   the value ends here
   |
-  = help: write a space before the comment; if the sign belongs to the value,
-          put the value in double quotes
+  = help: add a space before the comment; if the character is part of the
+          value, put the value in double quotes
 ",
     );
 }
@@ -216,12 +216,12 @@ fn the_record_for_programs() {
       "text": "this block is open"
     },
     "help": [
-      "write a `}` where it ends"
+      "add a `}` at the end of the block"
     ]
   }
 ]
 "#;
     assert_eq!(json(&loaded.diagnostics, &loaded.sources), expected);
     assert_eq!(summary(&loaded.diagnostics), "1 error");
-    assert_eq!(summary::<Keepalived>(&[]), "nothing to complain about");
+    assert_eq!(summary::<Keepalived>(&[]), "no problems found");
 }

@@ -161,7 +161,7 @@ fn what_is_cut_short_or_goes_on_is_refused() {
     let mut longer = bytes.clone();
     longer.push(0);
     let error = decode(&longer).unwrap_err().to_string();
-    assert!(error.starts_with("what was passed on is no configuration: "), "{error}");
+    assert!(error.starts_with("the received configuration is invalid: "), "{error}");
 }
 
 proptest! {

@@ -1,4 +1,4 @@
-//! The demonstration and the laboratory without the product: with Keepalived on both nodes.
+//! The demo and the lab without Standfast, with Keepalived on both nodes.
 //!
 //! `cargo run -p standfast-lab --example laboratory -- demo` (or `lab`, or `shell n1`).
 
@@ -42,6 +42,6 @@ fn run() -> Result<(), LabError> {
             let command: Vec<String> = command.iter().map(ToString::to_string).collect();
             Err(interactive::join(machine, &command))
         }
-        _ => Err(LabError::Gone("the word demo, lab or shell".into())),
+        _ => Err(LabError::Gone("an argument (demo, lab or shell)".into())),
     }
 }

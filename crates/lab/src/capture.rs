@@ -1,4 +1,5 @@
-//! A packet capture in the switch: who sent which advertisement, ARP or neighbour packet, and when.
+//! Captures packets in the switch: advertisements, ARP and neighbour discovery, with sender and
+//! time.
 
 use std::io::IoSliceMut;
 use std::os::fd::{AsRawFd, OwnedFd};

@@ -1,4 +1,4 @@
-//! Machines as administrators know them: each a host of its own, with several programs, and a client.
+//! A cluster of separate hosts that each run several programs, and a client.
 
 use std::fmt::Write as _;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! A daemon running on a machine of the laboratory: its log, its signals, its processes.
+//! A daemon on a lab machine: its log, signals and processes.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read};

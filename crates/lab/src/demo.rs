@@ -1,5 +1,5 @@
-//! The demonstration: a failover with real daemons, kernel addresses and packets, and a proxy with its web
-//! servers, told in plain words with what a client noticed. Takes less than a minute and ends by itself.
+//! The demo: failovers with real daemons, addresses and packets, and a proxy with web servers. It
+//! prints each event and its impact on a client, and finishes in less than a minute.
 
 use std::fs;
 use std::io::Write;
@@ -11,8 +11,8 @@ use nix::unistd::Pid;
 
 use crate::cluster::{Cluster, LIMIT};
 use crate::meter::Meter;
+use crate::narrator::{Narrator, span};
 use crate::subject::Subject;
-use crate::teller::{Teller, span};
 use crate::visitor::{Browser, Visitor};
 use crate::{LabError, Namespace};
 
@@ -83,19 +83,23 @@ pub struct Report {
 ///
 /// When the laboratory cannot be built, or something does not happen in time.
 pub fn run(first: &Subject, second: &Subject, out: &mut dyn Write) -> Result<Report, LabError> {
-    let mut teller = Teller(out);
-    introduce(first, second, &mut teller)?;
+    let mut narrator = Narrator(out);
+    introduce(first, second, &mut narrator)?;
     let mut cluster = build([first, second])?;
-    let report = play(&mut cluster, &mut teller)?;
-    teller.line("")?;
-    teller.line("Everything is removed again. `standfast lab` keeps such a laboratory up")?;
-    teller.line("and gives you a shell on each node.")?;
+    let report = play(&mut cluster, &mut narrator)?;
+    narrator.line("")?;
+    narrator.line("Everything has been removed. `standfast lab` keeps this lab running")?;
+    narrator.line("and gives you a shell on each node.")?;
     Ok(report)
 }
 
-fn introduce(first: &Subject, second: &Subject, teller: &mut Teller<'_>) -> Result<(), LabError> {
-    teller.line(&format!(
-        "Four machines, a client and a switch, made of network namespaces:\n\n\
+fn introduce(
+    first: &Subject,
+    second: &Subject,
+    narrator: &mut Narrator<'_>,
+) -> Result<(), LabError> {
+    narrator.line(&format!(
+        "Four nodes, a client and a switch, each in a network namespace:\n\n\
          \x20     n1 198.51.100.1          n2 198.51.100.2       virtual IP and proxy\n\
          \x20          |                        |\n\
          \x20          +-------- switch --------+--- client 198.51.100.9\n\
@@ -183,40 +187,41 @@ impl Client {
 }
 
 /// Plays it on a cluster that was just built.
-pub(crate) fn play(cluster: &mut Cluster, teller: &mut Teller<'_>) -> Result<Report, LabError> {
-    teller.step("All start")?;
+pub(crate) fn play(cluster: &mut Cluster, narrator: &mut Narrator<'_>) -> Result<Report, LabError> {
+    narrator.step("Everything starts")?;
     let started = cluster.program(1, "keepalived")?.started();
     let held = cluster.wait_holder(1, VIP.into(), started)?;
     let client = Client::start(cluster)?;
     client.settled(cluster, held, held)?;
-    teller.line(&format!("n1 heard nobody for {} and became master.", span(held - started)))?;
-    teller.line(&format!("{VIP} is on n1 and answers the client, which from now on"))?;
-    teller.line("asks 1,000 times a second and counts how long no answer comes. It also")?;
-    teller.line("asks the proxy for a page, again and again.")?;
+    narrator
+        .line(&format!("n1 received no adverts for {} and became master.", span(held - started)))?;
+    narrator.line(&format!("{VIP} is on n1. From now on the client pings it 1,000 times"))?;
+    narrator.line("per second to measure outages. It also requests a page from the proxy")?;
+    narrator.line("in a loop.")?;
 
-    teller.step("The web server on n4 is killed")?;
-    let server = kill_server(cluster, &client, teller)?;
+    narrator.step("The web server on n4 is killed")?;
+    let server = kill_server(cluster, &client, narrator)?;
     let mut worker = None;
     if cluster.program(1, "haproxy")?.subject().is_standfast() {
-        teller.step("The proxy's worker on n1 is killed")?;
-        worker = Some(kill_worker(cluster, &client, teller)?);
+        narrator.step("The proxy's worker on n1 is killed")?;
+        worker = Some(kill_worker(cluster, &client, narrator)?);
     }
-    teller.step("The whole proxy on n1 is killed")?;
-    let proxy = kill_proxy(cluster, &client, teller)?;
-    teller.step("The cable of n1 is pulled")?;
-    let cable = pull_cable(cluster, &client, teller)?;
-    teller.step("The cable is put back")?;
-    let comeback = plug_cable(cluster, &client, teller)?;
-    teller.step("The proxy gets another file")?;
-    let reload = reload(cluster, &client, teller)?;
-    teller.step("n1 is stopped as planned (SIGTERM)")?;
-    let stop = stop(cluster, &client, teller)?;
-    teller.step("Who is master now, and why?")?;
-    explain(cluster, teller)?;
+    narrator.step("The whole proxy on n1 is killed")?;
+    let proxy = kill_proxy(cluster, &client, narrator)?;
+    narrator.step("The cable of n1 is pulled")?;
+    let cable = pull_cable(cluster, &client, narrator)?;
+    narrator.step("The cable is plugged back in")?;
+    let comeback = plug_cable(cluster, &client, narrator)?;
+    narrator.step("The proxy reloads a new configuration")?;
+    let reload = reload(cluster, &client, narrator)?;
+    narrator.step("n1 is stopped as planned (SIGTERM)")?;
+    let stop = stop(cluster, &client, narrator)?;
+    narrator.step("Who is master now, and why?")?;
+    explain(cluster, narrator)?;
 
     let report = Report { server, worker, proxy, cable, comeback, reload, stop };
-    teller.line("")?;
-    teller.line("What the client noticed   address silent   without a page   pages failed")?;
+    narrator.line("")?;
+    narrator.line("Client impact             ping outage      HTTP outage      failed requests")?;
     let rows = [
         ("a web server was killed", Some(server)),
         ("the worker was killed", worker),
@@ -228,7 +233,7 @@ pub(crate) fn play(cluster: &mut Cluster, teller: &mut Teller<'_>) -> Result<Rep
     ];
     for (event, it) in rows.into_iter().filter_map(|(event, it)| Some((event, it?))) {
         let (silent, without) = (span(it.silent), span(it.without));
-        teller.line(&format!("{event:<25} {silent:<16} {without:<16} {}", it.failed))?;
+        narrator.line(&format!("{event:<25} {silent:<16} {without:<16} {}", it.failed))?;
     }
     Ok(report)
 }
@@ -236,19 +241,20 @@ pub(crate) fn play(cluster: &mut Cluster, teller: &mut Teller<'_>) -> Result<Rep
 fn kill_server(
     cluster: &mut Cluster,
     client: &Client,
-    teller: &mut Teller<'_>,
+    narrator: &mut Narrator<'_>,
 ) -> Result<Noticed, LabError> {
     let killed = cluster.lab().now();
     cluster.program(4, "haproxy")?.kill_tree();
     let down = cluster
         .program(1, "haproxy")?
         .wait_line("web4 is DOWN", killed, LIMIT)
-        .ok_or_else(|| cluster.late("the proxy notices"))?
+        .ok_or_else(|| cluster.late("the proxy marks the server down"))?
         .at;
     let noticed = client.settled(cluster, killed, down)?;
-    teller.line("The proxy asks the other one when a server refuses, and after two failed")?;
-    teller.line(&format!(
-        "checks, {} later, asks it no more. {}",
+    narrator
+        .line("The proxy retries refused connections on the other server. Two failed checks")?;
+    narrator.line(&format!(
+        "mark n4 down after {}. {}",
         span(down.saturating_sub(killed)),
         pages(noticed)
     ))?;
@@ -259,7 +265,7 @@ fn kill_server(
 fn kill_worker(
     cluster: &Cluster,
     client: &Client,
-    teller: &mut Teller<'_>,
+    narrator: &mut Narrator<'_>,
 ) -> Result<Noticed, LabError> {
     let killed = cluster.lab().now();
     let proxy = cluster.program(1, "haproxy")?;
@@ -268,75 +274,75 @@ fn kill_worker(
     }
     let serves = proxy
         .wait_line("Loading success", killed, LIMIT)
-        .ok_or_else(|| cluster.late("there is another worker"))?
+        .ok_or_else(|| cluster.late("a new worker starts"))?
         .at;
     let noticed = client.settled(cluster, killed, serves)?;
-    teller.line(&format!(
-        "Its master had another one after {}, with the same sockets.",
+    narrator.line(&format!(
+        "The master process started a new worker with the same sockets after {}.",
         span(serves.saturating_sub(killed))
     ))?;
-    teller.line(&pages(noticed))?;
+    narrator.line(&pages(noticed))?;
     Ok(noticed)
 }
 
 fn kill_proxy(
     cluster: &mut Cluster,
     client: &Client,
-    teller: &mut Teller<'_>,
+    narrator: &mut Narrator<'_>,
 ) -> Result<Noticed, LabError> {
     let killed = cluster.lab().now();
     cluster.program(1, "haproxy")?.kill_tree();
     let taken = cluster.wait_holder(2, VIP.into(), killed)?;
     let noticed = client.settled(cluster, killed, taken)?;
-    teller.line("n1 gave the address up, because its proxy is gone (`track_proxy`, or with")?;
+    narrator.line("n1 released the address because its proxy died (`track_proxy`, or a script")?;
     let after = span(taken - killed);
-    teller.line(&format!("Keepalived a script), and n2 had it {after} after the kill."))?;
-    teller.line(&pages(noticed))?;
+    narrator.line(&format!("with Keepalived). n2 took over {after} after the kill."))?;
+    narrator.line(&pages(noticed))?;
     let started = cluster.lab().now();
     cluster.restart(1, "haproxy")?;
     let back = cluster.wait_holder(1, VIP.into(), started)?;
     client.settled(cluster, started, back)?;
-    teller.line("The proxy is started again, and n1 takes the address back.")?;
+    narrator.line("The proxy is restarted, and n1 takes the address back.")?;
     Ok(noticed)
 }
 
 fn pull_cable(
     cluster: &Cluster,
     client: &Client,
-    teller: &mut Teller<'_>,
+    narrator: &mut Narrator<'_>,
 ) -> Result<Noticed, LabError> {
     let pulled = cluster.lab().pull(1, 0)?;
     let taken = cluster.wait_holder(2, VIP.into(), pulled)?;
     let noticed = client.settled(cluster, pulled, taken)?;
-    teller.line(&format!(
-        "n2 heard nothing of n1 any more and took over after {}.",
+    narrator.line(&format!(
+        "n2 stopped receiving adverts from n1 and took over after {}.",
         span(taken - pulled)
     ))?;
-    teller.line(&format!("The client was without an answer for {}.", span(noticed.silent)))?;
+    narrator.line(&format!("The client saw an outage of {}.", span(noticed.silent)))?;
     Ok(noticed)
 }
 
 fn plug_cable(
     cluster: &Cluster,
     client: &Client,
-    teller: &mut Teller<'_>,
+    narrator: &mut Narrator<'_>,
 ) -> Result<Noticed, LabError> {
     let plugged = cluster.lab().plug(1, 0)?;
     let back = cluster.wait_holder(1, VIP.into(), plugged)?;
     cluster
         .lab()
         .wait_address(2, VIP.into(), false, plugged, LIMIT)
-        .ok_or_else(|| cluster.late("n2 gives the address up"))?;
+        .ok_or_else(|| cluster.late("n2 releases the address"))?;
     let noticed = client.settled(cluster, plugged, back)?;
-    teller.line(&format!("n1 waited {}, then took the address back.", span(back - plugged)))?;
-    teller.line(&format!("The client was without an answer for {}.", span(noticed.silent)))?;
+    narrator.line(&format!("n1 waited {}, then took the address back.", span(back - plugged)))?;
+    narrator.line(&format!("The client saw an outage of {}.", span(noticed.silent)))?;
     Ok(noticed)
 }
 
 fn reload(
     cluster: &Cluster,
     client: &Client,
-    teller: &mut Teller<'_>,
+    narrator: &mut Narrator<'_>,
 ) -> Result<Noticed, LabError> {
     let proxy = cluster.program(1, "haproxy")?;
     let shorter: Vec<&str> = PROXY.lines().filter(|line| !line.contains("server web4")).collect();
@@ -345,47 +351,51 @@ fn reload(
     proxy.reload();
     proxy
         .wait_line("Loading success", reloaded, LIMIT)
-        .ok_or_else(|| cluster.late("the proxy reads its file again"))?;
+        .ok_or_else(|| cluster.late("the proxy reloads its configuration"))?;
     let read = cluster.lab().now();
     let noticed = client.settled(cluster, reloaded, read)?;
     let all = client.visitor.next(10, read, LIMIT).unwrap_or_default();
     if all.iter().any(|page| page != "198.51.100.3") {
         return Err(cluster.late("all pages come from n3"));
     }
-    teller.line("n4 is taken out of haproxy.cfg: SIGUSR2, and all pages come from n3.")?;
-    teller.line(&pages(noticed))?;
+    narrator.line("n4 is removed from haproxy.cfg. After SIGUSR2, all pages come from n3.")?;
+    narrator.line(&pages(noticed))?;
     Ok(noticed)
 }
 
-fn stop(cluster: &Cluster, client: &Client, teller: &mut Teller<'_>) -> Result<Noticed, LabError> {
+fn stop(
+    cluster: &Cluster,
+    client: &Client,
+    narrator: &mut Narrator<'_>,
+) -> Result<Noticed, LabError> {
     let stopping = cluster.lab().now();
     let stopped = cluster.program(1, "keepalived")?.stop(LIMIT);
     let taken = cluster.wait_holder(2, VIP.into(), stopping)?;
     let noticed = client.settled(cluster, stopping, taken)?;
     stopped.ok_or_else(|| cluster.late("n1 ends"))?;
-    teller.line("n1 said farewell (priority 0), so n2 did not have to wait for its timer.")?;
-    teller.line(&format!("n2 took over after {}.", span(taken - stopping)))?;
-    teller.line(&format!("The client was without an answer for {}.", span(noticed.silent)))?;
+    narrator.line("n1 sent an advert with priority 0, so n2 did not wait for its timer.")?;
+    narrator.line(&format!("n2 took over after {}.", span(taken - stopping)))?;
+    narrator.line(&format!("The client saw an outage of {}.", span(noticed.silent)))?;
     if noticed.failed > 0 {
-        teller.line("Pages that were on their way from n1 at that moment did not arrive.")?;
+        narrator.line("Requests that n1 was serving at that moment failed.")?;
     }
     Ok(noticed)
 }
 
 /// What n2 itself says about it.
-fn explain(cluster: &Cluster, teller: &mut Teller<'_>) -> Result<(), LabError> {
+fn explain(cluster: &Cluster, narrator: &mut Narrator<'_>) -> Result<(), LabError> {
     if !cluster.program(2, "keepalived")?.subject().is_standfast() {
-        return teller.line("n2: it heard n1's farewell, and nobody of higher priority is left.");
+        return narrator.line("n2: n1 sent priority 0, and no other node has a higher priority.");
     }
-    teller.line(&format!("$ standfast explain {INSTANCE}     (on n2)"))?;
+    narrator.line(&format!("$ standfast explain {INSTANCE}     (on n2)"))?;
     let explain = format!("/run/lab/standfast explain {INSTANCE}");
-    teller.line(cluster.lab().node(2).command(&explain)?.trim_end())
+    narrator.line(cluster.lab().node(2).command(&explain)?.trim_end())
 }
 
 fn pages(noticed: Noticed) -> String {
     match noticed.failed {
-        0 => "Every page came.".to_owned(),
-        1 => "1 page did not come.".to_owned(),
-        many => format!("{many} pages did not come, for {}.", span(noticed.without)),
+        0 => "No request failed.".to_owned(),
+        1 => "1 request failed.".to_owned(),
+        many => format!("{many} requests failed within {}.", span(noticed.without)),
     }
 }

@@ -1,7 +1,7 @@
 //! The enclosure: the process moves into its own mount, pid and (without root) user namespaces.
 //!
-//! Everything that a laboratory starts lives below one process that is pid 1 of its own pid
-//! namespace. When that process ends, for whatever reason, the kernel ends everything in it and
+//! Everything that a lab starts lives below one process that is pid 1 of its own pid
+//! namespace. When that process exits, for whatever reason, the kernel kills everything in it and
 //! the network namespaces vanish with their last process: nothing is left behind, even after
 //! `kill -9`.
 //!
@@ -71,7 +71,7 @@ pub fn enter_known_as(register: Option<&Path>) -> Result<(), LabError> {
         inner.arg0(name);
     }
     inner.args(arguments).env(MARK, "1");
-    let again = |source| LabError::Io { what: "start the program again".into(), source };
+    let again = |source| LabError::Io { what: "re-execute the program".into(), source };
     let mut inner = inner.spawn().map_err(again)?;
     if let Some(path) = register {
         // In /tmp somebody else may have prepared it.
@@ -106,7 +106,7 @@ fn settle() -> Result<(), LabError> {
         let what = what.to_owned();
         move |errno: nix::Error| LabError::Io { what, source: errno.into() }
     };
-    prctl::set_pdeathsig(Signal::SIGKILL).map_err(failed("ask for the parent's death signal"))?;
+    prctl::set_pdeathsig(Signal::SIGKILL).map_err(failed("set the parent death signal"))?;
     debug_assert!(Uid::effective().is_root(), "mapped to root, or root");
     let none: Option<&str> = None;
     mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none)

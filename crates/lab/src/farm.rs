@@ -8,8 +8,8 @@
 //!                     r1 .11     r2 .12 …   default route: the director
 //! ```
 //!
-//! With NAT answers go back through the director. With DR and tunnels ([`Farm::direct`]) the real
-//! servers have the VIP themselves and answer the client directly, over the back network.
+//! With NAT, responses go back through the director. With DR and tunnels ([`Farm::direct`]) the real
+//! servers have the VIP themselves and respond to the client directly, over the back network.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -294,7 +294,7 @@ fn read_in_pages(path: &str) -> std::io::Result<String> {
 
 /// Where the machines have their files.
 fn home() -> Result<TempDir, LabError> {
-    let io = |source| LabError::Io { what: "make a directory for the farm".into(), source };
+    let io = |source| LabError::Io { what: "create a directory for the farm".into(), source };
     let base = tempfile::Builder::new().prefix("farm-").tempdir_in(FILES).map_err(io)?;
     // Script security looks at every directory of a script's path.
     fs::set_permissions(base.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755))

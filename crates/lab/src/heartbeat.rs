@@ -1,10 +1,9 @@
-//! Does the machine still run us? Two threads want to be served every 10 ms and note when they
-//! were late. Protocol timers of fractions of a second cannot be judged on a machine that stands
-//! still for longer.
+//! Detects stalls of the machine, during which sub-second protocol timers cannot be judged. Two
+//! threads wake every 10 ms and record any delay.
 //!
-//! The first wants a processor. The second asks the kernel about an interface, which needs the
-//! lock that all network namespaces share: whoever adds an address somewhere waits for it as well,
-//! however idle the processors are.
+//! The first needs only a CPU. The second queries an interface, which takes the kernel lock that
+//! all network namespaces share. Adding an address waits for that lock too, even when the CPUs are
+//! idle.
 
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::{Mutex, PoisonError};

@@ -1,5 +1,5 @@
-//! A machine as a host of its own: with its own processes, so that `killall haproxy` ends only those of
-//! this machine, its own `/etc` and `/var/lib`, and packages that are installed on it alone.
+//! Makes a machine a separate host, with its own processes (so `killall haproxy` affects only this
+//! machine), its own `/etc` and `/var/lib`, and its own packages.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, BufRead as _, BufReader};

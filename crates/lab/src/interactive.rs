@@ -1,4 +1,4 @@
-//! The laboratory that stays up: the machines of a scenario, to play with.
+//! The interactive lab: keeps the machines of a scenario running and reads commands.
 
 use std::env;
 use std::fs;
@@ -16,10 +16,10 @@ use nix::unistd::geteuid;
 use crate::cluster::{Cluster, LIMIT};
 use crate::demo::VIP;
 use crate::meter::Meter;
+use crate::narrator::Narrator;
 use crate::own::Own;
 use crate::scenario::Scenario;
 use crate::subject::Subject;
-use crate::teller::Teller;
 use crate::{LabError, Namespace};
 
 /// Where the running laboratory of this user is registered, for [`join`]; give it to
@@ -34,16 +34,16 @@ pub fn register() -> PathBuf {
 }
 
 const HELP: &str = "\
-\x20 play              what this set-up is for: it happens, and is told
-  shell n1          a shell on n1, n2… or client (exit comes back here)
-  pull n1           pull the cable of n1       plug n1     put it back
-  mute n1           cut n1 off silently        unmute n1   end that
-  off n1            switch n1 off              on n1       and on again
+\x20 play              run the scenario and describe each step
+  shell n1          a shell on n1, n2… or client (exit returns here)
+  pull n1           pull the cable of n1       plug n1     plug it in
+  mute n1           drop n1's packets          unmute n1   restore them
+  off n1            power n1 off               on n1       power it on
   where             who has the virtual IP     outage      what the client saw
-  quit              end the laboratory
-with the name of a program, as in `kill n1 haproxy`, or else for keepalived:
+  quit              stop the lab
+These act on keepalived, or on a named program, as in `kill n1 haproxy`:
   stop n1           planned stop (SIGTERM)     start n1    start it again
-  kill n1           kill -9 of everything      reload n1   read its file again
+  kill n1           kill -9 of everything      reload n1   reload its file
   log n1            the last lines of its log
 ";
 
@@ -95,8 +95,8 @@ fn sit(
     let print = |source| LabError::Io { what: "print".into(), source };
     writeln!(
         out,
-        "{about}\nA client (198.51.100.9) asks {} 1,000 times a second. Files are where they \
-         always are:\n",
+        "{about}\nA client (198.51.100.9) pings {} 1,000 times per second. Files are in their \
+         usual locations:\n",
         desk.address
     )
     .map_err(print)?;
@@ -152,10 +152,10 @@ impl<'a> Desk<'a> {
             ["play"] => {
                 let Some(scenario) = self.scenario else {
                     return Ok(
-                        "with your own files you play: pull, stop or kill something\n".into()
+                        "there is no scenario for your own files: try pull, stop or kill\n".into()
                     );
                 };
-                scenario.play(&mut self.cluster, &mut Teller(out))?;
+                scenario.play(&mut self.cluster, &mut Narrator(out))?;
                 return Ok(String::new());
             }
             _ => {}
@@ -185,7 +185,7 @@ impl<'a> Desk<'a> {
             "kill" => daemon.kill_tree(),
             "stop" => {
                 return Ok(daemon.stop(LIMIT).map_or_else(
-                    || "it did not end and was killed\n".to_owned(),
+                    || "it did not exit and was killed\n".to_owned(),
                     |(status, _)| format!("ended, {status}\n"),
                 ));
             }
@@ -221,11 +221,11 @@ impl<'a> Desk<'a> {
     fn outage(&mut self) -> String {
         let first = || self.meter.wait_answer(Duration::ZERO, Duration::ZERO);
         let Some(since) = self.asked.or_else(first) else {
-            return format!("{} has not answered yet\n", self.address);
+            return format!("{} has not responded yet\n", self.address);
         };
         self.asked = Some(self.cluster.lab().now());
         let longest = self.meter.outage_since(since).longest;
-        format!("longest time without an answer: {:.1} ms\n", longest.as_secs_f64() * 1e3)
+        format!("longest outage: {:.1} ms\n", longest.as_secs_f64() * 1e3)
     }
 
     fn shell(&self, name: &str) -> Result<String, LabError> {
@@ -264,12 +264,12 @@ pub fn join(machine: &str, command: &[String]) -> LabError {
     let register = register();
     let lab = match read_own(&register) {
         Ok(text) => text.trim().to_owned(),
-        Err(_) => return LabError::Gone("the laboratory (`standfast lab` starts one)".into()),
+        Err(_) => return LabError::Gone("the lab (`standfast lab` starts one)".into()),
     };
     let tid = match inhabitant(&lab, &format!("node-{machine}")) {
         Ok(Some(tid)) => tid,
-        Ok(None) => return LabError::Gone(format!("{machine} in the laboratory")),
-        Err(_) => return LabError::Gone("the laboratory (`standfast lab` starts one)".into()),
+        Ok(None) => return LabError::Gone(format!("{machine} in the lab")),
+        Err(_) => return LabError::Gone("the lab (`standfast lab` starts one)".into()),
     };
     let mut enter = Command::new("nsenter");
     enter.args(["--target", &tid, "--mount", "--net", "--pid"]);

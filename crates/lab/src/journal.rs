@@ -1,8 +1,8 @@
-//! A list that grows while others wait for something to appear in it.
+//! An append-only list that other threads can wait on.
 //!
-//! Captured packets, address changes, log lines and FIFO lines are all kept in journals, so that a
-//! test waits for a condition and never sleeps. Where the [`crate::heartbeat`] runs, the limit of each
-//! wait is extended by the time for which the machine stalled.
+//! Captured packets, address changes, log lines and FIFO lines are kept in journals, so that a test
+//! waits for a condition and never sleeps. If [`crate::heartbeat`] runs, each timeout is extended
+//! by the time for which the machine stalled.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};

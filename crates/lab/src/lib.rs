@@ -1,17 +1,17 @@
-//! Network-namespace laboratory for the demo, the tests and the benches.
+//! Network-namespace lab for the demo, the tests and the benches.
 //!
 //! ```text
 //!   enter()            the program moves into its own namespaces: no root needed, nothing is left
 //!   Lab::build(plan)   machines n1, n2…, a client, a switch with a capture
 //!   lab.start(1, …)    a daemon on n1: Keepalived, Standfast, or any other [`subject`]
 //!   lab.pull(1, 0)     the cable of n1's eth0
-//!   lab.meter(vip, …)  for how long did the client get no answer?
+//!   lab.meter(vip, …)  measures the outage that the client sees
 //!   Cluster::build(3)  machines with their own /etc and processes, and several programs
 //!   Farm::build(2)     a client, a director and real servers, for load balancing
 //!   vm::again(…)       the program once more, on a kernel that has IPVS
 //! ```
 //!
-//! The laboratory may call `ip`; the product never does.
+//! The lab may call `ip`; the product never does.
 #![forbid(unsafe_code)]
 
 use std::io;
@@ -28,13 +28,13 @@ pub mod interactive;
 pub mod journal;
 pub mod meter;
 mod namespace;
+pub mod narrator;
 pub mod own;
 pub mod packages;
 pub mod packet;
 mod protection;
 pub mod scenario;
 pub mod subject;
-pub mod teller;
 mod topology;
 pub mod visitor;
 pub mod vm;
@@ -50,7 +50,7 @@ pub use topology::{Clock, Lab, Plan};
 #[derive(Debug, thiserror::Error)]
 pub enum LabError {
     /// The kernel refused the namespaces.
-    #[error("cannot make namespaces: {errno}{}", advice(*rootless))]
+    #[error("cannot create namespaces: {errno}{}", advice(*rootless))]
     NoNamespaces {
         /// Tried without root, through a user namespace.
         rootless: bool,
@@ -58,7 +58,7 @@ pub enum LabError {
         errno: nix::Error,
     },
     /// Its programs change to users of their own.
-    #[error("this set-up needs root: its web servers or databases run as users of their own")]
+    #[error("this scenario needs root: its web servers or databases run as separate users")]
     NeedsRoot,
     /// A program that a scenario needs is not installed.
     #[error("{0} is missing; `tools/deps lab` fetches it without installing it")]
@@ -85,7 +85,7 @@ pub enum LabError {
         stderr: String,
     },
     /// Something did not happen in time.
-    #[error("waited {limit:?} in vain: {what}")]
+    #[error("timed out after {limit:?} waiting for: {what}")]
     Late {
         /// What should have happened.
         what: String,
@@ -93,7 +93,7 @@ pub enum LabError {
         limit: std::time::Duration,
     },
     /// A program ended instead of serving.
-    #[error("{program} has ended, its log:\n{log}")]
+    #[error("{program} has exited; its log:\n{log}")]
     Ended {
         /// Which one.
         program: String,
@@ -107,9 +107,9 @@ pub enum LabError {
 
 fn advice(rootless: bool) -> &'static str {
     if rootless {
-        "\nrun it as root, or let users make namespaces:\n  \
-         sysctl kernel.unprivileged_userns_clone=1 (Debian),\n  \
-         sysctl kernel.apparmor_restrict_unprivileged_userns=0 (Ubuntu)"
+        "\nrun it as root, or allow unprivileged user namespaces:\n  sysctl \
+         kernel.unprivileged_userns_clone=1 (Debian),\n  sysctl \
+         kernel.apparmor_restrict_unprivileged_userns=0 (Ubuntu)"
     } else {
         "\na container needs the capability SYS_ADMIN for this (docker run --privileged)"
     }

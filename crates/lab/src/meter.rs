@@ -1,5 +1,4 @@
-//! The outage meter: asks an address every millisecond for an ICMP echo and tells for how long no
-//! answer came.
+//! The outage meter: pings an address every millisecond and reports the gaps between replies.
 
 use std::io::IoSliceMut;
 use std::net::{IpAddr, SocketAddr};

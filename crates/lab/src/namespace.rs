@@ -1,4 +1,4 @@
-//! One machine of the laboratory: a network namespace with its own `/run` and `/tmp`.
+//! One machine of the lab: a network namespace with its own `/run` and `/tmp`.
 //!
 //! A namespace belongs to a thread. Whatever runs on that thread, and every process and thread
 //! that it starts, lives in the namespace; it vanishes with the last of them. So nothing needs a
@@ -125,7 +125,7 @@ impl Namespace {
             let _ = result.send(work());
         });
         let sent = self.jobs.as_ref().is_some_and(|jobs| jobs.send(job).is_ok());
-        assert!(sent, "the thread of {} has ended", self.name);
+        assert!(sent, "the thread of {} has exited", self.name);
         answer.recv().unwrap_or_else(|_| panic!("work in {} panicked", self.name))
     }
 
@@ -221,8 +221,10 @@ fn live(
 
 fn move_in(root: &Path, bind: &[(PathBuf, String)]) -> Result<i32, LabError> {
     let io = |what: String| move |source: io::Error| LabError::Io { what, source };
-    unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS)
-        .map_err(|errno| LabError::Io { what: "make a namespace".into(), source: errno.into() })?;
+    unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS).map_err(|errno| LabError::Io {
+        what: "create a namespace".into(),
+        source: errno.into(),
+    })?;
     for directory in ["run/lab", "tmp"] {
         let path = root.join(directory);
         fs::create_dir_all(&path).map_err(io(format!("create {}", path.display())))?;

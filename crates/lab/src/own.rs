@@ -1,4 +1,5 @@
-//! The files of somebody's own two nodes: they run here as they are, with the addresses that they name.
+//! Runs the user's own configuration files for two nodes, unchanged and with the addresses that
+//! they name.
 
 use std::fmt::Write as _;
 use std::fs::{self, Metadata, Permissions};

@@ -1,5 +1,5 @@
-//! Programs that a scenario needs and the system may not have: Apache, MariaDB. `tools/deps lab` puts
-//! Debian's packages beside the build; nothing is installed, and only machines of the laboratory see them.
+//! Optional programs for scenarios: Apache and MariaDB. `tools/deps lab` unpacks Debian's packages
+//! next to the build. Nothing is installed, and only lab machines see them.
 
 use std::env;
 use std::path::PathBuf;

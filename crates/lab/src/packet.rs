@@ -1,8 +1,7 @@
-//! What the laboratory understands of captured Ethernet frames: advertisements, ARP, neighbour
-//! advertisements and BFD.
+//! Decodes captured Ethernet frames: advertisements, ARP, neighbour advertisements and BFD.
 //!
-//! Deliberately not the product's own codecs: a mistake in crate `wire` that is the same on the
-//! way out and on the way in would be invisible to a test that reads with `wire`.
+//! It deliberately avoids the product's codecs: a bug in the `wire` crate that affects encoding and
+//! decoding alike would be invisible to a test that decodes with `wire`.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

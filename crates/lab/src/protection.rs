@@ -1,5 +1,6 @@
-//! Somebody's own scripts run in the laboratory, often as root on a node in service, and are told that the node is
-//! MASTER or in FAULT: they must not act on the real machine. This guards against accidents, not against malice.
+//! Keeps the user's scripts from affecting the real machine. They run in the lab, often as root on
+//! a production node, and are notified of MASTER and FAULT states. This guards against accidents,
+//! not against malice.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;

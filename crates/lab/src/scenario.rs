@@ -1,5 +1,5 @@
-//! Set-ups that people build by widely read tutorials, with the files of `examples/`: each plays what the
-//! tutorial promises, and stays up to be played with (`standfast lab --scenario`).
+//! Scenarios from popular tutorials, with the files in `examples/`. Each demonstrates the
+//! tutorial's behaviour and can be used interactively (`standfast lab --scenario`).
 
 mod apache;
 mod galera;
@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use crate::cluster::Cluster;
 use crate::journal::wait_slowly;
+use crate::narrator::Narrator;
 use crate::subject::Subject;
-use crate::teller::Teller;
 use crate::{LabError, demo};
 
 /// A set-up. All have the virtual IP [`demo::VIP`].
@@ -22,7 +22,7 @@ pub struct Scenario {
     /// What there is, in one or two lines.
     pub about: &'static str,
     build: fn([&Subject; 2]) -> Result<Cluster, LabError>,
-    play: fn(&mut Cluster, &mut Teller<'_>) -> Result<(), LabError>,
+    play: fn(&mut Cluster, &mut Narrator<'_>) -> Result<(), LabError>,
     /// What the nodes themselves say about it afterwards.
     pub answers: &'static [Answer],
 }
@@ -54,7 +54,7 @@ const SETUPS: [Scenario; 3] = [
         name: "demo",
         about: "n1 and n2 share an address and have a proxy; n3 and n4 are web servers.",
         build: demo::build,
-        play: |cluster, teller| demo::play(cluster, teller).map(drop),
+        play: |cluster, narrator| demo::play(cluster, narrator).map(drop),
         answers: &[],
     },
     Scenario {
@@ -97,9 +97,9 @@ impl Scenario {
     /// # Errors
     ///
     /// When something is not as the tutorial promises.
-    pub fn play(&self, cluster: &mut Cluster, teller: &mut Teller<'_>) -> Result<(), LabError> {
+    pub fn play(&self, cluster: &mut Cluster, narrator: &mut Narrator<'_>) -> Result<(), LabError> {
         let since = if self.answers.is_empty() { String::new() } else { next_second() };
-        (self.play)(cluster, teller)?;
+        (self.play)(cluster, narrator)?;
         let mut missing = Vec::new();
         for answer in self.answers {
             let node = answer.node;
@@ -107,13 +107,15 @@ impl Scenario {
                 "timeline" => format!("timeline --since {since}"),
                 command => command.to_owned(),
             };
-            teller.line(&format!("\n$ standfast {command}     (on n{node})"))?;
+            narrator.line(&format!("\n$ standfast {command}     (on n{node})"))?;
             let (text, is_good) = answer.wait(cluster, &command);
             let shown: Vec<&str> = text.lines().take(SHOWN).collect();
-            teller.line(&shown.join("\n"))?;
+            narrator.line(&shown.join("\n"))?;
             if !is_good {
-                missing
-                    .push(format!("n{node}: standfast {command} does not say {:?}", answer.says));
+                missing.push(format!(
+                    "n{node}: the output of standfast {command} lacks {:?}",
+                    answer.says
+                ));
             }
         }
         match cluster.late(&missing.join("\n")) {

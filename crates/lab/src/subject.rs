@@ -1,8 +1,8 @@
-//! Which program runs on a machine, and how to deal with it: its command line, its configuration
-//! file, when it is ready, how it reloads and stops.
+//! Describes a program that runs on a machine: its command line, configuration file, readiness,
+//! reload and stop.
 //!
-//! Keepalived, and Standfast called by that name, are here. Any other program is a value too:
-//! `crates/e2e/tests/any_program.rs` has nginx.
+//! Keepalived, and Standfast under that name, are predefined. `crates/e2e/tests/any_program.rs`
+//! describes another program, nginx.
 
 use std::fmt;
 use std::net::SocketAddr;

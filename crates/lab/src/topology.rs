@@ -1,4 +1,4 @@
-//! The laboratory: machines, a switch per link, a client, and cables that can be pulled.
+//! The lab: machines, a switch per link, a client, and cables that can be pulled.
 //!
 //! ```text
 //!        n1         n2        client
@@ -135,8 +135,7 @@ impl Lab {
     ///
     /// As for [`Lab::build`].
     pub fn build_with(plan: Plan, programs: &[(PathBuf, String)]) -> Result<Self, LabError> {
-        let io =
-            |source| LabError::Io { what: "make a directory for the laboratory".into(), source };
+        let io = |source| LabError::Io { what: "create a directory for the lab".into(), source };
         let clock = Clock::start();
         let base = tempfile::Builder::new().prefix("lab-").tempdir_in(FILES).map_err(io)?;
         // Script security looks at every directory of a script's path.
@@ -538,7 +537,10 @@ fn prepare(machine: &Namespace) -> Result<(), LabError> {
             }
             Ok(())
         })
-        .map_err(|source| LabError::Io { what: "switch off address detection".into(), source })
+        .map_err(|source| LabError::Io {
+            what: "disable duplicate address detection".into(),
+            source,
+        })
 }
 
 /// Waits until all links of a machine are up: the kernel tells of a carrier a little later.

@@ -1,4 +1,4 @@
-//! A client that asks again and again, as users do, and notes what it gets.
+//! A client that sends requests in a loop and records the results.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -161,7 +161,7 @@ impl Browser {
     /// What the user would see instead.
     pub fn page(&mut self) -> Result<String, String> {
         let answer = self.ask().map_err(|error| error.to_string())?;
-        let (head, body) = answer.split_once("\r\n\r\n").ok_or("no answer")?;
+        let (head, body) = answer.split_once("\r\n\r\n").ok_or("no response")?;
         let mut lines = head.lines();
         let status = lines.next().unwrap_or_default();
         if status.split(' ').nth(1) != Some("200") {

@@ -1,9 +1,9 @@
-//! Where IPVS is: the calling program runs itself again inside of a virtual machine with Debian's
-//! kernel, or on this machine when its kernel has IPVS and we are root.
+//! Provides a kernel with IPVS: the calling program re-executes itself in a virtual machine with
+//! Debian's kernel, or on this machine if it has IPVS and we are root.
 //!
 //! ```text
 //!   the program ──► tools/vm ──► the same program, same arguments, `inside()` is true
-//!        each line that it prints comes back
+//!        its output is passed back line by line
 //! ```
 
 use std::ffi::OsStr;

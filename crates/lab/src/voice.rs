@@ -1,5 +1,4 @@
-//! A voice on the network that belongs to no daemon: sends advertisements as the test wants them,
-//! right ones and wrong ones, from the client's machine.
+//! Sends crafted advertisements, valid or invalid, from the client's machine.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 

@@ -1,4 +1,4 @@
-//! Watches the kernel's addresses in a machine: what appeared and vanished, and when.
+//! Records when addresses are added to and removed from a machine.
 
 use std::collections::HashSet;
 use std::net::IpAddr;

@@ -1,5 +1,4 @@
-//! In the interpreter's place where the program was built without it: nothing can be loaded, so nothing
-//! runs.
+//! Replaces the interpreter in builds without Lua: loading a script fails, so nothing runs.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Values that go between a script and the proxy.
+//! Values passed between a script and the proxy.
 
 use std::any::Any;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! States of the interpreter, what they loaded, and functions that run.
+//! Interpreter states, their loaded scripts, and running functions.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -62,9 +62,9 @@ impl Drop for Running {
 }
 
 /// What a script's `__gc` asks while no script runs.
-struct Nobody;
+struct NoHost;
 
-impl Host for Nobody {
+impl Host for NoHost {
     fn call(&mut self, _: &str, _: Vec<Datum>) -> Result<Vec<Datum>, String> {
         Ok(Vec::new())
     }
@@ -281,7 +281,7 @@ impl Scripts {
     pub fn collect(&self) {
         for state in self.states() {
             // A script's `__gc` that fails has nobody to tell.
-            let _ = state.enter(&Turn::new(state), &mut Nobody, || {
+            let _ = state.enter(&Turn::new(state), &mut NoHost, || {
                 let until = self.settings.session.map(|limit| Instant::now() + limit);
                 state.watch.begin(until, false, 0);
                 state.inner.raw_set("own", Value::Nil)?;
@@ -422,7 +422,8 @@ impl State {
             inner.raw_set("traceback", lua.create_function(trace)?)?;
             inner.raw_set("getinfo", lua.create_function(caller)?)?;
             let seen = Arc::clone(&watch);
-            let search = move |lua: &Lua, asked: Asked| search(lua, asked, seen.patience());
+            let search =
+                move |lua: &Lua, asked: SearchArgs| search(lua, asked, seen.deadline_check());
             inner.raw_set("search", lua.create_function(search)?)?;
             let longest = |_: &Lua, pattern: mlua::String| {
                 Ok(pattern::longest(&pattern.as_bytes()).map_or(-1, |length| length as i64))
@@ -515,7 +516,7 @@ impl State {
         result.map_err(|error| {
             let what = match self.watch.is_expired() {
                 true if self.inner.raw_get("was_slower").unwrap_or(false) => format!(
-                    "runtime error: execution timeout in what is built in for 'cjson' (the faster module {}){}",
+                    "runtime error: execution timeout in the built-in 'cjson' (the faster module {}){}",
                     crate::ONLY_IN_C,
                     trace(&error.to_string())
                 ),
@@ -620,13 +621,13 @@ fn caller(lua: &Lua, level: usize) -> mlua::Result<Option<Table>> {
 
 /// A text, a pattern, from which character on, only from there, where no match may end, and whether groups may be
 /// open: they are `false`.
-type Asked = (mlua::String, mlua::String, usize, bool, Option<usize>, bool);
+type SearchArgs = (mlua::String, mlua::String, usize, bool, Option<usize>, bool);
 
 /// Looks for a pattern. Answers with `true`, where the match begins and ends, and its groups; or with `false` and
 /// what is wrong.
 pub(crate) fn search(
     lua: &Lua,
-    (text, pattern, from, only_here, last, lenient): Asked,
+    (text, pattern, from, only_here, last, lenient): SearchArgs,
     time: impl FnMut() -> Result<(), String>,
 ) -> mlua::Result<MultiValue> {
     let (text, pattern) = (text.as_bytes(), pattern.as_bytes());

@@ -1,4 +1,4 @@
-//! What scripts ask that needs no proxy: the time, dates, networks, regular expressions.
+//! Script functions that do not need the proxy: time, dates, networks and regular expressions.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -43,7 +43,7 @@ pub(crate) fn call(name: &str, args: &[Datum]) -> Option<Answer> {
             Err(why) => vec![Datum::Nil, Datum::Nil, why.into()],
         }),
         "match regex" => {
-            held(args.first()).ok_or_else(|| "a regex is needed".to_owned()).and_then(|regex| {
+            held(args.first()).ok_or_else(|| "a regex is required".to_owned()).and_then(|regex| {
                 let subject = args.get(1).and_then(Datum::text).unwrap_or_default();
                 let groups = regex.groups(&subject, 0).map_err(|error| error.to_string())?;
                 let Some(groups) = groups else { return Ok(vec![Datum::Nil]) };

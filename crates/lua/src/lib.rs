@@ -1,17 +1,17 @@
-//! Scripts in Lua as HAProxy runs them. No I/O: a script that has to wait stops, says for what, and
-//! goes on with the answer.
+//! Runs Lua scripts as HAProxy does. No I/O: a script that must wait suspends, reports what it is waiting
+//! for, and resumes with the result.
 //!
 //! ```text
 //!   file ──load──► states: one for all threads, one for each ──► functions that it registered
 //!                     │
 //!    Run::go(host, answers) ──► Done(values) | Wait(for what) | Yield | Failed(why)
 //!        ▲    │ calls
-//!        │    └──► Host: what the script asks of its surroundings, answered at once
-//!        └──────── who runs it waits, then goes on
+//!        │    └──► Host: calls into the proxy, which return immediately
+//!        └──────── the caller waits, then resumes the script
 //! ```
 //!
-//! The classes that scripts see (`core`, `TXN`, `HTTP`, `Socket`, …) are written in Lua, in `script/`:
-//! what they need of the proxy are calls of [`Host`] by name, and waits.
+//! The classes that scripts see (`core`, `TXN`, `HTTP`, `Socket`, …) are written in Lua, in `script/`.
+//! They reach the proxy through named [`Host`] calls and through waits.
 #![forbid(unsafe_code)]
 
 mod datum;

@@ -1,7 +1,7 @@
-//! Lua's patterns, matched within a time. The interpreter's own functions cannot be stopped, and some patterns try
-//! more ways through a text than anybody can wait for: `script/patterns.lua` lets them have the short texts only.
+//! Lua pattern matching with a time limit. The interpreter's own functions cannot be interrupted, and some patterns
+//! backtrack almost endlessly, so `script/patterns.lua` uses those functions only for short strings.
 //!
-//! What matches, and what is wrong with a pattern, is as in Lua 5.3; a test holds the two equal.
+//! Matches and pattern errors are the same as in Lua 5.3; a test compares the two.
 
 /// Groups of a pattern, at most.
 const GROUPS: usize = 32;
@@ -13,7 +13,7 @@ const STEPS: u32 = 4096;
 const SHORT: f64 = 1e7;
 
 /// Why there is no answer.
-pub(crate) type Wrong = String;
+pub(crate) type PatternError = String;
 
 /// Where a group begins, and how long it is.
 #[derive(Clone, Copy, Debug)]
@@ -43,7 +43,7 @@ pub(crate) struct Search<'a, T> {
     time: T,
 }
 
-impl<'a, T: FnMut() -> Result<(), Wrong>> Search<'a, T> {
+impl<'a, T: FnMut() -> Result<(), PatternError>> Search<'a, T> {
     pub(crate) fn new(text: &'a [u8], pattern: &'a [u8], time: T) -> Self {
         Self { text, pattern, groups: Vec::new(), depth: 0, steps: 0, time }
     }
@@ -57,7 +57,7 @@ impl<'a, T: FnMut() -> Result<(), Wrong>> Search<'a, T> {
         from: usize,
         only_here: bool,
         last: Option<usize>,
-    ) -> Result<Option<(usize, usize)>, Wrong> {
+    ) -> Result<Option<(usize, usize)>, PatternError> {
         let starts = if only_here { from..=from } else { from..=self.text.len() };
         for start in starts {
             self.groups.clear();
@@ -72,7 +72,7 @@ impl<'a, T: FnMut() -> Result<(), Wrong>> Search<'a, T> {
     }
 
     /// Matches the pattern from `p` on with the text from `s` on. Says where that ends.
-    fn run(&mut self, s: usize, p: usize) -> Result<Option<usize>, Wrong> {
+    fn run(&mut self, s: usize, p: usize) -> Result<Option<usize>, PatternError> {
         if self.depth == DEEPEST {
             return Err("pattern too complex".to_owned());
         }
@@ -82,7 +82,7 @@ impl<'a, T: FnMut() -> Result<(), Wrong>> Search<'a, T> {
         end
     }
 
-    fn items(&mut self, mut s: usize, mut p: usize) -> Result<Option<usize>, Wrong> {
+    fn items(&mut self, mut s: usize, mut p: usize) -> Result<Option<usize>, PatternError> {
         loop {
             self.step()?;
             match (self.item(p), self.item(p + 1)) {
@@ -133,7 +133,7 @@ impl<'a, T: FnMut() -> Result<(), Wrong>> Search<'a, T> {
     }
 
     /// As many as possible.
-    fn most(&mut self, s: usize, p: usize, end: usize) -> Result<Option<usize>, Wrong> {
+    fn most(&mut self, s: usize, p: usize, end: usize) -> Result<Option<usize>, PatternError> {
         let mut last = s;
         while self.fits(last, p, end) {
             self.step()?;
@@ -148,7 +148,12 @@ impl<'a, T: FnMut() -> Result<(), Wrong>> Search<'a, T> {
     }
 
     /// As few as possible.
-    fn fewest(&mut self, mut s: usize, p: usize, end: usize) -> Result<Option<usize>, Wrong> {
+    fn fewest(
+        &mut self,
+        mut s: usize,
+        p: usize,
+        end: usize,
+    ) -> Result<Option<usize>, PatternError> {
         loop {
             if let Some(end) = self.run(s, end + 1)? {
                 return Ok(Some(end));
@@ -160,7 +165,7 @@ impl<'a, T: FnMut() -> Result<(), Wrong>> Search<'a, T> {
         }
     }
 
-    fn open(&mut self, s: usize, p: usize, length: Length) -> Result<Option<usize>, Wrong> {
+    fn open(&mut self, s: usize, p: usize, length: Length) -> Result<Option<usize>, PatternError> {
         if self.groups.len() == GROUPS {
             return Err("too many captures".to_owned());
         }
@@ -172,7 +177,7 @@ impl<'a, T: FnMut() -> Result<(), Wrong>> Search<'a, T> {
         Ok(end)
     }
 
-    fn close(&mut self, s: usize, p: usize) -> Result<Option<usize>, Wrong> {
+    fn close(&mut self, s: usize, p: usize) -> Result<Option<usize>, PatternError> {
         let open = self.groups.iter().rposition(|group| group.length == Length::Open);
         let at = open.ok_or("invalid pattern capture")?;
         self.groups[at].length = Length::Bytes(s - self.groups[at].start);
@@ -184,7 +189,7 @@ impl<'a, T: FnMut() -> Result<(), Wrong>> Search<'a, T> {
     }
 
     /// `%bxy`
-    fn balanced(&mut self, s: usize, p: usize) -> Result<Option<usize>, Wrong> {
+    fn balanced(&mut self, s: usize, p: usize) -> Result<Option<usize>, PatternError> {
         let (Some(opens), Some(closes)) = (self.item(p), self.item(p + 1)) else {
             return Err("malformed pattern (missing arguments to '%b')".to_owned());
         };
@@ -207,7 +212,7 @@ impl<'a, T: FnMut() -> Result<(), Wrong>> Search<'a, T> {
     }
 
     /// `%1`: the same text as in a group.
-    fn again(&mut self, s: usize, digit: u8) -> Result<Option<usize>, Wrong> {
+    fn again(&mut self, s: usize, digit: u8) -> Result<Option<usize>, PatternError> {
         let number = i32::from(digit) - i32::from(b'0');
         let group = usize::try_from(number - 1).ok().and_then(|at| self.groups.get(at));
         match group {
@@ -236,11 +241,11 @@ impl<'a, T: FnMut() -> Result<(), Wrong>> Search<'a, T> {
         }
     }
 
-    fn class_end(&self, p: usize) -> Result<usize, Wrong> {
+    fn class_end(&self, p: usize) -> Result<usize, PatternError> {
         class_end(self.pattern, p)
     }
 
-    fn step(&mut self) -> Result<(), Wrong> {
+    fn step(&mut self) -> Result<(), PatternError> {
         self.steps += 1;
         if self.steps >= STEPS {
             self.steps = 0;
@@ -251,7 +256,7 @@ impl<'a, T: FnMut() -> Result<(), Wrong>> Search<'a, T> {
 }
 
 /// Where a class of characters ends that begins at `p`.
-fn class_end(pattern: &[u8], p: usize) -> Result<usize, Wrong> {
+fn class_end(pattern: &[u8], p: usize) -> Result<usize, PatternError> {
     match pattern[p] {
         b'%' if p + 1 == pattern.len() => Err("malformed pattern (ends with '%')".to_owned()),
         b'%' => Ok(p + 2),

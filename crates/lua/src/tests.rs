@@ -1,4 +1,4 @@
-//! What scripts may do, and what they cannot.
+//! What scripts can and cannot do.
 
 use std::time::{Duration, Instant};
 

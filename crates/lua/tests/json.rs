@@ -1,4 +1,4 @@
-//! What the fuzz target `lua_json` does, over its seeds.
+//! Runs the fuzz target `lua_json` on its seeds.
 #![cfg(feature = "engine")]
 
 // By the name that the fuzz crate knows it by.

@@ -1,4 +1,4 @@
-//! A netlink socket for requests: batches of changes, and questions with their answers.
+//! A netlink socket for requests: batches of changes, and queries.
 
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};

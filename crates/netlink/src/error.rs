@@ -18,10 +18,10 @@ pub enum KernelError {
     Socket(Errno),
     /// Answers were lost because the receive buffer was full. It is unknown whether the request was
     /// executed: dump and compare.
-    #[error("the kernel's answer was lost (receive buffer overrun)")]
+    #[error("the kernel's response was lost (receive buffer overrun)")]
     Overrun,
     /// No answer within the time limit.
-    #[error("the kernel did not answer in time")]
+    #[error("the kernel did not respond in time")]
     TimedOut,
     /// A dump was repeatedly interrupted by changes.
     #[error("the kernel's tables changed faster than they could be read")]

@@ -2,10 +2,10 @@
 //!
 //! ```text
 //!   desired Table ─┐
-//!   Held (ours) ───┼─► plan ─► [Request] ─► IpvsKernel::apply ─► Held::settle
-//!   observed Table ┘                        (many a sendmsg)     (updates Held and the mirror)
+//!   HeldServices ──┼─► plan ─► [Request] ─► IpvsKernel::apply ─► HeldServices::settle
+//!   observed Table ┘                        (batched)            (updates ownership and the mirror)
 //!        ▲
-//!        └── IpvsKernel::table: read once; then only to look for what others changed (drift)
+//!        └── IpvsKernel::table: read once; later only to detect external changes (drift)
 //! ```
 //!
 //! [`IpvsKernel`] is the common trait: [`Ipvs`] is the real kernel, [`FakeIpvs`] a simulated one.

@@ -1,12 +1,12 @@
 //! Kernel addresses, routes, rules, links and IPVS over netlink: batches, dumps, monitors.
 //!
 //! ```text
-//!   [Request] ──► Netlink::apply ──► one sendmsg per chunk, one answer per request
-//!   dumps (Kernel trait), Monitor::next ──► what is there, and what others change
+//!   [Request] ──► Netlink::apply ──► one sendmsg per chunk, one response per request
+//!   dumps (Kernel trait), Monitor::next ──► the current state, and external changes
 //! ```
 //!
 //! Every operation is synchronous and limited in time, so that a real-time thread can use it: the
-//! kernel executes a batch inside the `sendmsg` call, and its answers are available afterwards.
+//! kernel executes a batch inside the `sendmsg` call, and its responses are available afterwards.
 //! There are no background threads and no runtime.
 //!
 //! [`Kernel`] is the common trait: [`Netlink`] is the real kernel, [`FakeKernel`] a simulated one

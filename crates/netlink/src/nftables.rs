@@ -39,7 +39,7 @@ use nix::sys::socket::SockProtocol;
 use crate::codec::{NLM_F_ACK, NLM_F_REQUEST, NLMSG_ERROR};
 use crate::command_socket::{CommandSocket, result_of};
 use crate::{Family, KernelError, ReceiveBuffer};
-pub use fate::{Fate, Packet, Place, TCP, UDP};
+pub use fate::{Fate, Packet, RuleLocation, TCP, UDP};
 pub use listing::Ruleset;
 pub use marks::{Marked, Marks};
 use table::{Change, KNOWN_BY, Table};

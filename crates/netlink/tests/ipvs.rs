@@ -89,7 +89,7 @@ proptest! {
         };
         prop_assert_eq!(differences.is_empty(), ours(&found) == ours(&wanted));
         let lines: Vec<_> = differences.iter().map(Drift::to_string).collect();
-        prop_assert!(lines.iter().all(|line| line.contains("somebody")), "{:?}", lines);
+        prop_assert!(lines.iter().all(|line| line.contains("another program")), "{:?}", lines);
 
         mirror = found;
         let repair = plan(&mirror, &held, &wanted, UnknownDestinations::Keep);
@@ -156,13 +156,13 @@ fn web(scheduler: &str, servers: &[(u8, u32)]) -> Table {
     table
 }
 
-struct World {
+struct Fixture {
     kernel: FakeIpvs,
     held: HeldServices,
     mirror: Table,
 }
 
-impl World {
+impl Fixture {
     fn new(foreign: Table) -> Self {
         let mut kernel = FakeIpvs::with_table(foreign);
         let mirror = kernel.table().unwrap();
@@ -198,7 +198,7 @@ fn one_changed_server_is_one_request() {
             entry.insert(server(host), nat(1));
         }
     }
-    let mut world = World::new(Table::new());
+    let mut world = Fixture::new(Table::new());
     assert_eq!(world.want(&wanted, UnknownDestinations::Keep).requests.len(), 11_000);
     let seven = key("FWM 700");
     wanted.get_mut(&seven).unwrap().insert(server(4), nat(2));
@@ -208,7 +208,7 @@ fn one_changed_server_is_one_request() {
 
 #[test]
 fn servers_are_added_and_raised_before_others_are_lowered_and_removed() {
-    let mut world = World::new(Table::new());
+    let mut world = Fixture::new(Table::new());
     world.want(&web("wlc", &[(1, 1), (2, 1), (3, 0)]), UnknownDestinations::Keep);
     let plan = world.want(&web("wlc", &[(1, 0), (3, 1), (4, 1)]), UnknownDestinations::Keep);
     let web = key(WEB);
@@ -223,7 +223,7 @@ fn servers_are_added_and_raised_before_others_are_lowered_and_removed() {
 
 #[test]
 fn another_scheduler_is_an_edit_and_so_are_thresholds_and_the_method() {
-    let mut world = World::new(Table::new());
+    let mut world = Fixture::new(Table::new());
     world.want(&web("wlc", &[(1, 1)]), UnknownDestinations::Keep);
     let mut wanted = web("rr", &[]);
     let changed = Destination { upper: 100, lower: 50, ..Destination::new(Forwarding::Dr, 1) };
@@ -242,7 +242,7 @@ fn strays_of_an_adopted_service_stay_or_go_as_asked() {
         (UnknownDestinations::Keep, vec![(1, 1), (9, 7)]),
         (UnknownDestinations::Remove, vec![(1, 1)]),
     ] {
-        let mut world = World::new(web("rr", &[(1, 5), (9, 7)]));
+        let mut world = Fixture::new(web("rr", &[(1, 5), (9, 7)]));
         let wanted = web("wlc", &[(1, 1)]);
         let plan = world.want(&wanted, strays);
         assert_eq!(plan.adopted, [key(WEB)]);
@@ -265,7 +265,7 @@ fn strays_of_an_adopted_service_stay_or_go_as_asked() {
 
 #[test]
 fn a_stray_that_was_wanted_for_a_while_is_none_afterwards() {
-    let mut world = World::new(web("wlc", &[(9, 7)]));
+    let mut world = Fixture::new(web("wlc", &[(9, 7)]));
     world.want(&web("wlc", &[(1, 1)]), UnknownDestinations::Keep);
     world.want(&web("wlc", &[(1, 1), (9, 1)]), UnknownDestinations::Keep);
     assert_eq!(world.servers(), [(1, 1), (9, 1)]);
@@ -281,7 +281,7 @@ fn a_stray_that_is_known_and_not_wanted_goes() {
         hosts.iter().for_each(|host| entry.exclude(server(*host)));
         wanted
     };
-    let mut world = World::new(web("wlc", &[(7, 1), (8, 1), (9, 1)]));
+    let mut world = Fixture::new(web("wlc", &[(7, 1), (8, 1), (9, 1)]));
     let plan = world.want(&excluding(&[7, 1]), UnknownDestinations::Keep);
     assert_eq!(plan.strays, [(key(WEB), server(8), nat(1)), (key(WEB), server(9), nat(1))]);
     assert_eq!(world.servers(), [(1, 1), (8, 1), (9, 1)]);
@@ -292,7 +292,7 @@ fn a_stray_that_is_known_and_not_wanted_goes() {
 
 #[test]
 fn what_was_held_before_a_restart_goes_when_it_is_not_wanted() {
-    let mut world = World::new(web("wlc", &[(1, 1), (2, 1), (9, 1)]));
+    let mut world = Fixture::new(web("wlc", &[(1, 1), (2, 1), (9, 1)]));
     world.held.hold(key(WEB));
     world.held.tolerate(key(WEB), server(9));
     world.want(&web("wlc", &[(1, 1)]), UnknownDestinations::Keep);
@@ -304,7 +304,7 @@ fn what_was_held_before_a_restart_goes_when_it_is_not_wanted() {
 
 #[test]
 fn a_service_that_is_let_go_stays_as_it_is() {
-    let mut world = World::new(Table::new());
+    let mut world = Fixture::new(Table::new());
     world.want(&web("wlc", &[(1, 1)]), UnknownDestinations::Keep);
     world.held.release(&key(WEB));
     assert!(world.want(&Table::new(), UnknownDestinations::Keep).is_empty());
@@ -313,7 +313,7 @@ fn a_service_that_is_let_go_stays_as_it_is() {
 
 #[test]
 fn a_service_that_vanished_is_created_again_or_forgotten() {
-    let mut world = World::new(Table::new());
+    let mut world = Fixture::new(Table::new());
     let wanted = web("wlc", &[(1, 1), (2, 1)]);
     world.want(&wanted, UnknownDestinations::Keep);
     world.kernel.apply(&[Request::Flush]);
@@ -369,7 +369,7 @@ fn what_somebody_did_meanwhile_or_lost_answers_make_uncertain() {
 
 #[test]
 fn a_removal_of_what_is_gone_is_done() {
-    let mut world = World::new(Table::new());
+    let mut world = Fixture::new(Table::new());
     world.want(&web("wlc", &[(1, 1), (2, 1)]), UnknownDestinations::Keep);
     world.kernel.apply(&[Request::DelDestination(key(WEB), server(2))]);
     // The mirror does not know; `want` asserts that nothing failed.
@@ -392,12 +392,12 @@ fn drift_reads_like_a_log_line() {
     found.insert(key("UDP 198.51.100.9:53"), Service::new("rr"));
     let lines: Vec<_> = drift(&set, &found, &held).iter().map(Drift::to_string).collect();
     let expected = [
-        "TCP 198.51.100.1:80: somebody changed the scheduler from wlc to rr",
-        "TCP 198.51.100.1:80: somebody changed method from Masq to Route, weight from 1 to 3, \
+        "TCP 198.51.100.1:80: another program changed the scheduler from wlc to rr",
+        "TCP 198.51.100.1:80: another program changed method from Masq to Route, weight from 1 to 3, \
          upper threshold from 0 to 9 of 198.51.100.1:80",
-        "TCP 198.51.100.1:80: somebody removed 198.51.100.2:80",
-        "TCP 198.51.100.1:80: somebody added 198.51.100.9:80 (Masq, weight 7)",
-        "FWM 5 IPv6: somebody removed the service",
+        "TCP 198.51.100.1:80: another program removed 198.51.100.2:80",
+        "TCP 198.51.100.1:80: another program added 198.51.100.9:80 (Masq, weight 7)",
+        "FWM 5 IPv6: another program removed the service",
     ];
     assert_eq!(lines, expected);
 }
@@ -465,7 +465,7 @@ fn forty_thousand_servers_are_planned_in_reasonable_time() {
             entry.insert(server(host), nat(1));
         }
     }
-    let mut world = World::new(Table::new());
+    let mut world = Fixture::new(Table::new());
     world.want(&wanted, UnknownDestinations::Keep);
     // Quadratic work would be 16 million steps a time, and show as minutes.
     let start = std::time::Instant::now();

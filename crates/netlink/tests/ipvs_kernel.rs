@@ -25,7 +25,7 @@ use proptest::test_runner::{Config, TestRunner};
 use standfast_netlink as netlink;
 
 /// Nothing here waits longer for something that is to happen.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_LIMIT: Duration = Duration::from_secs(60);
 
 fn main() -> ExitCode {
     let mut arguments = Arguments::from_args();
@@ -454,10 +454,10 @@ fn refusals_have_their_number() {
 
 /// A connection through a service to a server behind it, both ends.
 fn connect(service: &str, listener: &TcpListener) -> (TcpStream, TcpStream) {
-    let client = TcpStream::connect_timeout(&socket(service), PATIENCE).expect("connected");
+    let client = TcpStream::connect_timeout(&socket(service), WAIT_LIMIT).expect("connected");
     let (server, _) = listener.accept().expect("accepted");
     for stream in [&client, &server] {
-        stream.set_read_timeout(Some(PATIENCE)).expect("a time-out");
+        stream.set_read_timeout(Some(WAIT_LIMIT)).expect("a time-out");
     }
     (client, server)
 }
@@ -509,7 +509,7 @@ fn edits_keep_connections_and_counters() {
         assert_eq!(states[0].service, web);
     }
     // The kernel adds up every two seconds.
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_LIMIT;
     loop {
         let counters = states(&mut kernel, &web)[0].counters;
         let service = kernel.services().expect("services")[0].counters;
@@ -559,7 +559,7 @@ fn weight_0_takes_no_new_connections() {
     );
     let client = UdpSocket::bind("198.51.100.1:0").expect("a socket");
     client.send_to(b"x", "198.51.100.1:80").expect("sent");
-    udp.set_read_timeout(Some(PATIENCE)).expect("a time-out");
+    udp.set_read_timeout(Some(WAIT_LIMIT)).expect("a time-out");
     let mut buffer = [0; 8];
     assert_eq!(udp.recv_from(&mut buffer).expect("a packet").0, 1);
 }

@@ -1,11 +1,11 @@
-//! Scheduling of notification scripts: in order for each subject, in parallel for different
-//! subjects, with limits. Scripts of instances and groups only pass through: they are finished here once started.
+//! Schedules notification scripts: in order for each subject, in parallel across subjects, with limits. Scripts of
+//! instances and groups are started without waiting for them to exit.
 //!
-//! When a rack fails, hundreds of real servers have something to report at once. They have a budget of
-//! their own, so that virtual servers do not wait for them.
+//! When a rack fails, hundreds of real servers change state at once. They have a separate budget, so that they do
+//! not delay the scripts of virtual servers.
 //!
-//! A reload may replace a subject by one of another name whose scripts act on the same thing, such as an
-//! address. So the scripts of a removed subject run before all others of its class.
+//! A reload may replace a subject with a renamed one whose scripts act on the same resource, such as an address. So
+//! the scripts of a removed subject run before all others of its class.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use crate::event::Subject;
 
 /// A script that runs longer than this does not keep others waiting any more.
-const PATIENCE: Duration = Duration::from_secs(5);
+const MAX_BLOCKING_TIME: Duration = Duration::from_secs(5);
 /// Maximum number of running scripts of a class, slow ones included.
 const MOST_RUNNING: usize = 512;
 
@@ -66,7 +66,9 @@ impl Class {
         if let Err(until) = self.turn(now) {
             return Some(until);
         }
-        let patient = |began: &Instant| (*began + PATIENCE > now).then_some(*began + PATIENCE);
+        let patient = |began: &Instant| {
+            (*began + MAX_BLOCKING_TIME > now).then_some(*began + MAX_BLOCKING_TIME)
+        };
         let mut quick: Vec<Instant> = self.running.iter().filter_map(patient).collect();
         if quick.len() < parallel.max(1) {
             return Some(now);
@@ -125,7 +127,7 @@ impl<T> Delivery<T> {
         let awaited = class.removed.take().filter(|(_, until)| *until > now);
         let mut removed = awaited.map(|(removed, _)| removed).unwrap_or_default();
         removed.insert(subject.clone());
-        class.removed = Some((removed, now + PATIENCE));
+        class.removed = Some((removed, now + MAX_BLOCKING_TIME));
     }
 
     /// The next item to run, if fewer than `parallel` are running in its class; those that have been
@@ -239,7 +241,7 @@ mod tests {
         }
         for n in 0..3 {
             assert_eq!(delivery.next(8, now), Some((a.clone(), n)));
-            assert_eq!(delivery.next(8, now + PATIENCE), None);
+            assert_eq!(delivery.next(8, now + MAX_BLOCKING_TIME), None);
             delivery.finished(&a);
         }
         assert!(delivery.is_idle());
@@ -302,8 +304,8 @@ mod tests {
         assert_eq!(all_of(&mut delivery, 8, now), [3, 0]);
         delivery.finished(&server(0));
         assert_eq!(all_of(&mut delivery, 8, now), [1]);
-        assert_eq!(delivery.deadline(8, now), Some(now + PATIENCE));
-        assert_eq!(all_of(&mut delivery, 8, now + PATIENCE), [2]);
+        assert_eq!(delivery.deadline(8, now), Some(now + MAX_BLOCKING_TIME));
+        assert_eq!(all_of(&mut delivery, 8, now + MAX_BLOCKING_TIME), [2]);
     }
 
     #[test]
@@ -312,12 +314,15 @@ mod tests {
         (0..20).for_each(|n| assert_eq!(delivery.push(&server(n), n, 1_000), None));
         assert_eq!(delivery.deadline(8, began), Some(began));
         assert_eq!(all_of(&mut delivery, 8, began), (0..8).collect::<Vec<_>>());
-        assert_eq!(delivery.deadline(8, began), Some(began + PATIENCE));
-        assert_eq!(all_of(&mut delivery, 8, began + PATIENCE / 2), [0_usize; 0]);
-        assert_eq!(all_of(&mut delivery, 8, began + PATIENCE), (8..16).collect::<Vec<_>>());
+        assert_eq!(delivery.deadline(8, began), Some(began + MAX_BLOCKING_TIME));
+        assert_eq!(all_of(&mut delivery, 8, began + MAX_BLOCKING_TIME / 2), [0_usize; 0]);
+        assert_eq!(
+            all_of(&mut delivery, 8, began + MAX_BLOCKING_TIME),
+            (8..16).collect::<Vec<_>>()
+        );
         (0..8).for_each(|n| delivery.finished(&server(n)));
-        assert_eq!(all_of(&mut delivery, 8, began + PATIENCE), [0_usize; 0]);
+        assert_eq!(all_of(&mut delivery, 8, began + MAX_BLOCKING_TIME), [0_usize; 0]);
         delivery.finished(&server(8));
-        assert_eq!(all_of(&mut delivery, 8, began + PATIENCE), [16]);
+        assert_eq!(all_of(&mut delivery, 8, began + MAX_BLOCKING_TIME), [16]);
     }
 }

@@ -369,7 +369,7 @@ impl Engine {
                 self.outbox.put(Report::ScriptDequeued(subject));
             }
             Err(error) if error.obstacle == Obstacle::Shortage => {
-                log::error!("{}; it is tried again", error.reason);
+                log::error!("{}; retrying", error.reason);
                 self.delivery.put_back(&subject, command);
                 self.short_until = Some(now + SHORTAGE);
             }

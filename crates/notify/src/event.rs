@@ -253,10 +253,11 @@ impl fmt::Display for ProxyFinding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Serves => "it is ready for clients",
-            Self::CannotServe => "the proxy runs, but this has no usable server or no open port, or is not in its configuration",
-            Self::Hangs => "the proxy hangs: it runs, and gives no sign of life",
-            Self::Stops => "the proxy was told to stop",
-            Self::NotRunning => "no proxy runs",
+            Self::CannotServe => "the proxy is running, but this section has no usable server or no open port, or is \
+             not in its configuration",
+            Self::Hangs => "the proxy hangs: it is running but does not respond",
+            Self::Stops => "the proxy is stopping",
+            Self::NotRunning => "no proxy is running",
         })
     }
 }
@@ -286,7 +287,7 @@ impl fmt::Display for FileContent {
             Self::Number => f.write_str("a number"),
             Self::Missing => f.write_str("no such file"),
             Self::Empty => f.write_str("the file is empty"),
-            Self::NotANumber => f.write_str("the file holds no number"),
+            Self::NotANumber => f.write_str("the file does not contain a number"),
             Self::TrailingText => f.write_str("text after the number is ignored"),
             Self::OutOfRange => f.write_str("the file's number is out of range and ignored"),
             Self::Unreadable(why) => write!(f, "the file cannot be read: {why}"),
@@ -349,6 +350,11 @@ pub enum Report {
     },
     /// That proxy does not wait any longer. What it served was reported as down before.
     ProxyLeft,
+    /// The worker of a tracked proxy has started or stopped crashing repeatedly.
+    ProxyCrashLoop {
+        /// Whether it is in a crash loop now.
+        active: bool,
+    },
     /// The worker has stopped; the last report.
     Stopped {
         /// Notification scripts that had not ended at the deadline (killed, or never run).
@@ -372,7 +378,7 @@ impl fmt::Display for DropReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::QueueFull => "too many scripts were waiting",
-            Self::Deadline => "the daemon stopped before its turn",
+            Self::Deadline => "the daemon stopped before it could run",
         })
     }
 }

@@ -238,7 +238,10 @@ impl<P> Jobs<P> {
             match output.leave() {
                 Ok(reader) => self.left.extend(reader.map(|reader| (job.program, reader))),
                 Err(error) => {
-                    log::warn!("nobody reads what {} leaves: {error}", job.program.display());
+                    log::warn!(
+                        "cannot read the output of the background processes of {}: {error}",
+                        job.program.display()
+                    );
                 }
             }
         }

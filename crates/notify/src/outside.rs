@@ -1,11 +1,11 @@
 //! Queries the machine for the data that a configuration needs, once, and stores it ([`Outside`]).
 //!
 //! ```text
-//!  model ─► Queries ────► answers()  a process of its own: a name service may hang
+//!  model ─► Queries ────► answers()  in a separate process, because a name service may hang
 //!                             │
-//!              before ──► settle()   what was there and is not now keeps its last good value
+//!              before ──► settle()   a failed lookup keeps its last good value
 //!                             │
-//!                          Outside ─► with the model to the roles, whose rules ask it
+//!                          Outside ─► sent to the roles with the model
 //! ```
 
 use std::cell::{Cell, RefCell};
@@ -213,7 +213,7 @@ impl Queries {
             };
             let key = match (now.key(path), before.key(path)) {
                 (Err(reason), Ok(last)) => {
-                    kept.push(format!("key {name}: {reason}; the last one stays"));
+                    kept.push(format!("key {name}: {reason}; keeping the previous key"));
                     Ok(last.clone())
                 }
                 (found, _) => found.cloned().map_err(str::to_owned),
@@ -286,7 +286,7 @@ impl FileSystem for Recorder<'_> {
             let answer = match self.system.lstat(path) {
                 // A path that is not UTF-8 cannot be serialised.
                 Ok(Metadata { kind: Kind::Link(to), .. }) if to.to_str().is_none() => {
-                    Err(Absence::Unreadable("its target is no text".to_owned()))
+                    Err(Absence::Unreadable("its target is not valid UTF-8".to_owned()))
                 }
                 Ok(answer) => Ok(answer),
                 Err(error) => Err(match error.kind() {
@@ -373,7 +373,7 @@ impl FileSystem for Outside {
 }
 
 fn no_answer() -> io::Error {
-    io::Error::new(io::ErrorKind::TimedOut, "no answer came in time")
+    io::Error::new(io::ErrorKind::TimedOut, "the lookup timed out")
 }
 
 /// The current results, and earlier ones for what is missing now.
@@ -408,11 +408,11 @@ impl<'a> WithEarlierResults<'a> {
     ) -> io::Result<Option<T>> {
         let reason = match &now {
             Ok(Some(_)) => return now,
-            Ok(None) => "does not exist now".to_owned(),
+            Ok(None) => "no longer exists".to_owned(),
             Err(error) => format!("cannot be looked up ({error})"),
         };
         let Some(Some(last)) = before else { return now };
-        self.keep(format!("{what} {reason}; the last known number is used"));
+        self.keep(format!("{what} {reason}; using the last known ID"));
         Ok(Some(last.clone()))
     }
 }
@@ -428,7 +428,7 @@ impl FileSystem for WithEarlierResults<'_> {
         let mut files = self.kept_files.borrow_mut();
         // Report a directory once, not each file in it.
         if !files.iter().any(|known| path.starts_with(known)) {
-            self.keep(format!("{}: {error}; taken to be as it was", path.display()));
+            self.keep(format!("{}: {error}; assuming that it is unchanged", path.display()));
             files.push(path.to_owned());
         }
         Ok(last.clone())
@@ -475,7 +475,7 @@ fn secret(bytes: Vec<u8>) -> io::Result<Secret> {
     if HmacKey::LENGTHS.contains(&bytes.len()) {
         return Ok(Secret::new(bytes));
     }
-    Err(io::Error::new(io::ErrorKind::InvalidData, "a key has 32 to 64 bytes"))
+    Err(io::Error::new(io::ErrorKind::InvalidData, "a key must have 32 to 64 bytes"))
 }
 
 /// The token of the API that a file holds, without surrounding white space.
@@ -492,7 +492,10 @@ fn hidden(path: &Path) -> io::Result<()> {
     let mode = std::fs::metadata(path)?.permissions().mode();
     match mode & 0o007 {
         0 => Ok(()),
-        _ => Err(io::Error::other(format!("everybody may use it: chmod 600 {}", path.display()))),
+        _ => Err(io::Error::other(format!(
+            "other users can access it: chmod 600 {}",
+            path.display()
+        ))),
     }
 }
 

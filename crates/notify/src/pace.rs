@@ -1,4 +1,4 @@
-//! How deliveries are repeated, of mail and to webhooks.
+//! Retry timing for mail and webhooks.
 
 use std::time::Duration;
 

@@ -231,7 +231,7 @@ impl Finding {
             Self::UnknownUser(_) | Self::UnknownGroup(_) | Self::NoAnswer { .. } => {
                 "its user or group is unknown"
             }
-            Self::OtherUser(_) => "the daemon may not become its user",
+            Self::OtherUser(_) => "the daemon may not switch to its user",
             Self::NotExecutable { .. } | Self::NotAFile(_) => "its program is not executable",
             Self::Unsafe { .. } => "its program is unsafe (enable_script_security)",
             _ => "its program is not found",
@@ -241,7 +241,7 @@ impl Finding {
     /// The remedy, as a sentence or a command.
     pub fn remedy(&self) -> String {
         match self {
-            Self::Empty => "write the program's path after the keyword".to_owned(),
+            Self::Empty => "add the program's path after the keyword".to_owned(),
             Self::UnknownUser(name) if name == DEFAULT_USER => NAME_A_USER.to_owned(),
             Self::UnknownUser(name) => {
                 format!("create it: useradd --system --no-create-home {name}")
@@ -249,13 +249,15 @@ impl Finding {
             Self::UnknownGroup(name) => format!("create it: groupadd --system {name}"),
             Self::OtherUser(_) => "give the daemon CAP_SETUID and CAP_SETGID".to_owned(),
             Self::NoAnswer { name, .. } => {
-                format!("ask for it by hand: getent passwd {name}; getent group {name}")
+                format!("check the lookup: getent passwd {name}; getent group {name}")
             }
-            Self::NotInPath { .. } => "write its full path".to_owned(),
+            Self::NotInPath { .. } => "use its full path".to_owned(),
             Self::Missing { .. } => "install it, or correct the path".to_owned(),
-            Self::Unreadable { .. } => "let the daemon search that directory".to_owned(),
+            Self::Unreadable { .. } => {
+                "give the daemon search permission on that directory".to_owned()
+            }
             Self::LinkLoop(at) => format!("see where it points: ls -l {}", at.display()),
-            Self::NotAFile(_) => "name the program itself".to_owned(),
+            Self::NotAFile(_) => "use the path of the program itself".to_owned(),
             // It is closed for a reason: /root has secrets, and PostgreSQL does not start with an open one.
             Self::NotExecutable { uid, is_directory: true, .. } => {
                 format!(
@@ -264,11 +266,12 @@ impl Finding {
             }
             Self::NotExecutable { at, uid: 0, .. } => format!("chmod u+x {}", at.display()),
             Self::NotExecutable { at, .. } => format!("chmod a+x {}", at.display()),
-            Self::Relative(_) => "write its full path".to_owned(),
-            Self::FoundInPath { program, .. } => format!("write {}", program.display()),
+            Self::Relative(_) => "use its full path".to_owned(),
+            Self::FoundInPath { program, .. } => format!("use {}", program.display()),
             // Who loses a home directory cannot log in by SSH any more.
             Self::Unsafe { at, why: Weakness::OwnedBy(uid), is_directory: true, .. } => format!(
-                "move the script to a directory of root's; give {} to root only if user {uid} does not need it",
+                "move the script to a directory owned by root; chown {} to root only if user \
+                 {uid} does not need it",
                 at.display()
             ),
             Self::Unsafe { at, why: Weakness::OwnedBy(_), .. } => {
@@ -281,7 +284,7 @@ impl Finding {
                 format!("chmod o-w {}", at.display())
             }
             Self::ShellSyntax { .. } => {
-                "put the line in a script file, or write: /bin/sh -c '…'".to_owned()
+                "put the line in a script file, or use: /bin/sh -c '…'".to_owned()
             }
             Self::RunsAsRoot => NAME_A_USER.to_owned(),
         }
@@ -294,7 +297,7 @@ impl fmt::Display for Finding {
             Self::Empty => f.write_str("no program is named"),
             Self::UnknownUser(name) => write!(f, "there is no user {name}"),
             Self::UnknownGroup(name) => write!(f, "there is no group {name}"),
-            Self::OtherUser(name) => write!(f, "the daemon may not become user {name}"),
+            Self::OtherUser(name) => write!(f, "the daemon may not switch to user {name}"),
             Self::NoAnswer { name, reason } => write!(f, "{name} cannot be looked up: {reason}"),
             Self::NotInPath { name, searched } => {
                 write!(f, "{name} is not in any of")?;
@@ -309,7 +312,7 @@ impl fmt::Display for Finding {
             Self::Unreadable { at, reason } => {
                 write!(f, "{} cannot be examined: {reason}", at.display())
             }
-            Self::LinkLoop(at) => write!(f, "{} is a link that leads back to itself", at.display()),
+            Self::LinkLoop(at) => write!(f, "{} is a symbolic link loop", at.display()),
             Self::NotAFile(at) => write!(f, "{} is not a program file", at.display()),
             Self::NotExecutable { at, uid, .. } => {
                 write!(f, "{} may not be executed by user {uid}", at.display())
@@ -321,16 +324,21 @@ impl fmt::Display for Finding {
             Self::Unsafe { at, why, .. } => {
                 let at = at.display();
                 match why {
-                    Weakness::OwnedBy(uid) => write!(f, "{at} belongs to user {uid}, not to root")?,
-                    Weakness::GroupWritable(gid) => {
-                        write!(f, "{at} may be written by group {gid}")?;
+                    Weakness::OwnedBy(uid) => {
+                        write!(f, "{at} is owned by user {uid}, not by root")?
                     }
-                    Weakness::WorldWritable => write!(f, "{at} may be written by everybody")?,
+                    Weakness::GroupWritable(gid) => {
+                        write!(f, "{at} is writable by group {gid}")?;
+                    }
+                    Weakness::WorldWritable => write!(f, "{at} is world-writable")?,
                 }
                 f.write_str(", and root would run it")
             }
             Self::ShellSyntax { word } => {
-                write!(f, "no shell reads this line: the program gets {word:?} as an argument")
+                write!(
+                    f,
+                    "this line is not run by a shell: the program gets {word:?} as an argument"
+                )
             }
             Self::RunsAsRoot => f.write_str("the script runs as root"),
         }

@@ -1,17 +1,16 @@
-//! Webhooks: HTTP servers that get each event as JSON.
+//! Webhooks: posts each event as JSON to HTTP servers.
 //!
 //! ```text
 //!  journal thread                 webhook thread: for each URL
 //!  ──────────────                 ──────────────────────────────────────────────────────────
-//!   Webhooks::post ──► orders ──► queue ──► request, signed ──► delivered ──► number in a file
+//!   Webhooks::post ──► channel ─► queue ──► request, signed ──► delivered ──► number in a file
 //!                                   ▲             │
-//!                                   └── retry ◄───┘ no answer, or status 429, 5xx
+//!                                   └── retry ◄───┘ no response, or status 429, 5xx
 //! ```
 //!
-//! The journal is the queue that outlives the daemon: a file keeps the number of the last event that each
-//! server has taken, and the next process goes on after it. A server may get an event twice, with the same
-//! `webhook-id`, and gets events in their order. Signatures are those of Standard Webhooks
-//! (<https://www.standardwebhooks.com>), for which there are libraries in many languages.
+//! The journal is the persistent queue: a file records the last event that each server accepted, and the next
+//! process resumes from there. Events arrive in order, and may arrive twice with the same `webhook-id`. Signatures
+//! follow Standard Webhooks (<https://www.standardwebhooks.com>).
 
 mod progress;
 mod published;
@@ -139,7 +138,7 @@ impl Webhooks {
     pub fn end(self, within: Duration) {
         self.send(Message::Finish);
         if self.ended.recv_timeout(within) == Err(RecvTimeoutError::Timeout) {
-            log::info!("webhooks: the last events are delivered after the next start");
+            log::info!("webhooks: the remaining events will be delivered after the next start");
         }
     }
 
@@ -261,7 +260,7 @@ impl Queue {
             waiting.pop_front();
             if !self.overflows.replace(true) {
                 log::error!(
-                    "webhook {}: {} events wait, the oldest are dropped from now on",
+                    "webhook {}: the queue is full ({} events), dropping the oldest",
                     self.url,
                     waiting.len()
                 );
@@ -299,22 +298,22 @@ async fn deliver(common: Rc<Common>, queue: Rc<Queue>) {
         match outcome {
             Ok(()) => {
                 if pause.take().is_some() {
-                    log::info!("webhook {url}: it takes events again");
+                    log::info!("webhook {url}: delivery works again");
                 }
                 queue.overflows.set(false);
                 queue.finish(&post, &common);
             }
             Err(Failure::Refused(why)) => {
-                log::error!("webhook {url}: event {} is refused: {why}", post.id);
+                log::error!("webhook {url}: event {} was rejected: {why}", post.id);
                 queue.finish(&post, &common);
             }
             Err(Failure::Later(why, _)) if late => {
-                log::error!("webhook {url}: event {} is given up: {why}", post.id);
+                log::error!("webhook {url}: event {} was dropped after retries: {why}", post.id);
                 queue.finish(&post, &common);
             }
             Err(Failure::Later(why, wanted)) => {
                 if pause.is_none() {
-                    log::warn!("webhook {url}: {why}; events are kept and tried again");
+                    log::warn!("webhook {url}: {why}; events are queued and will be retried");
                 }
                 let next =
                     wanted.map_or_else(|| pace.next_pause(pause), |wanted| pace.limit(wanted));

@@ -147,7 +147,7 @@ impl Worker {
         drop(commands);
         drop(bell);
         if thread.join().is_err() {
-            log::error!("the notify thread ended with a panic");
+            log::error!("the notify thread panicked");
         }
         drop(reports);
     }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use standfast_notify::event::{FifoEvent, Notification, NotifyKind, Outcome, Report};
 use standfast_notify::settings::{FifoConfig, ScriptCommand, WorkerConfig};
-use support::{CLEAN, Harness, PATIENCE, await_true, entered, instance, is_alive, read, shell};
+use support::{CLEAN, Harness, WAIT_LIMIT, await_true, entered, instance, is_alive, read, shell};
 
 fn with_fifos(fifos: Vec<FifoConfig>) -> WorkerConfig {
     let mut config = WorkerConfig::default();
@@ -69,7 +69,7 @@ fn it_is_created_with_its_mode_and_removed_at_the_end() {
     await_true("it has the new mode and owner", || access() == (0o640, other));
     harness.worker.reload(with_fifos(vec![FifoConfig::new(&path)]));
     await_true("it is ours again", || access() == (0o600, own));
-    assert_eq!(harness.stop(PATIENCE), CLEAN);
+    assert_eq!(harness.stop(WAIT_LIMIT), CLEAN);
     assert!(!path.exists());
 }
 
@@ -80,12 +80,12 @@ fn one_that_was_there_stays_unless_an_earlier_run_made_it() {
     nix::unistd::mkfifo(&path, nix::sys::stat::Mode::from_bits_truncate(0o640)).unwrap();
     let harness = Harness::start(with_fifos(vec![FifoConfig::new(&path)]));
     assert_eq!(fifo_event(&harness), FifoEvent::Opened { created: false });
-    assert_eq!(harness.stop(PATIENCE), CLEAN);
+    assert_eq!(harness.stop(WAIT_LIMIT), CLEAN);
     assert!(path.exists());
     let config = FifoConfig { ours: true, ..FifoConfig::new(&path) };
     let harness = Harness::start(with_fifos(vec![config]));
     assert_eq!(fifo_event(&harness), FifoEvent::Opened { created: false });
-    assert_eq!(harness.stop(PATIENCE), CLEAN);
+    assert_eq!(harness.stop(WAIT_LIMIT), CLEAN);
     assert!(!path.exists());
 }
 
@@ -104,7 +104,7 @@ fn links_and_other_files_are_refused_and_left_alone() {
         assert!(matches!(event, FifoEvent::CannotOpen(_)), "{event:?}");
     }
     harness.worker.notify(event(0));
-    assert!(matches!(harness.stop(PATIENCE), Report::Stopped { unread_lines: 2, .. }));
+    assert!(matches!(harness.stop(WAIT_LIMIT), Report::Stopped { unread_lines: 2, .. }));
     assert!(!target.exists() && link.is_symlink());
     assert_eq!(read(&file), "precious");
 }
@@ -125,7 +125,7 @@ fn ten_thousand_lines_for_a_late_reader_all_arrive_in_order() {
     // The reader ends with the end of file, which comes when the worker has stopped.
     let reading = std::thread::spawn(move || lines(&mut reader));
     assert_eq!(fifo_event(&harness), FifoEvent::CaughtUp);
-    assert_eq!(harness.stop(PATIENCE), CLEAN);
+    assert_eq!(harness.stop(WAIT_LIMIT), CLEAN);
     assert_eq!(reading.join().unwrap(), expected(0..LINES));
 }
 
@@ -146,7 +146,7 @@ fn a_slow_reader_gets_every_line_before_the_stop_is_over() {
         harness.worker.notify(event(n));
     }
     harness.worker.notify(entered(&instance("last"), NotifyKind::Stop, Vec::new()));
-    assert_eq!(harness.stop(PATIENCE * 2), CLEAN);
+    assert_eq!(harness.stop(WAIT_LIMIT * 2), CLEAN);
     let text = read(&out);
     let got: Vec<&str> = text.lines().collect();
     assert_eq!(got.len(), LINES + 1);
@@ -172,7 +172,7 @@ fn a_reader_that_never_ends_gets_its_lines_first_and_sigterm_then() {
         harness.worker.notify(event(n));
     }
     harness.worker.notify(entered(&instance("last"), NotifyKind::Stop, Vec::new()));
-    assert_eq!(harness.stop(PATIENCE), CLEAN);
+    assert_eq!(harness.stop(WAIT_LIMIT), CLEAN);
     let mut all = expected(0..100);
     all.extend(["INSTANCE \"last\" STOP 100".to_owned(), "TERM".to_owned()]);
     assert_eq!(read(&out).lines().collect::<Vec<_>>(), all);
@@ -204,7 +204,7 @@ fn a_stop_has_patience_with_a_slow_stranger() {
         got
     });
     let begun = Instant::now();
-    assert_eq!(harness.stop(PATIENCE), CLEAN);
+    assert_eq!(harness.stop(WAIT_LIMIT), CLEAN);
     assert!(begun.elapsed() > Duration::from_secs(1), "the reader was not slow enough");
     assert_eq!(reading.join().unwrap(), expected(0..LINES));
 }
@@ -238,7 +238,7 @@ fn a_reader_in_the_background_is_not_started_again() {
     harness.worker.notify(event(0));
     await_true("it reads", || read(&out).ends_with('\n'));
     assert_eq!(harness.report_within(Duration::from_millis(300)), None);
-    assert_eq!(harness.stop(PATIENCE), CLEAN);
+    assert_eq!(harness.stop(WAIT_LIMIT), CLEAN);
 }
 
 #[test]
@@ -317,7 +317,7 @@ fn beyond_the_bound_lines_are_dropped_and_counted() {
             dropped += usize::try_from(count).unwrap();
         }
     }
-    harness.stop(PATIENCE);
+    harness.stop(WAIT_LIMIT);
     let got = reading.join().unwrap();
     assert!(got.len() + dropped <= LINES, "{} + {dropped}", got.len());
     assert!(dropped > 1 && got.len() >= 50);
@@ -361,7 +361,7 @@ fn a_reload_keeps_an_unchanged_fifo_open_and_retires_a_removed_one() {
     harness.worker.notify(event(2));
     await_true("the third line arrives", || read(&out).ends_with("new\n"));
     assert_eq!(std::fs::symlink_metadata(&kept).unwrap().ino(), before);
-    assert_eq!(harness.stop(PATIENCE), CLEAN);
+    assert_eq!(harness.stop(WAIT_LIMIT), CLEAN);
 }
 
 #[test]
@@ -402,7 +402,7 @@ fn the_reader_of_a_removed_fifo_still_gets_lines() {
         harness.worker.notify(event(1));
         await_true("the line arrives", || read(&out).contains("MASTER"));
         assert_eq!(path.exists(), !with_folder);
-        let _ = harness.stop(PATIENCE);
+        let _ = harness.stop(WAIT_LIMIT);
     }
 }
 
@@ -415,7 +415,7 @@ fn a_stop_does_not_wait_for_a_reader_that_fails_again_and_again() {
         let harness = Harness::start(with_fifos(vec![config]));
         harness.worker.notify(event(0));
         // The deadline is later than the harness waits.
-        let last = harness.stop(PATIENCE * 10);
+        let last = harness.stop(WAIT_LIMIT * 10);
         assert_eq!(last, Report::Stopped { unfinished_scripts: 0, unread_lines: 1 });
     }
 }

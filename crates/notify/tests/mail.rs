@@ -1,4 +1,4 @@
-//! Mail to servers that are slow, moody, rude or gone. Each server is a script in this process.
+//! Mail to slow, unreliable, misbehaving and unreachable servers. Each server is a script in this process.
 
 mod support;
 
@@ -13,7 +13,7 @@ use keepalived_conf::model::global::MailSecurity;
 use standfast_notify::Pace;
 use standfast_notify::event::NotifyKind;
 use standfast_notify::mail::{Mail, MailConfig, MailReport, Mailer, Unqualified, text};
-use support::PATIENCE;
+use support::WAIT_LIMIT;
 
 /// What a server says at each step; an empty text: it hangs up instead.
 #[derive(Clone)]
@@ -75,7 +75,7 @@ impl Server {
     }
 
     fn next(&self) -> Heard {
-        self.heard.recv_timeout(PATIENCE).expect("a connection that has ended")
+        self.heard.recv_timeout(WAIT_LIMIT).expect("a connection that has ended")
     }
 }
 
@@ -192,7 +192,7 @@ impl Post {
 
     /// The next report that the function picks; others are passed over.
     fn pick<T>(&self, picks: impl Fn(&MailReport) -> Option<T>) -> T {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + WAIT_LIMIT;
         loop {
             while let Some(report) = self.mailer.try_report() {
                 if let Some(picked) = picks(&report) {
@@ -274,7 +274,7 @@ fn one_alert_is_keepalived_s_conversation_and_message() {
 
 #[test]
 fn a_server_that_hangs_up_at_ehlo_gets_helo() {
-    gets_it_at_once(Manners { ehlo: &["hang up"], ..POLITE }, PATIENCE);
+    gets_it_at_once(Manners { ehlo: &["hang up"], ..POLITE }, WAIT_LIMIT);
 }
 
 #[test]
@@ -315,7 +315,7 @@ fn the_text_of_an_answer_does_not_matter() {
         Manners { greeting: "220 sink\r\nwelcome", ..POLITE },
     ];
     for manners in odd {
-        gets_it_at_once(manners, PATIENCE);
+        gets_it_at_once(manners, WAIT_LIMIT);
     }
 }
 
@@ -390,12 +390,12 @@ fn a_server_that_says_later_is_tried_again() {
 fn silence_dripping_and_floods_end() {
     let quick = |config: &mut MailConfig| config.timeout = Duration::from_millis(300);
     let why = recovers_from(Manners { greeting: "silence", ..POLITE }, quick);
-    assert!(why.contains("did not answer in time"), "{why}");
+    assert!(why.contains("did not respond in time"), "{why}");
     recovers_from(Manners { greeting: "flood", ..POLITE }, |_| {});
     recovers_from(Manners { end: "flood", ..POLITE }, |_| {});
     let short = |config: &mut MailConfig| config.pace.attempt = Duration::from_millis(500);
     let why = recovers_from(Manners { mail: "drip", ..POLITE }, short);
-    assert!(why.contains("takes too long"), "{why}");
+    assert!(why.contains("delivery timed out"), "{why}");
 }
 
 #[test]
@@ -516,7 +516,7 @@ fn a_login_ends_when_the_server_says_so() {
     let post = Post::start(MailConfig { login, ..config(server.port) });
     post.mailer.send(alert("A"));
     let why = post.failed();
-    assert!(why.contains("asks for more"), "{why}");
+    assert!(why.contains("requests more credentials"), "{why}");
     assert_eq!(post.delivered(), (1, 2));
 }
 
@@ -527,7 +527,7 @@ fn a_stop_sends_what_waits_and_ends_in_time() {
     patient.window = Duration::from_secs(3_600);
     let post = Post::start(patient);
     post.mailer.send(alert("A"));
-    post.mailer.stop(PATIENCE);
+    post.mailer.stop(WAIT_LIMIT);
     let reports = post.mailer.join();
     assert_eq!(reports.last(), Some(&MailReport::Stopped { unsent: 0 }), "{reports:?}");
     assert!(server.next().taken);
@@ -589,7 +589,7 @@ fn a_message_that_is_given_up_is_not_sent_on() {
             Post::start(MailConfig { timeout: Duration::from_secs(1), security, ..config(port) });
         post.mailer.send(Mail::new("MASTER", "it is"));
         let (mut silent, _) = listener.accept().unwrap();
-        silent.set_read_timeout(Some(PATIENCE)).unwrap();
+        silent.set_read_timeout(Some(WAIT_LIMIT)).unwrap();
         // Only with a reset the system forgets what has not arrived.
         let end = std::io::copy(&mut silent, &mut std::io::sink()).map_err(|error| error.kind());
         assert_eq!(end, Err(std::io::ErrorKind::ConnectionReset), "{security:?}");

@@ -15,7 +15,7 @@ use keepalived_conf::model::global::MailSecurity;
 use standfast_notify::Pace;
 use standfast_notify::event::NotifyKind;
 use standfast_notify::mail::{MailConfig, MailReport, Mailer, Unqualified, text};
-use support::{PATIENCE, await_true};
+use support::{WAIT_LIMIT, await_true};
 
 const PROGRAM: &str = "/usr/sbin/exim4";
 
@@ -129,7 +129,7 @@ impl Drop for Exim {
         self.end();
         // A delivery under way would write into the directory while it is removed.
         let begin = Instant::now();
-        while !self.processes().is_empty() && begin.elapsed() < PATIENCE {
+        while !self.processes().is_empty() && begin.elapsed() < WAIT_LIMIT {
             std::thread::sleep(Duration::from_millis(20));
         }
         for process in self.processes() {
@@ -205,7 +205,7 @@ plain:
 }
 
 fn report(mailer: &Mailer, picks: impl Fn(&MailReport) -> bool) -> MailReport {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + WAIT_LIMIT;
     loop {
         match mailer.try_report() {
             Some(report) if picks(&report) => return report,

@@ -12,7 +12,7 @@ use nix::sched::CloneFlags;
 use standfast_notify::mail::{Mail, MailConfig, Mailer};
 use standfast_notify::webhook::{Post, WebhookConfig, Webhooks};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_LIMIT: Duration = Duration::from_secs(30);
 
 /// Runs a test on the machine `lb1` with this resolv.conf. The name server 127.0.0.1 answers, 127.0.0.2 is silent.
 fn with_resolver(settings: &'static str, test: fn()) {
@@ -51,7 +51,7 @@ fn serve_names(socket: &UdpSocket) {
 fn accept(listener: TcpListener) -> TcpStream {
     let (tell, told) = channel();
     std::thread::spawn(move || tell.send(listener.accept().unwrap().0));
-    told.recv_timeout(PATIENCE).expect("a connection")
+    told.recv_timeout(WAIT_LIMIT).expect("a connection")
 }
 
 /// The first two commands for an alert.

@@ -7,18 +7,18 @@ use std::time::{Duration, Instant};
 use standfast_notify::event::Outcome;
 use standfast_notify::oneshot;
 use standfast_notify::settings::ScriptCommand;
-use support::{PATIENCE, await_true, is_alive, read, shell};
+use support::{WAIT_LIMIT, await_true, is_alive, read, shell};
 
 #[test]
 fn its_end_is_waited_for() {
     let dir = tempfile::tempdir().unwrap();
     let out = dir.path().join("out");
     let command = shell(r#"sleep 0.1; echo done > "$1"; exit 5"#, [out.to_str().unwrap()]);
-    assert_eq!(oneshot::run(&command, PATIENCE), Outcome::Exited(5));
+    assert_eq!(oneshot::run(&command, WAIT_LIMIT), Outcome::Exited(5));
     assert_eq!(read(&out), "done\n");
-    assert_eq!(oneshot::run(&shell("kill -9 $$", [""]), PATIENCE), Outcome::Signalled(9));
+    assert_eq!(oneshot::run(&shell("kill -9 $$", [""]), WAIT_LIMIT), Outcome::Signalled(9));
     let absent = ScriptCommand::new("/nonexistent/script");
-    assert!(matches!(oneshot::run(&absent, PATIENCE), Outcome::NotStarted(_)));
+    assert!(matches!(oneshot::run(&absent, WAIT_LIMIT), Outcome::NotStarted(_)));
 }
 
 #[test]
@@ -30,7 +30,7 @@ fn its_time_is_limited() {
     // Long enough for the shell to write its id on a busy machine.
     let limit = Duration::from_secs(2);
     assert_eq!(oneshot::run(&command, limit), Outcome::TimedOut);
-    assert!((limit..PATIENCE).contains(&begun.elapsed()));
+    assert!((limit..WAIT_LIMIT).contains(&begun.elapsed()));
     let pid: u32 = read(&out).trim().parse().unwrap();
     await_true("it is gone", || !is_alive(pid));
 }
@@ -41,7 +41,7 @@ fn children_of_a_script_that_ended_in_time_live_on() {
     let dir = tempfile::tempdir().unwrap();
     let out = dir.path().join("pid");
     let command = shell(r#"sleep 1000 & echo $! > "$1""#, [out.to_str().unwrap()]);
-    assert_eq!(oneshot::run(&command, PATIENCE), Outcome::Exited(0));
+    assert_eq!(oneshot::run(&command, WAIT_LIMIT), Outcome::Exited(0));
     let pid: i32 = read(&out).trim().parse().unwrap();
     assert!(is_alive(pid.unsigned_abs()));
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGKILL)
@@ -64,7 +64,7 @@ fn the_surroundings_are_clean() {
            echo "$found" > "$1""#,
         [out.to_str().unwrap()],
     );
-    assert_eq!(oneshot::run(&command, PATIENCE), Outcome::Exited(0));
+    assert_eq!(oneshot::run(&command, WAIT_LIMIT), Outcome::Exited(0));
     let text = read(&out);
     let lines: Vec<&str> = text.lines().collect();
     assert_eq!(lines[..3], ["/dev/null"; 3]);

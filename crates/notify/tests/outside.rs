@@ -1,4 +1,4 @@
-//! What was there before and cannot be found out now keeps its last good value.
+//! A failed lookup keeps its last good value.
 
 use keepalived_conf::model::outside::{Absence, Kind, Listed, Metadata, UserEntry};
 use keepalived_conf::model::{Model, Outside};

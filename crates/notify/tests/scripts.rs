@@ -12,7 +12,7 @@ use standfast_notify::oneshot;
 use standfast_notify::security::{Policy, RealSystem, UserName, resolve};
 use standfast_notify::settings::{Credentials, ScriptCommand, ScriptLimits, WorkerConfig};
 use support::{
-    CLEAN, Harness, PATIENCE, await_true, entered, instance, is_alive, read, script, shell,
+    CLEAN, Harness, WAIT_LIMIT, await_true, entered, instance, is_alive, read, script, shell,
 };
 
 fn with_limits(limits: ScriptLimits) -> Harness {
@@ -45,7 +45,7 @@ fn the_arguments_are_keepaliveds() {
     (a.happening, a.priority) = (StateChange::Vrrp(NotifyKind::Stop), 0);
     assert_eq!(a.line(), "GROUP \"A\" STOP 0\n");
     harness.worker.notify(a);
-    assert_eq!(harness.stop(PATIENCE), CLEAN);
+    assert_eq!(harness.stop(WAIT_LIMIT), CLEAN);
     let written = read(&out);
     let mut lines: Vec<_> = written.lines().collect();
     lines.sort_unstable();
@@ -62,7 +62,7 @@ fn the_arguments_are_keepaliveds() {
 
 #[test]
 fn no_script_of_an_instance_or_group_waits_for_another() {
-    let limits = ScriptLimits { parallel: 1, patience: PATIENCE * 10, ..ScriptLimits::default() };
+    let limits = ScriptLimits { parallel: 1, patience: WAIT_LIMIT * 10, ..ScriptLimits::default() };
     let harness = with_limits(limits);
     let subjects = [instance("a"), Subject::Group("g".to_owned())];
     for subject in &subjects {
@@ -101,7 +101,7 @@ fn each_subject_sees_its_events_in_order_under_load() {
     const SUBJECTS: usize = 10;
     const EVENTS: usize = 100;
     let dir = tempfile::tempdir().unwrap();
-    let harness = with_limits(ScriptLimits { patience: PATIENCE, ..ScriptLimits::default() });
+    let harness = with_limits(ScriptLimits { patience: WAIT_LIMIT, ..ScriptLimits::default() });
     for event in 0..EVENTS {
         for subject in 0..SUBJECTS {
             let out = dir.path().join(subject.to_string());
@@ -114,7 +114,7 @@ fn each_subject_sees_its_events_in_order_under_load() {
             harness.worker.notify(entered(&subject, NotifyKind::Backup, vec![script(command)]));
         }
     }
-    assert_eq!(harness.stop(PATIENCE * 4), CLEAN);
+    assert_eq!(harness.stop(WAIT_LIMIT * 4), CLEAN);
     let expected: String = (0..EVENTS).map(|event| format!("{event}\n")).collect();
     for subject in 0..SUBJECTS {
         assert_eq!(read(&dir.path().join(subject.to_string())), expected, "subject {subject}");
@@ -124,7 +124,7 @@ fn each_subject_sees_its_events_in_order_under_load() {
 #[test]
 fn different_subjects_run_side_by_side_up_to_the_bound() {
     let dir = tempfile::tempdir().unwrap();
-    let limits = ScriptLimits { parallel: 3, patience: PATIENCE, ..ScriptLimits::default() };
+    let limits = ScriptLimits { parallel: 3, patience: WAIT_LIMIT, ..ScriptLimits::default() };
     let harness = with_limits(limits);
     let go = dir.path().join("go");
     let script_text = r#"touch "$1/$2"; until [ -e "$1/go" ]; do sleep 0.01; done"#;
@@ -137,7 +137,7 @@ fn different_subjects_run_side_by_side_up_to_the_bound() {
     await_true("three run", || running() == 3);
     assert!(harness.report_within(Duration::ZERO).is_none());
     std::fs::write(go, "").unwrap();
-    assert_eq!(harness.stop(PATIENCE), CLEAN);
+    assert_eq!(harness.stop(WAIT_LIMIT), CLEAN);
     assert_eq!(running(), 6);
 }
 
@@ -169,7 +169,10 @@ fn a_script_that_runs_on_holds_up_nobody_and_ends_with_us() {
     await_true("both run", || read(&out).matches('\n').count() == 2);
     let pids: Vec<u32> = read(&out).lines().map(|pid| pid.parse().unwrap()).collect();
     assert!(pids.iter().all(|pid| is_alive(*pid)));
-    assert_eq!(harness.stop(PATIENCE), Report::Stopped { unfinished_scripts: 1, unread_lines: 0 });
+    assert_eq!(
+        harness.stop(WAIT_LIMIT),
+        Report::Stopped { unfinished_scripts: 1, unread_lines: 0 }
+    );
     await_true("both are gone", || !pids.iter().any(|pid| is_alive(*pid)));
 }
 
@@ -193,7 +196,7 @@ fn what_cannot_be_started_is_told_with_a_remedy() {
         harness.report(),
         Report::ScriptFinished { outcome: Outcome::Signalled(9), .. }
     ));
-    assert_eq!(harness.stop(PATIENCE), CLEAN);
+    assert_eq!(harness.stop(WAIT_LIMIT), CLEAN);
 }
 
 /// As Kubernetes updates the files of a ConfigMap, and as releases are deployed behind a link `current`.
@@ -215,7 +218,7 @@ fn a_script_is_found_again_when_an_update_has_moved_its_link() {
     std::fs::remove_dir_all(dir.path().join("1")).unwrap();
     deploy("2");
     std::os::unix::fs::symlink("/bin/true", current.join("check")).unwrap();
-    assert_eq!(oneshot::run(&command, PATIENCE), Outcome::Exited(0));
+    assert_eq!(oneshot::run(&command, WAIT_LIMIT), Outcome::Exited(0));
 }
 
 #[test]
@@ -242,7 +245,7 @@ fn root_follows_a_moved_link_only_to_what_is_its_own() {
     let root = UserName { user: Some("root".to_owned()), group: None };
     let words = [at("check").display().to_string()];
     let command = resolve(&words, Some(&root), &policy, &RealSystem::default()).command.unwrap();
-    let runs = || oneshot::run(&command, PATIENCE).is_success();
+    let runs = || oneshot::run(&command, WAIT_LIMIT).is_success();
     std::fs::remove_dir_all(at("1")).unwrap();
     std::fs::remove_file(at("data")).unwrap();
     symlink("2", at("data")).unwrap();
@@ -293,7 +296,7 @@ fn scripts_run_as_their_user_with_their_groups_only() {
         command.run_as = Some(Credentials { uid: 65_534, gid: 65_533, groups });
         harness.worker.notify(entered(&server("a"), NotifyKind::Master, vec![script(command)]));
     }
-    assert_eq!(harness.stop(PATIENCE), CLEAN);
+    assert_eq!(harness.stop(WAIT_LIMIT), CLEAN);
     assert_eq!(read(&out), "65534\n65533\n65534\n65533 65532\n");
 }
 
@@ -301,7 +304,7 @@ fn scripts_run_as_their_user_with_their_groups_only() {
 fn the_queue_is_bounded_and_what_it_drops_is_told() {
     let dir = tempfile::tempdir().unwrap();
     let go = dir.path().join("go");
-    let limits = ScriptLimits { queue: 10, patience: PATIENCE, ..ScriptLimits::default() };
+    let limits = ScriptLimits { queue: 10, patience: WAIT_LIMIT, ..ScriptLimits::default() };
     let harness = with_limits(limits);
     let wait = shell(r#"until [ -e "$1" ]; do sleep 0.01; done"#, [go.to_str().unwrap()]);
     // The first one runs (or waits to); the others queue up behind it.
@@ -321,7 +324,7 @@ fn the_queue_is_bounded_and_what_it_drops_is_told() {
     }
     std::fs::write(go, "").unwrap();
     let mut tally: HashMap<bool, usize> = HashMap::new();
-    harness.worker.stop(PATIENCE);
+    harness.worker.stop(WAIT_LIMIT);
     loop {
         match harness.report() {
             Report::ScriptDropped { .. } => dropped += 1,
@@ -458,7 +461,7 @@ os.setxattr(sys.argv[1], 'system.posix_acl_access', packed)";
         let said = python.output().expect("python3 is installed");
         assert!(said.status.success(), "{said:?}");
         let command = resolve(&words, Some(&nobody), &policy, &RealSystem::default()).command;
-        let runs = command.map(|command| oneshot::run(&command, PATIENCE).is_success());
+        let runs = command.map(|command| oneshot::run(&command, WAIT_LIMIT).is_success());
         assert_eq!(runs, admits.then_some(true), "{entry:?}");
     }
 }

@@ -188,10 +188,10 @@ fn each_weak_component_is_named_with_its_remedy() {
     assert_eq!(
         told,
         [
-            last_line("/usr may be written by everybody", "chmod o-w /usr"),
-            last_line("/usr/bin may be written by group 50", "chmod g-w /usr/bin"),
+            last_line("/usr is world-writable", "chmod o-w /usr"),
+            last_line("/usr/bin is writable by group 50", "chmod g-w /usr/bin"),
             last_line(
-                "/usr/bin/check belongs to user 1000, not to root",
+                "/usr/bin/check is owned by user 1000, not by root",
                 "chown root /usr/bin/check"
             ),
         ]

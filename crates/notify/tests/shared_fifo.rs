@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use standfast_notify::event::{FifoEvent, Notification, Report, Subject};
 use standfast_notify::settings::{FifoConfig, WorkerConfig};
-use support::{CLEAN, Harness, PATIENCE, await_true, read, shell};
+use support::{CLEAN, Harness, WAIT_LIMIT, await_true, read, shell};
 
 struct Shared {
     _dir: tempfile::TempDir,
@@ -67,9 +67,9 @@ fn there_is_one_reader_and_it_reads_what_all_write() {
     first.worker.notify(up("first"));
     shared.await_line("VS first UP");
     // The one with the reader is asked to stop first, and waits for the other's last words.
-    first.worker.stop(PATIENCE);
+    first.worker.stop(WAIT_LIMIT);
     second.worker.notify(up("last words"));
-    assert_eq!(second.stop(PATIENCE), CLEAN);
+    assert_eq!(second.stop(WAIT_LIMIT), CLEAN);
     let last = first.pick(|report| match report {
         Report::Stopped { .. } => Some(report.clone()),
         _ => None,
@@ -96,7 +96,7 @@ fn when_the_one_with_the_reader_goes_another_takes_over_and_the_fifo_stays() {
     await_true("a second reader", || shared.readers() == 2);
     second.worker.notify(up("after"));
     shared.await_line("VS after UP");
-    assert_eq!(second.stop(PATIENCE), CLEAN);
+    assert_eq!(second.stop(WAIT_LIMIT), CLEAN);
     assert!(!shared.fifo.exists(), "made by one of them, removed by the last");
 }
 
@@ -118,8 +118,8 @@ fn a_fifo_that_is_made_again_gets_one_reader() {
     second.worker.notify(up("after"));
     shared.await_line("VS after UP");
     assert_eq!(shared.readers(), 2, "one for each pipe");
-    first.worker.stop(PATIENCE);
-    let _ = second.stop(PATIENCE);
+    first.worker.stop(WAIT_LIMIT);
+    let _ = second.stop(WAIT_LIMIT);
     first.worker.join();
 }
 
@@ -132,8 +132,8 @@ fn the_user_s_own_fifo_stays_when_all_have_gone() {
     await_open(&first, &shared.fifo);
     await_open(&second, &shared.fifo);
     shared.await_line("begin");
-    first.worker.stop(PATIENCE);
-    assert_eq!(second.stop(PATIENCE), CLEAN);
+    first.worker.stop(WAIT_LIMIT);
+    assert_eq!(second.stop(WAIT_LIMIT), CLEAN);
     first.worker.join();
     assert!(shared.fifo.exists());
     assert_eq!(shared.readers(), 1);

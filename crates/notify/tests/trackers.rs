@@ -19,7 +19,7 @@ use standfast_notify::event::{
 };
 use standfast_notify::settings::{Credentials, ScriptCommand, ScriptTrackerConfig, WorkerConfig};
 use support::{
-    CLEAN, Harness, PATIENCE, await_true, entered, instance, is_alive, read, script, shell,
+    CLEAN, Harness, WAIT_LIMIT, await_true, entered, instance, is_alive, read, script, shell,
 };
 
 const TICK: Duration = Duration::from_millis(50);
@@ -28,7 +28,7 @@ const TICK: Duration = Duration::from_millis(50);
 fn exists(name: &str, file: &Path) -> ScriptTrackerConfig {
     let check = shell(r#"[ -e "$1" ]"#, [file.to_str().unwrap()]);
     let mut config = ScriptTrackerConfig::new(name, check);
-    (config.interval, config.timeout) = (TICK, PATIENCE);
+    (config.interval, config.timeout) = (TICK, WAIT_LIMIT);
     config
 }
 
@@ -72,7 +72,7 @@ fn a_script_goes_up_and_down_with_what_it_checks() {
     fs::remove_file(&flag).unwrap();
     let down = harness.until_tracker("s", TrackerState::Down);
     assert_eq!(in_a_row(down), (3, Outcome::Exited(1)));
-    assert_eq!(harness.stop(PATIENCE), CLEAN);
+    assert_eq!(harness.stop(WAIT_LIMIT), CLEAN);
 }
 
 #[test]
@@ -86,13 +86,13 @@ fn runs_come_at_the_interval_one_at_a_time() {
         [out.to_str().unwrap()],
     );
     let mut config = ScriptTrackerConfig::new("s", check);
-    (config.interval, config.timeout) = (TICK, PATIENCE);
+    (config.interval, config.timeout) = (TICK, WAIT_LIMIT);
     let begun = Instant::now();
     let harness = Harness::start(with_scripts(vec![config]));
     await_true("some runs", || read(&out).lines().count() >= 6);
     // A run takes at least 120 ms: the next one starts at the third tick after it.
     assert!(begun.elapsed() >= TICK * 3 * 5, "{:?}", begun.elapsed());
-    assert_eq!(harness.stop(PATIENCE), CLEAN);
+    assert_eq!(harness.stop(WAIT_LIMIT), CLEAN);
     assert!(!read(&out).contains("twice"));
 }
 
@@ -130,7 +130,7 @@ fn a_script_that_fails_says_why() {
         check.run_as = Some(Credentials { uid: 65534, gid: 65534, groups: Vec::new() });
     }
     let mut config = ScriptTrackerConfig::new("s", check);
-    config.timeout = PATIENCE;
+    config.timeout = WAIT_LIMIT;
     let harness = Harness::start(with_scripts(vec![config]));
     assert_eq!(next_output(&harness), "the reason");
     let TrackerDetail::ScriptRun { run, .. } = harness.tracker().detail else { panic!("no run") };
@@ -219,7 +219,7 @@ fn a_file_on_a_dead_server_stops_neither_scripts_nor_the_end() {
     harness.until_tracker("s", TrackerState::Up);
     fs::remove_dir_all(dir.path()).unwrap();
     harness.until_tracker("s", TrackerState::Down);
-    assert_eq!(harness.stop(PATIENCE), CLEAN);
+    assert_eq!(harness.stop(WAIT_LIMIT), CLEAN);
 }
 
 #[test]
@@ -278,7 +278,7 @@ fn a_reload_leaves_equal_scripts_alone_and_carries_the_state_of_changed_ones() {
     assert_eq!(read(&pid).lines().count(), 1, "the long run was not disturbed");
     let long: u32 = read(&pid).trim().parse().unwrap();
     assert!(is_alive(long));
-    assert_eq!(harness.stop(PATIENCE), CLEAN);
+    assert_eq!(harness.stop(WAIT_LIMIT), CLEAN);
     await_true("the long run has ended", || !is_alive(long));
 }
 
@@ -308,7 +308,7 @@ fn hundreds_of_scripts_all_run_and_notifications_go_between() {
         }
     }
     assert!(up_before_note.is_some_and(|before| before < 300), "{up_before_note:?}");
-    assert_eq!(harness.stop(PATIENCE), CLEAN);
+    assert_eq!(harness.stop(WAIT_LIMIT), CLEAN);
 }
 
 /// A lock that stays would let each later run fail.
@@ -327,7 +327,7 @@ fn a_check_behind_a_wrapper_may_clean_up_when_it_is_ended() {
     harness.worker.reload(WorkerConfig::default());
     await_true("the lock is gone", || !lock.exists());
     await_true("what ignores SIGTERM is killed", || !is_alive(stubborn));
-    assert_eq!(harness.stop(PATIENCE), CLEAN);
+    assert_eq!(harness.stop(WAIT_LIMIT), CLEAN);
 }
 
 #[test]
@@ -365,7 +365,7 @@ fn a_stop_does_not_wait_for_check_scripts() {
     let harness = Harness::start(with_scripts(vec![config]));
     await_true("it runs", || read(&pid).ends_with('\n'));
     // The deadline is later than the harness waits.
-    assert_eq!(harness.stop(PATIENCE * 10), CLEAN);
+    assert_eq!(harness.stop(WAIT_LIMIT * 10), CLEAN);
     let pid: u32 = read(&pid).trim().parse().unwrap();
     assert!(!is_alive(pid));
 }
@@ -394,7 +394,7 @@ fn a_track_file_is_followed_through_everything_that_happens_to_it() {
     says(0);
     fs::write(&path, "7").unwrap();
     says(7);
-    assert_eq!(harness.stop(PATIENCE), CLEAN);
+    assert_eq!(harness.stop(WAIT_LIMIT), CLEAN);
 }
 
 /// `echo 5 > FILE` empties the file before it writes: nobody is to be told of a 0 in between.
@@ -521,7 +521,7 @@ fn count_processes(name: &str) -> bool {
     drop(two);
     assert_eq!(harness.tracker().state, TrackerState::Down);
     drop(one);
-    assert_eq!(harness.stop(PATIENCE), CLEAN);
+    assert_eq!(harness.stop(WAIT_LIMIT), CLEAN);
     events
 }
 
@@ -558,7 +558,7 @@ fn copies_and_renamings_are_followed() {
     drop(shell.0.stdin.take());
     let down = harness.tracker();
     assert_eq!(down.state, TrackerState::Down);
-    harness.stop(PATIENCE);
+    harness.stop(WAIT_LIMIT);
     drop(shell);
 }
 
@@ -622,7 +622,7 @@ fn ask_for_processes(mark: &'static str) {
         answered.interval = Duration::from_secs(3600);
         assert!(answered.liveness.is_some(), "{program}");
         let mut run = ScriptTrackerConfig::new("run", command);
-        (run.interval, run.timeout) = (TICK, PATIENCE);
+        (run.interval, run.timeout) = (TICK, WAIT_LIMIT);
 
         let mut process = start_sleeper(&path);
         let harness = Harness::start(with_scripts(vec![answered.clone(), run.clone()]));
@@ -636,7 +636,7 @@ fn ask_for_processes(mark: &'static str) {
         states.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         let down = ["answered", "run"].map(|name| (name.to_owned(), TrackerState::Down));
         assert_eq!(states, down, "{program}");
-        assert_eq!(harness.stop(PATIENCE), CLEAN);
+        assert_eq!(harness.stop(WAIT_LIMIT), CLEAN);
     }
 }
 
@@ -670,7 +670,7 @@ fn a_process_that_a_notification_ends_is_missed_only_at_the_next_look() {
     process.wait().unwrap();
     assert_eq!(harness.tracker().id.name, "often");
     fs::remove_file(&path).unwrap();
-    assert_eq!(harness.stop(PATIENCE), CLEAN);
+    assert_eq!(harness.stop(WAIT_LIMIT), CLEAN);
 }
 
 #[test]

@@ -11,7 +11,7 @@ use std::time::Duration;
 use keepalived_conf::model::webhook::{Url, Webhooks as Settings};
 use standfast_notify::Pace;
 use standfast_notify::webhook::{Post, WebhookConfig, Webhooks};
-use support::PATIENCE;
+use support::WAIT_LIMIT;
 
 /// A request: its head, field by field in lower case, and its body.
 #[derive(Debug)]
@@ -49,7 +49,7 @@ impl Server {
     }
 
     fn next(&self) -> Request {
-        self.requests.recv_timeout(PATIENCE).expect("a request")
+        self.requests.recv_timeout(WAIT_LIMIT).expect("a request")
     }
 
     fn url(&self) -> Url {
@@ -116,7 +116,7 @@ fn events_come_in_order_and_signed() {
         let signature = request.field("webhook-signature").unwrap();
         assert!(signature.starts_with("v1,") && signature.len() == 47, "{signature}");
     }
-    webhooks.end(PATIENCE);
+    webhooks.end(WAIT_LIMIT);
 }
 
 #[test]
@@ -135,7 +135,7 @@ fn a_server_that_cannot_now_gets_it_again_and_one_that_will_not_does_not() {
     let numbers: Vec<String> = (0..6).map(|_| server.next().body).collect();
     let wanted = [1, 1, 1, 1, 2, 3].map(|number| format!("{{\"number\":{number}}}"));
     assert_eq!(numbers, wanted);
-    webhooks.end(PATIENCE);
+    webhooks.end(WAIT_LIMIT);
 }
 
 #[test]
@@ -151,7 +151,7 @@ fn an_interim_answer_is_no_verdict() {
     for number in [1, 1, 1, 2] {
         assert_eq!(server.next().body, format!("{{\"number\":{number}}}"));
     }
-    webhooks.end(PATIENCE);
+    webhooks.end(WAIT_LIMIT);
 }
 
 #[test]
@@ -181,7 +181,7 @@ fn a_restart_delivers_what_was_left_to_each_server() {
     }
     assert_eq!(bodies, [1, 2, 3].map(|number| format!("{{\"number\":{number}}}")));
     assert_eq!(good.next().body, "{\"number\":3}", "it has the others");
-    webhooks.end(PATIENCE);
+    webhooks.end(WAIT_LIMIT);
 }
 
 #[test]
@@ -196,7 +196,7 @@ fn without_its_secret_nothing_is_sent() {
     assert!(server.requests.recv_timeout(Duration::from_millis(300)).is_err());
     std::fs::write(&secret, "now it is there").unwrap();
     assert!(server.next().field("webhook-signature").is_some());
-    webhooks.end(PATIENCE);
+    webhooks.end(WAIT_LIMIT);
 }
 
 #[test]
@@ -209,7 +209,7 @@ fn a_request_that_is_given_up_is_not_sent_on() {
     let (webhooks, _) = start(config, &directory.path().join("state"), 0);
     webhooks.post(post(1));
     let (mut silent, _) = listener.accept().unwrap();
-    silent.set_read_timeout(Some(PATIENCE)).unwrap();
+    silent.set_read_timeout(Some(WAIT_LIMIT)).unwrap();
     // Only with a reset the system forgets what has not arrived.
     let end = silent.read_to_end(&mut Vec::new()).map_err(|error| error.kind());
     assert_eq!(end, Err(std::io::ErrorKind::ConnectionReset));

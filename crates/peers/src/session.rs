@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use balance::Time;
-use balance::stick::{Changed, Place, Table};
+use balance::stick::{Changed, DumpCursor, Table};
 
 use crate::Fault;
 use crate::definition::{Definition, put_definition};
@@ -128,7 +128,7 @@ struct RemoteTable {
 enum Teaching {
     No,
     /// The table and the place in it; what is left of the numbers for the entries of each table.
-    Copying(usize, Place, Vec<Range<u64>>),
+    Copying(usize, DumpCursor, Vec<Range<u64>>),
     /// The peer has not confirmed the resync yet, which covers each table up to this update number.
     Waiting(Vec<u64>),
 }
@@ -186,7 +186,7 @@ impl Session {
     /// Tells the other side everything, as it does when that asks.
     pub fn teach(&mut self) {
         let numbers = self.tables.iter().map(|shared| shared.table.reserve_numbers()).collect();
-        self.teaching = Teaching::Copying(0, Place::default(), numbers);
+        self.teaching = Teaching::Copying(0, DumpCursor::default(), numbers);
     }
 
     /// How far the other side is, in the order of the tables.
@@ -414,7 +414,7 @@ impl Session {
     fn tell_all(
         &mut self,
         table: usize,
-        mut place: Place,
+        mut place: DumpCursor,
         mut numbers: Vec<Range<u64>>,
         complete: bool,
         now: Time,
@@ -432,7 +432,7 @@ impl Session {
                 }
                 return Teaching::Copying(table, place, numbers);
             }
-            place = Place::default();
+            place = DumpCursor::default();
         }
         let end = if complete { Message::Finished } else { Message::Partial };
         end.put(out);

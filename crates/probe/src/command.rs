@@ -24,7 +24,7 @@ use crate::outcome::{Cause, Failure, Seconds, Success, Weight};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScriptFailure {
     /// Its exit status.
-    #[error("exit status {status}, wanted 0{}", if *.dynamic { " or 2-255" } else { "" })]
+    #[error("exit status {status}, expected 0{}", if *.dynamic { " or 2-255" } else { "" })]
     Exited {
         /// 1..=255.
         status: i32,
@@ -32,10 +32,10 @@ pub enum ScriptFailure {
         dynamic: bool,
     },
     /// It was terminated by a signal that we did not send.
-    #[error("ended by signal {0}")]
+    #[error("killed by signal {0}")]
     Signalled(i32),
     /// It timed out and was terminated.
-    #[error("did not end within {}", Seconds(*.within))]
+    #[error("timed out after {}", Seconds(*.within))]
     TimedOut {
         /// The timeout.
         within: Duration,

@@ -1,7 +1,7 @@
 //! Timeouts that exclude the time during which this process did not run.
 //!
 //! If a timeout is noticed late, the machine was suspended or this process was busy. The peer may
-//! have been suspended too, or its answer may wait in the socket's buffer. So the timeout is
+//! have been suspended too, or its response may wait in the socket's buffer. So the timeout is
 //! extended by the delay, and no server is marked down because its balancer was slow.
 
 use std::future::Future;

@@ -1,6 +1,6 @@
 //! Sends one query to a name server.
 //!
-//! As in Keepalived, any answer without an error succeeds. In addition, truncated answers are
+//! As in Keepalived, any response without an error succeeds. In addition, truncated responses are
 //! requested again over TCP, and expected records can be configured.
 
 mod message;
@@ -53,13 +53,13 @@ mod record_number {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DnsFailure {
     /// The name is not valid in DNS.
-    #[error("{0} is not a name that DNS can ask for")]
+    #[error("{0} is not a valid DNS name")]
     Name(Box<str>),
     /// The server returned an error code.
-    #[error("DNS {}, wanted NOERROR", message::code_name(*.0))]
+    #[error("DNS {}, expected NOERROR", message::code_name(*.0))]
     Code(u8),
     /// Expected records are missing.
-    #[error("the DNS answer lacks {}; {}", .missing.join(", "), AddressList(.came))]
+    #[error("the DNS response lacks {}; {}", .missing.join(", "), AddressList(.came))]
     Missing {
         /// The missing records, as configured.
         missing: Box<[String]>,
@@ -67,7 +67,7 @@ pub enum DnsFailure {
         came: Box<[String]>,
     },
     /// Only datagrams that do not answer the query arrived before the timeout.
-    #[error("no answer within {}, only {count} that did not fit, the last {last}",
+    #[error("no valid response within {}; ignored {count}, the last one {last}",
         crate::outcome::Seconds(*.within))]
     Strays {
         /// How many came.
@@ -78,13 +78,13 @@ pub enum DnsFailure {
         within: Duration,
     },
     /// The TCP response does not answer the query.
-    #[error("a DNS answer over TCP {0}")]
+    #[error("a DNS response over TCP {0}")]
     Stray(Stray),
     /// Over TCP the connection was closed before the answer was complete.
-    #[error("connection closed before the DNS answer over TCP")]
+    #[error("connection closed before the DNS response over TCP")]
     Closed,
     /// The records cannot be decoded.
-    #[error("the records of the DNS answer cannot be read")]
+    #[error("cannot parse the records of the DNS response")]
     Unreadable,
 }
 
@@ -121,7 +121,7 @@ pub async fn run(check: &Dns) -> Result<Success, Failure> {
             Ok(whole) => (answer, over) = (whole, " over TCP"),
             Err(failure) if !check.expected.is_empty() => return Err(failure),
             // Many name servers are reached by UDP only.
-            Err(_) => over = ", cut off",
+            Err(_) => over = ", truncated",
         }
     }
     let (head, bytes) = answer;

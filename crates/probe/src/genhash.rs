@@ -2,7 +2,7 @@
 //!
 //! Options and output are those of Keepalived's program of that name, with three differences: a
 //! failure exits with status 1 (Keepalived: 0), chunked pages are hashed without the chunk headers,
-//! and an answer ends where its headers say.
+//! and a response ends where its headers say.
 
 use std::io::{self, Write};
 use std::net::{IpAddr, SocketAddr};
@@ -28,24 +28,24 @@ Commands:
 
 Options:
 Either long or short options are allowed.
-   --use-ssl         -S       Connect by TLS. The certificate is not verified.
-   --use-sni         -I       Tell the virtual host (-V) in the TLS handshake.
+   --use-ssl         -S       Connect with TLS. The certificate is not verified.
+   --use-sni         -I       Send the virtual host (-V) as SNI.
    --server          -s       Address of the server.
-   --port            -p       Its port.
+   --port            -p       Port of the server.
    --url             -u       Path of the page.
-   --use-virtualhost -V       Host header; without it the address.
-   --verbose         -v       Print headers, page and time, too.
-   --help            -h       Print this.
-   --fwmark          -m       Firewall mark of our packets.
-   --protocol        -P       Version of HTTP: '1.0', '1.0c', '1.1'.
+   --use-virtualhost -V       Host header (default: the address).
+   --verbose         -v       Also print headers, body and response time.
+   --help            -h       Print this help.
+   --fwmark          -m       Firewall mark for outgoing packets.
+   --protocol        -P       HTTP version: '1.0', '1.0c', '1.1'.
                                 1.0c means 1.0 with 'Connection: close'
-   --timeout         -t       Seconds that each step may take; 5 without it.
+   --timeout         -t       Timeout for each step in seconds (default: 5).
 ";
 
 /// Runs a command line, given without the program's name. Returns the exit status: 0 if a digest
 /// was printed, otherwise 1.
 pub fn genhash(args: &[String], out: &mut dyn Write, err: &mut dyn Write) -> u8 {
-    let result = match Order::parse(args) {
+    let result = match Options::parse(args) {
         Ok(Some(order)) => order.carry_out(out).map_err(|error| format!("{error}\n")),
         Ok(None) => out.write_all(USAGE.as_bytes()).map_err(|error| format!("{error}\n")),
         Err(complaint) if complaint.is_empty() => Err(USAGE.to_owned()),
@@ -71,7 +71,7 @@ enum Error {
 
 /// The parsed command line.
 #[derive(Clone, Debug, PartialEq)]
-struct Order {
+struct Options {
     target: Target,
     url: String,
     virtualhost: Option<String>,
@@ -96,7 +96,7 @@ const OPTIONS: [(&str, char, bool); 11] = [
     ("timeout", 't', true),
 ];
 
-impl Order {
+impl Options {
     /// `None` if help is requested.
     ///
     /// # Errors

@@ -1,10 +1,10 @@
-//! Requests one page from a web server and checks the answer.
+//! Requests one page from a web server and checks the response.
 //!
 //! ```text
 //!   request ─► connection (TLS) ─► response (parser) ─► expect (status, digest, text) ─► result
 //! ```
 //!
-//! Only [`run`] does I/O. An answer counts as complete when its headers say so; Keepalived waits
+//! Only [`run`] does I/O. A response counts as complete when its headers say so; Keepalived waits
 //! until the connection closes, and times out if the server keeps it open.
 
 mod expect;

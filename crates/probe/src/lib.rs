@@ -1,12 +1,12 @@
 //! Probes one service once: takes the probe's settings, returns a [`Success`] or a [`Failure`].
 //!
 //! ```text
-//!   udp  ping  smtp  dns  http  command   one module for each probe: settings, `run`, what it says
+//!   udp  ping  smtp  dns  http  command   one module for each probe: settings, `run`, its errors
 //!        │       │    │    │
 //!        │       │    │   tls             a session over any stream, verified or not
 //!        └───────┴────┴────┘
-//!              connect, tcp               sockets: bound, marked, within a time
-//!        target, patience, outcome        where, how long, what came of it
+//!              connect, tcp               sockets: bound, marked, with a timeout
+//!        target, deadline, outcome        address, timeout, result
 //! ```
 //!
 //! A module imports only from those below it. The schedule, the meaning of a failure and the

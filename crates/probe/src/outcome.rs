@@ -1,5 +1,5 @@
-//! The result of a probe: a success, or a failure with expected and actual answer. Independent of
-//! protocols, which supply the texts.
+//! The result of a probe: a success, or a failure with the expected and actual response. The
+//! protocol modules supply the messages.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -71,7 +71,7 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (&self.cause, self.from) {
             (Cause::NoAnswer { within }, Some(from)) => {
-                write!(f, "no answer from {from} within {}", Seconds(*within))
+                write!(f, "no response from {from} within {}", Seconds(*within))
             }
             (Cause::Refused, Some(from)) => {
                 write!(f, "connection refused by {from} after {} ms", self.took.as_millis())
@@ -111,7 +111,7 @@ pub enum Cause {
     #[error("{0}")]
     Unreachable(Errno),
     /// Timed out without an answer.
-    #[error("no answer within {}", Seconds(*.within))]
+    #[error("no response within {}", Seconds(*.within))]
     NoAnswer {
         /// The configured timeout.
         within: Duration,
@@ -202,10 +202,10 @@ impl Cause {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Socket {
     /// The socket itself.
-    #[error("make a socket")]
+    #[error("create a socket")]
     Make,
     /// `bindto`, `bind_port`.
-    #[error("bind to our address")]
+    #[error("bind to the local address")]
     Bind,
     /// `bind_if`.
     #[error("bind to the interface")]
@@ -274,23 +274,23 @@ mod tests {
         let within = Duration::from_millis(2_500);
         assert_eq!(
             text(Cause::NoAnswer { within }),
-            "no answer from 198.51.100.11:80 within 2.5 s"
+            "no response from 198.51.100.11:80 within 2.5 s"
         );
         assert_eq!(
             text(Cause::Unreachable(Errno(113))),
             "198.51.100.11:80 is unreachable: No route to host after 41 ms"
         );
         assert_eq!(
-            text(Cause::answer(&"HTTP 503, wanted 200-299")),
-            "HTTP 503, wanted 200-299, from 198.51.100.11:80 after 41 ms"
+            text(Cause::answer(&"HTTP 503, expected 200-299")),
+            "HTTP 503, expected 200-299, from 198.51.100.11:80 after 41 ms"
         );
     }
 
     #[test]
     fn who_is_on_this_machine_is_not_named() {
-        let local = |took| Failure::local(Cause::answer(&"value 3, wanted 0"), took).to_string();
-        assert_eq!(local(Duration::from_millis(7)), "value 3, wanted 0 after 7 ms");
-        assert_eq!(local(Duration::ZERO), "value 3, wanted 0");
+        let local = |took| Failure::local(Cause::answer(&"value 3, expected 0"), took).to_string();
+        assert_eq!(local(Duration::from_millis(7)), "value 3, expected 0 after 7 ms");
+        assert_eq!(local(Duration::ZERO), "value 3, expected 0");
     }
 
     #[test]

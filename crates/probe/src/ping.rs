@@ -202,7 +202,7 @@ fn widen() -> io::Result<(String, String)> {
     let after = format!("{low}\t{high}");
     sys::sysctl::swap(GROUP_RANGE, &after)?;
     log::info!(
-        "{}: now {low} to {high}, so that PING_CHECK can send echoes",
+        "{}: set to {low} to {high}, so that PING_CHECK can send echo requests",
         "net.ipv4.ping_group_range"
     );
     Ok((range, after))

@@ -78,10 +78,10 @@ pub enum SearchFailure {
     #[error("{0}")]
     Unusable(#[from] Unusable),
     /// The search takes too long.
-    #[error("it takes too long on this answer")]
+    #[error("matching this response takes too long")]
     TooSlow,
     /// Too many searches are running, or no thread could be started.
-    #[error("other searches for it take too long")]
+    #[error("other matches of this regex take too long")]
     Busy,
 }
 

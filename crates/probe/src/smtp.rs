@@ -29,7 +29,7 @@ pub struct Smtp {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SmtpFailure {
     /// Another reply code.
-    #[error("SMTP {came} {to}, wanted {wanted}")]
+    #[error("SMTP {came} {to}, expected {wanted}")]
     Said {
         /// The code.
         came: u16,
@@ -47,7 +47,7 @@ pub enum SmtpFailure {
         wanted: u16,
     },
     /// The reply is not SMTP.
-    #[error("{came} {to}, wanted {wanted}")]
+    #[error("{came} {to}, expected {wanted}")]
     Malformed {
         /// What came.
         came: Malformed,

@@ -1,7 +1,7 @@
 //! Checks that a server accepts TCP connections.
 //!
 //! Thousands of these probes can start each second. So they are plain sockets, polled by one task,
-//! instead of a task each. Most servers are near and have answered after a few more probes have
+//! instead of a task each. Most servers are near and have responded after a few more probes have
 //! started, so that one poll is enough; the remaining sockets wait in an epoll set.
 
 use std::io;

@@ -4,10 +4,10 @@
 //! works.
 //!
 //! rustls supports TLS 1.2 and 1.3 with ephemeral keys and authenticated encryption. Servers
-//! limited to TLS 1.1, RSA key exchange or CBC are recognised, but cannot be judged: see
+//! limited to TLS 1.1, RSA key exchange or CBC are recognised, but cannot be checked: see
 //! [`explain`].
 
-mod authorities;
+mod ca_file;
 mod key;
 mod outdated;
 mod p521;
@@ -46,7 +46,7 @@ pub use key::{KeyError, Password, plain_key};
 /// Interval for checking certificate files for changes.
 const FRESH: Duration = Duration::from_secs(60);
 /// How long their file system may take to answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+const FILE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Unused clients are dropped after this time.
 const KEEP: Duration = Duration::from_secs(3600);
 
@@ -85,16 +85,16 @@ pub enum TlsFailure {
     #[error("TLS: {0}")]
     Session(rustls::Error),
     /// The peer closed the connection during the handshake.
-    #[error("TLS: the connection was closed within the handshake")]
+    #[error("TLS: the connection was closed during the handshake")]
     Closed,
     /// The peer closed the connection without close_notify, which is required.
     #[error("TLS: the connection was closed without close_notify")]
     NoCloseNotify,
     /// The server works, but speaks only what rustls does not.
-    #[error("TLS: the server chooses {0}, which is not supported")]
+    #[error("TLS: the server selected {0}, which is not supported")]
     Outdated(String),
     /// The name to verify cannot be in a certificate.
-    #[error("TLS: no certificate can be verified for the name {0}")]
+    #[error("TLS: cannot verify a certificate for the name {0}")]
     Name(String),
     /// A file cannot be read.
     #[error("TLS: cannot read {}: {error}", .file.display())]
@@ -113,7 +113,7 @@ pub enum TlsFailure {
         cause: Unusable,
     },
     /// The file lacks the required content.
-    #[error("TLS: {} has no {wanted} in PEM", .file.display())]
+    #[error("TLS: {} has no {wanted} in PEM format", .file.display())]
     Content {
         /// Its path.
         file: PathBuf,
@@ -129,7 +129,7 @@ pub enum TlsFailure {
         error: KeyError,
     },
     /// The system has no trusted certificate authorities.
-    #[error("TLS: this system has no certificate authorities, and no `ca` is configured")]
+    #[error("TLS: no CA certificates are installed, and no `ca` is configured")]
     NoAuthorities,
 }
 
@@ -172,7 +172,7 @@ pub fn cause(error: &io::Error) -> Cause {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
         // We offer its schemes for the sake of TLS 1.3; rustls takes them only there.
         Some(rustls::Error::PeerMisbehaved(rustls::PeerMisbehaved::SignedKxWithWrongAlgorithm)) => {
-            TlsFailure::Outdated("TLS 1.2 with a key of the type RSA-PSS".to_owned()).into()
+            TlsFailure::Outdated("TLS 1.2 with an RSA-PSS key".to_owned()).into()
         }
         Some(inner) => TlsFailure::Session(inner.clone()).into(),
         None => Cause::of(error),
@@ -248,9 +248,9 @@ impl Client {
         let ((tell, told), settings) = (channel(), settings.clone());
         let thread = std::thread::Builder::new().name("tls-files".to_owned());
         thread.spawn(move || tell.send(settings.stamps())).ok()?;
-        let stamps = told.recv_timeout(PATIENCE).ok();
+        let stamps = told.recv_timeout(FILE_TIMEOUT).ok();
         if stamps.is_none() {
-            log::warn!("TLS: the files do not answer; what was read before goes on to count");
+            log::warn!("TLS: timed out accessing the files; keeping the previously loaded ones");
         }
         self.hanging = stamps.is_none().then_some(told);
         stamps
@@ -329,7 +329,7 @@ impl Clients {
         let last = known.get(settings).and_then(|client| client.config.clone().ok());
         let config = match (settings.config(), last) {
             (Err(failure), Some(last)) => {
-                log::warn!("SSL_GET: {failure}; what was read before goes on to count");
+                log::warn!("SSL_GET: {failure}; keeping the previously loaded files");
                 Ok(last)
             }
             (read, _) => read.map(Arc::new),
@@ -381,11 +381,12 @@ impl Settings {
         let file = self.key.as_deref().unwrap_or(certificate);
         let lacks = |wanted| TlsFailure::Content { file: file.to_owned(), wanted };
         let key = provider().key_provider.load_private_key(self.private_key(file)?);
-        let key = key.map_err(|_| lacks("usable key (RSA from 2048 bits, ECDSA or Ed25519)"))?;
+        let key =
+            key.map_err(|_| lacks("usable key (RSA of at least 2048 bits, ECDSA or Ed25519)"))?;
         let certified = CertifiedKey::new(chain, key);
         match certified.keys_match() {
             Err(rustls::Error::InconsistentKeys(InconsistentKeys::KeyMismatch)) => {
-                Err(lacks("key that belongs to the certificate"))
+                Err(lacks("key that matches the certificate"))
             }
             _ => Ok(certified),
         }
@@ -409,7 +410,7 @@ impl Settings {
             return Ok(Arc::new(AnyCertificate));
         }
         if let Some(file) = &self.ca {
-            return Ok(Arc::new(authorities::Authorities::read(file)?));
+            return Ok(Arc::new(ca_file::CaFileVerifier::read(file)?));
         }
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);

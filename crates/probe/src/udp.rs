@@ -40,7 +40,7 @@ pub struct Reply {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Mismatch {
     /// Too short or too long.
-    #[error("reply of {}{length} bytes, wanted {min}-{max}", if *.length > usize::from(*.max) { "at least " } else { "" })]
+    #[error("reply of {}{length} bytes, expected {min}-{max}", if *.length > usize::from(*.max) { "at least " } else { "" })]
     Length {
         /// The actual length, or the read part of a reply that is too long.
         length: usize,
@@ -50,7 +50,7 @@ pub enum Mismatch {
         max: u16,
     },
     /// Shorter than the pattern.
-    #[error("reply of {length} bytes, wanted {pattern} bytes that match")]
+    #[error("reply of {length} bytes, expected {pattern} matching bytes")]
     Short {
         /// Its length.
         length: usize,
@@ -58,7 +58,7 @@ pub enum Mismatch {
         pattern: usize,
     },
     /// A byte differs.
-    #[error("reply with {came:02X} at byte {at}, wanted {}", Masked(*.wanted, *.mask))]
+    #[error("reply with {came:02X} at byte {at}, expected {}", Masked(*.wanted, *.mask))]
     Byte {
         /// Its offset, from 0.
         at: usize,
@@ -157,11 +157,11 @@ mod tests {
     fn mismatches_say_what_came() {
         assert_eq!(
             Mismatch::Short { length: 2, pattern: 3 }.to_string(),
-            "reply of 2 bytes, wanted 3 bytes that match"
+            "reply of 2 bytes, expected 3 matching bytes"
         );
         assert_eq!(
             Mismatch::Byte { at: 1, came: 0xab, wanted: 0x40, mask: 0xf0 }.to_string(),
-            "reply with AB at byte 1, wanted 4X"
+            "reply with AB at byte 1, expected 4X"
         );
     }
 }

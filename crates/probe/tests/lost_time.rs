@@ -1,6 +1,5 @@
-//! A balancer that stands still (its machine is paused, or it is busy) for longer than a time-out
-//! takes no server for dead: what has come meanwhile counts, and who stood still with it may answer
-//! afterwards.
+//! A balancer that is paused or busy for longer than a timeout marks no server down. Responses that
+//! arrived meanwhile count, and a server that was paused too may respond afterwards.
 
 mod plain_get;
 
@@ -40,16 +39,16 @@ impl Gate {
     }
 }
 
-struct Keeper(UnboundedReceiver<()>, mpsc::Sender<()>);
+struct GateControl(UnboundedReceiver<()>, mpsc::Sender<()>);
 
-fn gate() -> (Gate, Keeper) {
+fn gate() -> (Gate, GateControl) {
     let ((ask, asked), (open, opened)) = (unbounded_channel(), mpsc::channel());
-    (Gate(ask, opened), Keeper(asked, open))
+    (Gate(ask, opened), GateControl(asked, open))
 }
 
 /// Looks in a process that stands still once the server was asked. What the check says.
 fn look(
-    mut keeper: Keeper,
+    mut keeper: GateControl,
     answer: Answer,
     server: JoinHandle<()>,
     look: impl Future<Output = Result<Success, Failure>>,

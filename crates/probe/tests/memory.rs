@@ -1,4 +1,5 @@
-//! What hostile answers leave in memory. A test program of its own: it measures its process.
+//! Memory use with malicious responses. This is a separate test binary because it measures its own
+//! process.
 
 use std::time::Duration;
 

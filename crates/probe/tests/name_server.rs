@@ -98,13 +98,13 @@ fn records_errors_and_long_answers() {
     );
     assert_eq!(
         says(RecordType::A, "www.example.com", &["198.51.100.8"]),
-        "the DNS answer lacks 198.51.100.8; it has 198.51.100.7"
+        "the DNS response lacks 198.51.100.8; it has 198.51.100.7"
     );
     // No error and no answer.
     assert_eq!(says(RecordType::MX, "www.example.com", &[]), "DNS NOERROR, answers: 0");
-    assert_eq!(says(RecordType::A, "none.example.com", &[]), "DNS NXDOMAIN, wanted NOERROR");
+    assert_eq!(says(RecordType::A, "none.example.com", &[]), "DNS NXDOMAIN, expected NOERROR");
     // It is nobody's, and there is nobody to be asked.
-    assert_eq!(says(RecordType::SOA, ".", &[]), "DNS REFUSED, wanted NOERROR");
+    assert_eq!(says(RecordType::SOA, ".", &[]), "DNS REFUSED, expected NOERROR");
     // 600 bytes do not fit into a packet without EDNS.
     assert_eq!(
         says(RecordType::TXT, "long.example.com", &[&part.repeat(3)]),

@@ -1,4 +1,4 @@
-//! What the fuzz targets for replies do, over their seeds and changes of them.
+//! Runs the fuzz targets for replies over their seeds and mutations of them.
 
 use std::fs;
 use std::path::Path;

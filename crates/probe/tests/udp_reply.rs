@@ -1,5 +1,4 @@
-//! What the fuzz target `udp_reply` does, over its seeds and changes of them, and over what
-//! proptest makes.
+//! Runs the fuzz target `udp_reply` over its seeds, mutations of them and proptest inputs.
 
 use std::fs;
 use std::path::Path;

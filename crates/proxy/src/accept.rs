@@ -303,7 +303,7 @@ async fn accept_all(shared: &SharedContext) -> io::Result<Infallible> {
             match taken {
                 Ok((client, address)) => {
                     if let Err(error) = deal(&current(shared), client, address.as_socket()) {
-                        log::debug!("a connection was lost: {error}");
+                        log::debug!("a connection was dropped: {error}");
                     }
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
@@ -440,7 +440,7 @@ pub(crate) fn tell_limit(context: &ListenerContext, fate: &str) {
     for ((now, places), most, name) in limits {
         if places > 0 && now >= places {
             let most = most.load(Ordering::Relaxed);
-            let text = || format!("maxconn {most} is reached: new clients {fate}");
+            let text = || format!("maxconn {most} reached: new clients {fate}");
             return process.events.tell_limit("maxconn-reached", name, text);
         }
     }

@@ -141,7 +141,7 @@ impl Session {
             Err(letters) => {
                 let why = String::from_utf8_lossy(&letters).into_owned();
                 let text =
-                    format!("auth-request: no answer from backend {} ({why})", back.config.name);
+                    format!("auth-request: no response from backend {} ({why})", back.config.name);
                 self.txn.world.logger().event(&self.txn.front.config.logs, level::ERROR, &text);
                 if service.goes_on {
                     take(&service.taken, &Head::default(), &mut self.txn.request);

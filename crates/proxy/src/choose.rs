@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use balance::select::{Algorithm, Usable, Wish};
+use balance::select::{Algorithm, SelectionCriteria, Usable};
 use haproxy_cfg::model::When;
 use haproxy_cfg::model::proxy::{Mode, ServerChoice};
 use haproxy_cfg::model::stick::StickKind;
@@ -140,7 +140,11 @@ impl Session {
     }
 
     /// Finds out where the client belongs, and what its request asks of the pool. `keys`: see [`Attempts`].
-    pub(crate) fn wish(&mut self, back: &ProxyState, keys: &mut Vec<StickKey>) -> Wish {
+    pub(crate) fn wish(
+        &mut self,
+        back: &ProxyState,
+        keys: &mut Vec<StickKey>,
+    ) -> SelectionCriteria {
         let by_rule = || Affinity::by_rule(&self.txn, back, PersistRule::of(&self.txn, back));
         let mut affinity = self.affinity.unwrap_or_else(by_rule);
         // A server that has failed is not looked up again.
@@ -151,7 +155,7 @@ impl Session {
         self.affinity = Some(affinity);
         let priority = &self.txn.overrides.priority;
         let key = back.config.balance.key.as_ref();
-        Wish {
+        SelectionCriteria {
             hash: key.and_then(|key| key.hash(&self.txn.plain(), &back.config.hash)),
             server: affinity.server.map(|(server, _)| server),
             force: affinity.is_kept(back),
@@ -207,9 +211,10 @@ impl Session {
                 let mut failed = None;
                 match attempts.last.take() {
                     Some(((place, server), true)) => {
-                        let nobody = Wish { server: None, force: false, stays: false, ..wish };
+                        let nobody =
+                            SelectionCriteria { server: None, force: false, stays: false, ..wish };
                         let avoid = lock(&back.pool).find(place, |it| it.is(&server));
-                        wish = Wish { avoid, ..nobody };
+                        wish = SelectionCriteria { avoid, ..nobody };
                         failed = Some(server);
                     }
                     // The pool's place is another one if a server was deleted meanwhile.

@@ -389,7 +389,7 @@ impl Talks {
         let context = current(shared);
         // Nobody waits in a queue: who gets no answer asks again.
         if is_full(&context) {
-            return tell_limit(&context, "get no answer");
+            return tell_limit(&context, "get no response");
         }
         let (sender, incoming) = mpsc::unbounded_channel();
         let waiting = Arc::new(AtomicUsize::new(0));
@@ -423,7 +423,7 @@ impl Drop for Talks {
         for ((client, asked), talk) in open {
             match dedicated::open(&self.socket, self.namespace.as_deref(), *client, *asked) {
                 Ok(own) => drop(talk.sender.send(Message::Parted(own))),
-                Err(error) => log::debug!("the session of {client} ends: {error}"),
+                Err(error) => log::debug!("closing the session of {client}: {error}"),
             }
         }
     }

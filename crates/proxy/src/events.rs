@@ -121,7 +121,7 @@ impl Events {
                 | Change::Maintained { cause: Cause::Operator, .. }
                 | Change::Released { cause: Cause::Operator, .. }
                 | Change::Drained(Cause::Operator)
-                | Change::Undrained(Cause::Operator) => Some("ordered by an operator".to_owned()),
+                | Change::Undrained(Cause::Operator) => Some("requested by an operator".to_owned()),
                 _ => None,
             };
             let cause = reason.or_else(by_hand);
@@ -137,15 +137,15 @@ impl Events {
     /// An order has made a frontend take no new connections, or that has ended.
     pub(crate) fn tell_pause(&self, front: &ProxyState, paused: bool) {
         let (kind, text) = match paused {
-            true => ("frontend-paused", "takes no new connections: `disable frontend`"),
-            false => ("frontend-resumed", "takes new connections again"),
+            true => ("frontend-paused", "stopped accepting connections: `disable frontend`"),
+            false => ("frontend-resumed", "accepts connections again"),
         };
         self.tell(|| event(Severity::Info, Some(&*front.config.name), kind, text, None));
     }
 
     /// An order has closed the sockets of a frontend.
     pub(crate) fn tell_shutdown(&self, front: &ProxyState) {
-        let (name, text) = (&*front.config.name, "has closed its sockets: `shutdown frontend`");
+        let (name, text) = (&*front.config.name, "closed its sockets: `shutdown frontend`");
         self.tell(|| event(Severity::Info, Some(name), "frontend-shut-down", text, None));
     }
 
@@ -194,7 +194,7 @@ fn backend_event(proxy: &ProxyState, is_empty: bool) -> Record {
     let name = Some(&*proxy.config.name);
     match is_empty {
         true => event(Severity::Error, name, BACKEND_DOWN, "has no server available", None),
-        false => event(Severity::Info, name, BACKEND_UP, "has a server again", None),
+        false => event(Severity::Info, name, BACKEND_UP, "has a server available again", None),
     }
 }
 
@@ -228,12 +228,16 @@ pub(crate) fn event(
 
 fn what_to_do(kind: &str) -> Option<&'static str> {
     Some(match kind {
-        "descriptors-reached" => "more descriptors: LimitNOFILE= in the unit, ulimit-n in `global`",
+        "descriptors-reached" => {
+            "raise the file descriptor limit: LimitNOFILE= in the unit, ulimit-n in `global`"
+        }
         "maxconn-reached" => {
-            "a larger `maxconn`, or shorter time-outs: `standfast top` has the numbers"
+            "raise `maxconn` or shorten the timeouts; `standfast top` shows the current usage"
         }
         "memory-reached" => "raise the memory limit and restart the proxy, or lower `maxconn`",
-        "certificate-expiring" => "renew it and reload the proxy: clients refuse it after its end",
+        "certificate-expiring" => {
+            "renew it and reload the proxy: clients refuse it once it expires"
+        }
         _ => return None,
     })
 }

@@ -11,7 +11,7 @@ use std::time::UNIX_EPOCH;
 use haproxy_cfg::model::fcgi::Application;
 use haproxy_cfg::model::global::Tune;
 use http::Head;
-use http::fcgi::{Login, Refused, Script, Settings, Told};
+use http::fcgi::{CgiContext, Login, Refused, Script, Settings};
 use http::h1::{Framing, Limits};
 
 use crate::clock;
@@ -128,7 +128,7 @@ fn parameters(
     }
     // As if they were not written.
     own.retain(|(_, value)| !value.is_empty());
-    let told = Told {
+    let told = CgiContext {
         root: &application.root,
         index: application.index.as_deref(),
         client: txn.client.source,
@@ -143,7 +143,11 @@ fn parameters(
     write(&told, application, &txn.request)
 }
 
-fn write(told: &Told<'_>, application: &Application, request: &Head) -> Result<Vec<u8>, Refused> {
+fn write(
+    told: &CgiContext<'_>,
+    application: &Application,
+    request: &Head,
+) -> Result<Vec<u8>, Refused> {
     // What hides a line end matches as if it ended there.
     let strange = application.path_info.is_some()
         && request.path().windows(3).any(|escape| escape.eq_ignore_ascii_case(b"%0a"));
@@ -165,13 +169,13 @@ pub(crate) fn of_check(
     request: &Head,
     length: u64,
 ) -> Option<Vec<u8>> {
-    let told = Told {
+    let told = CgiContext {
         server,
         root: &application.root,
         index: application.index.as_deref(),
         software: &software(),
         length,
-        ..Told::default()
+        ..CgiContext::default()
     };
     write(&told, application, request).ok()
 }

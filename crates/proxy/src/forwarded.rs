@@ -1,6 +1,6 @@
 //! `option forwarded`: tells a server of the client in one field (RFC 7239).
 
-use haproxy_cfg::model::proxy::{Forwarded, Told};
+use haproxy_cfg::model::proxy::{Forwarded, ForwardedValue};
 use http::forwarded::{Name, Port, is_hidden, is_valid};
 use sample::Value;
 
@@ -12,16 +12,18 @@ pub(crate) fn tell(told: &Forwarded, txn: &mut Transaction) {
     if told.scheme {
         parts.push(format!("proto={}", if txn.client.tls.is_some() { "https" } else { "http" }));
     }
-    let text = |told: &Told, own: Option<Vec<u8>>| match told {
-        Told::No => None,
-        Told::Yes => own,
-        Told::As(expression) => expression.eval(&txn.plain()).value().map(|value| match value {
-            // An address in brackets is one of IPv6 wherever it stands.
-            Value::Address(ip) if ip.is_ipv6() => format!("[{ip}]").into_bytes(),
-            value => value.into_bytes().into_owned(),
-        }),
+    let text = |told: &ForwardedValue, own: Option<Vec<u8>>| match told {
+        ForwardedValue::No => None,
+        ForwardedValue::Yes => own,
+        ForwardedValue::As(expression) => {
+            expression.eval(&txn.plain()).value().map(|value| match value {
+                // An address in brackets is one of IPv6 wherever it stands.
+                Value::Address(ip) if ip.is_ipv6() => format!("[{ip}]").into_bytes(),
+                value => value.into_bytes().into_owned(),
+            })
+        }
     };
-    if !matches!(told.host, Told::No) {
+    if !matches!(told.host, ForwardedValue::No) {
         let host = text(&told.host, txn.request.get(b"host").map(<[u8]>::to_vec));
         let host = host.filter(|host| http::forwarded::is_host(host)).unwrap_or_default();
         parts.push(format!("host=\"{}\"", String::from_utf8_lossy(&host)));
@@ -29,7 +31,7 @@ pub(crate) fn tell(told: &Forwarded, txn: &mut Transaction) {
     let client = &txn.client;
     let ends = [("by", &told.by, client.destination), ("for", &told.client, client.source)];
     for (which, (name, port), end) in ends {
-        if matches!(name, Told::No) {
+        if matches!(name, ForwardedValue::No) {
             continue;
         }
         let address = end.map(|end| match end.ip() {
@@ -38,7 +40,7 @@ pub(crate) fn tell(told: &Forwarded, txn: &mut Transaction) {
         });
         let mut node = word(text(name, address), |text| Name::parse(text).is_some())
             .unwrap_or_else(|| "unknown".to_owned());
-        let with_port = !matches!(port, Told::No);
+        let with_port = !matches!(port, ForwardedValue::No);
         let quoted = with_port || node.starts_with('[');
         let number = end.map(|end| end.port().to_string().into_bytes());
         if let Some(port) = word(text(port, number), |text| Port::parse(text).is_some()) {

@@ -152,8 +152,11 @@ fn checked(subject: &Subject, verdict: Verdict) {
         server.checks.put_off.swap(verdict.status.outcome().is_none(), Ordering::Relaxed);
     let Some(outcome) = verdict.status.outcome() else {
         if !was_put_off {
-            let text =
-                format!("Server {} cannot be checked for now: {}.", subject.name(), verdict.info);
+            let text = format!(
+                "Server {} temporarily cannot be checked: {}.",
+                subject.name(),
+                verdict.info
+            );
             log::warn!("{text}");
             subject.world.logger().event(&subject.proxy.config.logs, level::WARNING, &text);
         }

@@ -505,7 +505,7 @@ pub(crate) fn bind_device(socket: &SockRef<'_>, interface: Option<&str>) {
     if let Err(error) = socket.bind_device(Some(interface.as_bytes())) {
         SAID.call_once(|| {
             log::warn!(
-                "cannot bind to interface '{interface}' of 'source' ({error}): routes count"
+                "cannot bind to interface '{interface}' of 'source' ({error}): using the routing table instead"
             );
         });
     }

@@ -227,7 +227,7 @@ pub fn bind_again(
                     });
                     made.or_else(|error| {
                         log::warn!(
-                            "{listener}: its file is lost, and cannot be made again: {error}"
+                            "{listener}: the socket file is missing and cannot be recreated: {error}"
                         );
                         Ok(listener.socket)
                     })
@@ -274,7 +274,7 @@ pub fn bind_again(
             && SockRef::from(&listener).is_listener().is_ok_and(|listens| !listens);
         let queue = (!is_paused).then(|| queue(bind, backlog));
         if let Err(error) = adjust(&listener, bind, queue) {
-            log::warn!("{listener}: its new options: {error}");
+            log::warn!("{listener}: cannot apply the new options: {error}");
         }
     }
     Ok(bound)
@@ -312,8 +312,8 @@ fn bind_device(socket: &Socket, bind: &Bind, endpoint: &Endpoint) {
     if let Err(error) = hear_only(socket, interface) {
         let address = address(endpoint);
         log::warn!(
-            "{address}: cannot bind to interface '{interface}' ({error}): clients of all interfaces are heard until a \
-             reload finds it"
+            "{address}: cannot bind to interface '{interface}' ({error}): listening on all \
+             interfaces until a reload finds it"
         );
     }
 }
@@ -412,7 +412,7 @@ impl Listeners {
             if let Some(wanted) = wanted.get(&listener.endpoint)
                 && let Err(error) = listener.change_permissions(*wanted)
             {
-                log::warn!("{listener}: its former permissions: {error}");
+                log::warn!("{listener}: cannot restore the previous permissions: {error}");
             }
         }
     }
@@ -550,8 +550,8 @@ fn open(
                             return Err(error);
                         }
                         log::warn!(
-                            "{ip} is tentative: listening on it already. No client comes while \
-                             its link is down, or if `ip address` shows `dadfailed`"
+                            "{ip} is tentative: listening on it anyway. Clients cannot connect \
+                             while its link is down, or if `ip address` shows `dadfailed`"
                         );
                     }
                     match address {

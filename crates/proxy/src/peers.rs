@@ -153,7 +153,9 @@ impl Work {
                 section.stop_listening();
                 if !matches!(timeout(HANDOVER, section.find_successor()).await, Ok(Ok(()))) {
                     let name = &section.plan.name;
-                    log::warn!("peers '{name}': the next process did not take the tables");
+                    log::warn!(
+                        "peers '{name}': the new process did not take over the stick tables"
+                    );
                 }
             });
         }

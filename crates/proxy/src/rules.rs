@@ -11,7 +11,7 @@ use haproxy_cfg::model::Proxy;
 use haproxy_cfg::model::When;
 use haproxy_cfg::model::action::{Action, AuthRequest, Message, Refused, Reply, Rule, Set};
 use http::Head;
-use sample::inputs::{Bytes, Inputs, Overrides, Tracked, World as _};
+use sample::inputs::{Bytes, Inputs, Overrides, ProcessView as _, Tracked};
 use sample::record::RuleError;
 use sample::variables::Conditions;
 use sample::{Condition, Expression, Format, Found, Holds, Needs, Series, Value};

@@ -344,7 +344,7 @@ impl Proxy {
             }
         };
         if let Err(error) = std::thread::Builder::new().name("master".to_owned()).spawn(answering) {
-            log::error!("no answer to the master: {error}");
+            log::error!("cannot start the thread that responds to the master: {error}");
         }
     }
 
@@ -466,7 +466,7 @@ impl Shared {
         if checks.is_none() {
             match health::Checks::start() {
                 Ok(begun) => *checks = Some(begun),
-                Err(error) => log::error!("servers are not checked: {error}"),
+                Err(error) => log::error!("cannot run health checks: {error}"),
             }
         }
         if let Some(checks) = &*checks {
@@ -480,7 +480,7 @@ impl Shared {
         if running.is_none() && peers::are_wanted(&world.config) {
             match peers::Peers::start(self.succeeds) {
                 Ok(begun) => *running = Some(begun),
-                Err(error) => log::error!("stick tables are not shared: {error}"),
+                Err(error) => log::error!("cannot synchronize stick tables: {error}"),
             }
         }
         if let Some(peers) = &*running {
@@ -675,7 +675,7 @@ fn openings(
             let found = left.take(endpoint, &bind_state.bind.network);
             let Some(Listener { socket, .. }) = found else {
                 let name = &config.proxies[place].name;
-                return Err(format!("proxy {name}: nobody listens on {}", address(endpoint)));
+                return Err(format!("proxy {name}: no listening socket for {}", address(endpoint)));
             };
             let bind_state = Arc::clone(&bind_state);
             let connections = counter(&bind_state.bind, endpoint);

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use balance::select::{Algorithm, Answer, Ticket, Why, Wish};
+use balance::select::{Algorithm, Answer, SelectionCriteria, Ticket, Unavailable};
 use tokio::sync::oneshot;
 
 use crate::client_list::Served;
@@ -110,7 +110,7 @@ impl Slot {
     /// See [`NoSlot`].
     pub(crate) async fn take(
         back: &Arc<ProxyState>,
-        wish: &Wish,
+        wish: &SelectionCriteria,
         served: Option<&Arc<Served>>,
         timer: &mut Timer,
         deadline: Millis,
@@ -123,15 +123,15 @@ impl Slot {
                 let wanted = back.servers.get(place)?;
                 pool.find(place, |it| it.is(wanted))
             });
-            let wish = &Wish { server, ..*wish };
+            let wish = &SelectionCriteria { server, ..*wish };
             match pool.ask(wish, time()) {
                 Answer::Server(place) => {
                     let seat = back.seat(&pool, place, served);
                     drop(pool);
                     return seat.map(|seat| Self::new(back, seat)).ok_or(NoSlot::Nobody);
                 }
-                Answer::Nobody(Why::NoServer) => return Err(NoSlot::Nobody),
-                Answer::Nobody(Why::QueueFull(place)) => {
+                Answer::Nobody(Unavailable::NoServer) => return Err(NoSlot::Nobody),
+                Answer::Nobody(Unavailable::QueueFull(place)) => {
                     return Err(NoSlot::Full(pool.who(place).cloned()));
                 }
                 Answer::Wait(ticket) => {

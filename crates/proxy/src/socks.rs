@@ -13,7 +13,7 @@ use crate::stream::Socket;
 /// It refuses, is no such proxy, or the address is none of IPv4.
 pub(crate) async fn ask(socket: &mut Socket, to: SocketAddr) -> io::Result<()> {
     let SocketAddr::V4(to) = to else {
-        return Err(io::Error::new(io::ErrorKind::Unsupported, "SOCKS4 knows IPv4 only"));
+        return Err(io::Error::new(io::ErrorKind::Unsupported, "SOCKS4 supports only IPv4"));
     };
     let mut request = vec![4, 1];
     request.extend_from_slice(&to.port().to_be_bytes());
@@ -25,6 +25,9 @@ pub(crate) async fn ask(socket: &mut Socket, to: SocketAddr) -> io::Result<()> {
     match answer {
         // The first byte should be 0, but some proxies repeat their version there.
         [_, 90, ..] => Ok(()),
-        _ => Err(io::Error::new(io::ErrorKind::ConnectionRefused, "the SOCKS4 proxy refuses")),
+        _ => Err(io::Error::new(
+            io::ErrorKind::ConnectionRefused,
+            "the SOCKS4 proxy rejected the connection",
+        )),
     }
 }

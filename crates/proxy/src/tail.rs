@@ -58,7 +58,7 @@ impl Tails {
         let filter = Filter::new(choice, world)?;
         let mut all = self.all.write().unwrap_or_else(PoisonError::into_inner);
         if all.len() >= MOST {
-            return Err(format!("{MOST} others are looking on already"));
+            return Err(format!("the limit of {MOST} concurrent tail sessions is reached"));
         }
         let (sender, queue) = channel(QUEUE);
         let tail = Arc::new(Tail { filter, queue: sender, missed: AtomicU64::new(0) });
@@ -169,7 +169,7 @@ fn condition(text: &str, world: &World) -> Result<Condition, String> {
         format!("`{text}`: {}{help}", error.message)
     })?;
     if condition.needs().contains(Needs::EFFECT) {
-        return Err(format!("`{text}` would change something"));
+        return Err(format!("`{text}` has side effects"));
     }
     if condition.needs().intersects(Needs::BODY | Needs::PAYLOAD) {
         return Err(format!("`{text}`: bodies are not kept until the end of a request"));
@@ -188,7 +188,7 @@ fn statuses(text: &str) -> Result<RangeInclusive<u16>, String> {
         },
     };
     let (first, last) =
-        range.ok_or_else(|| format!("`{text}` is no status: write 404, 5xx or 400-499"))?;
+        range.ok_or_else(|| format!("`{text}` is not a valid status: use 404, 5xx or 400-499"))?;
     Ok(first..=last)
 }
 
@@ -405,9 +405,9 @@ mod tests {
         for (text, why) in [
             ("{ path_begg /a }", "unknown fetch method"),
             ("{ req.body -m found }", "bodies are not kept"),
-            ("{ src,table_inc_gpc0(t) gt 0 }", "would change something"),
-            ("{ src,table_clr_gpc0(t) gt 0 }", "would change something"),
-            ("{ str(a),set-var(proc.x) -m found }", "would change something"),
+            ("{ src,table_inc_gpc0(t) gt 0 }", "has side effects"),
+            ("{ src,table_clr_gpc0(t) gt 0 }", "has side effects"),
+            ("{ str(a),set-var(proc.x) -m found }", "has side effects"),
         ] {
             let told = refused(Choice { condition: Some(text.into()), ..Choice::default() });
             assert!(told.contains(why), "{told}");

@@ -71,14 +71,14 @@ pub(crate) fn gather_entropy() {
 fn certified(pem: &[u8]) -> Result<CertifiedKey, String> {
     let chain = certificates(pem)?;
     if chain.iter().any(|der| x509::Certificate::parse(der).is_none()) {
-        return Err("a certificate in it cannot be read".to_owned());
+        return Err("contains a certificate that cannot be parsed".to_owned());
     }
-    let key = probe::tls::plain_key(pem).ok_or("no private key in it")?;
+    let key = probe::tls::plain_key(pem).ok_or("contains no private key")?;
     let key = PROVIDER.key_provider.load_private_key(key).map_err(|error| error.to_string())?;
     // The library compares them only where it can read the certificate, which it cannot in version 1.
     let own = chain.first().and_then(|der| x509::Certificate::parse(der));
     if own.zip(key.public_key()).is_some_and(|(own, public)| *own.whole_key != *public) {
-        return Err("the private key does not belong to the certificate".to_owned());
+        return Err("the private key does not match the certificate".to_owned());
     }
     Ok(CertifiedKey::new(chain, key))
 }
@@ -164,7 +164,7 @@ pub(crate) fn server_failure(error: &io::Error, named: bool) -> Option<(u8, u32)
 
 /// The cause, if a client's handshake failed here that may succeed with HAProxy.
 pub(crate) fn peculiarity(error: &io::Error) -> Option<&'static str> {
-    odd_name::is_refused(error).then_some("SNI is no name of a host")
+    odd_name::is_refused(error).then_some("SNI is not a valid host name")
 }
 
 /// Why a client's handshake failed, in words for whom it calls.
@@ -174,11 +174,11 @@ pub(crate) fn complaint(error: &io::Error) -> String {
     let refused = match inner {
         Some(Error::AlertReceived(Alert::CertificateExpired)) => "it has expired",
         Some(Error::AlertReceived(Alert::UnknownCA)) => {
-            "they do not know its authority; is the chain complete?"
+            "they do not trust its CA; is the chain complete?"
         }
         Some(Error::AlertReceived(Alert::CertificateRevoked)) => "it was revoked",
         Some(Error::AlertReceived(Alert::BadCertificate | Alert::CertificateUnknown)) => {
-            "does it have the name that they ask for?"
+            "does it cover the name that they request?"
         }
         _ => return peculiarity(error).map_or_else(|| error.to_string(), str::to_owned),
     };
@@ -191,18 +191,22 @@ pub(crate) fn objection(error: &io::Error) -> String {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
     let flaw = match inner {
         Some(Error::InvalidCertificate(flaw)) => flaw,
-        Some(Error::InvalidMessage(_)) => return "its answer is not TLS".to_owned(),
+        Some(Error::InvalidMessage(_)) => return "its response is not TLS".to_owned(),
         Some(
             Error::PeerIncompatible(_)
             | Error::AlertReceived(Alert::HandshakeFailure | Alert::ProtocolVersion),
-        ) => return format!("{error}; does it want an old version or cipher or a certificate?"),
+        ) => {
+            return format!(
+                "{error}; does it require an old version or cipher or a client certificate?"
+            );
+        }
         _ => return error.to_string(),
     };
     let text = match flaw {
         Flaw::Expired | Flaw::ExpiredContext { .. } => "has expired",
         Flaw::NotValidYet | Flaw::NotValidYetContext { .. } => "is not valid yet",
         Flaw::NotValidForName | Flaw::NotValidForNameContext { .. } => "is for another name",
-        Flaw::UnknownIssuer => "comes from an authority whose root is not in ca-file",
+        Flaw::UnknownIssuer => "was issued by a CA whose root is not in ca-file",
         Flaw::Revoked => "was revoked",
         Flaw::Other(why) => &why.to_string(),
         _ => return error.to_string(),
@@ -212,7 +216,7 @@ pub(crate) fn objection(error: &io::Error) -> String {
 
 /// The handshake was one of `tls-alpn-01`: the connection is over, and nothing went wrong.
 #[derive(Debug, thiserror::Error)]
-#[error("the handshake proved a name")]
+#[error("the handshake completed a tls-alpn-01 challenge")]
 pub(crate) struct Proven;
 
 impl Proven {
@@ -224,7 +228,7 @@ impl Proven {
 
 /// The client has hung up after its hello, as some do that refuse the certificate: it was not silent.
 #[derive(Debug, thiserror::Error)]
-#[error("the client has left the handshake")]
+#[error("the client aborted the handshake")]
 struct Left;
 
 impl Left {

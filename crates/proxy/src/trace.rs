@@ -6,7 +6,7 @@ use std::cell::{Cell, RefCell};
 use findings::source::Span;
 use http::Head;
 use sample::Holds;
-use sample::inputs::Look;
+use sample::inputs::AclTrace;
 
 use crate::transaction::Transaction;
 
@@ -14,7 +14,7 @@ use crate::transaction::Transaction;
 #[derive(Debug, Default)]
 pub struct Trace {
     steps: RefCell<Vec<Step>>,
-    looks: RefCell<Vec<Look>>,
+    looks: RefCell<Vec<AclTrace>>,
     known: RefCell<Vec<Fact>>,
     is_partial: Cell<bool>,
 }
@@ -27,7 +27,7 @@ pub struct Step {
     /// Whether its condition held; `NotYet`: it never came to that.
     pub holds: Holds,
     /// What its condition looked at.
-    pub looks: Vec<Look>,
+    pub looks: Vec<AclTrace>,
     /// What is different since then.
     pub changes: Vec<Change>,
     /// It answered or ended the request, or chose where it goes.
@@ -50,7 +50,7 @@ pub type Fact = (String, String);
 
 impl Trace {
     /// Where conditions tell what they look at.
-    pub(crate) fn looks(&self) -> &RefCell<Vec<Look>> {
+    pub(crate) fn looks(&self) -> &RefCell<Vec<AclTrace>> {
         &self.looks
     }
 

@@ -307,7 +307,7 @@ fn turn<T>(pool: &Pool<T>, place: usize, hashed: bool, name: impl Fn(usize) -> A
 /// It is no name.
 pub fn client_hello(name: &str, alpn: &[&str]) -> Result<Vec<u8>, String> {
     let server =
-        name.to_owned().try_into().map_err(|_| format!("'{name}' is no name of a host"))?;
+        name.to_owned().try_into().map_err(|_| format!("'{name}' is not a valid host name"))?;
     let tls = haproxy_cfg::model::server::ClientTls::default();
     let alpn = alpn.iter().map(|it| it.as_bytes().to_vec()).collect();
     let config = crate::tls::connecting(&tls)?.offering(alpn).config();

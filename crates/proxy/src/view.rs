@@ -152,7 +152,7 @@ fn host() -> &'static str {
     NAME.get_or_init(sys::users::host_name)
 }
 
-impl inputs::World for World {
+impl inputs::ProcessView for World {
     fn proxy(&self, name: &str) -> Option<ProxyStatus> {
         let proxy = Self::proxy(self, name)?;
         // A frontend and a backend may have the same name.

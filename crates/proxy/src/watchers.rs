@@ -289,7 +289,7 @@ async fn talk(client: &mut UnixStream, proxy: &dyn Running) -> io::Result<()> {
                             Err(reason) => ProxyReply::Error(reason),
                         })
                     }
-                    Err(error) => Some(ProxyReply::Error(format!("not a request: {error}"))),
+                    Err(error) => Some(ProxyReply::Error(format!("invalid request: {error}"))),
                 }
             }
             changed = news.changed() => {
@@ -450,7 +450,7 @@ fn last_check(health: &HealthView) -> Option<(String, String)> {
     if agent.is_some() {
         // A later response, or none, leaves the server down and has no reason.
         let said = text.strip_prefix("via agent : ").unwrap_or("down");
-        return Some((format!("Agent said: {said}"), output));
+        return Some((format!("Agent reported: {said}"), output));
     }
     let about = if check.description.is_empty() { &check.status } else { check.description };
     let code = check.code.filter(|code| *code != 0 && check.status.ends_with("L7STS"));

@@ -373,7 +373,7 @@ fn scripts_and_protocols_are_haproxys() {
             true,
             [Some(b"not tls")],
             "",
-            "failed, reason: Layer6 invalid response, info: \"SSL handshake failure (its answer is not TLS)\""
+            "failed, reason: Layer6 invalid response, info: \"SSL handshake failure (its response is not TLS)\""
         ),
         case!(
             "command",

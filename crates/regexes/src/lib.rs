@@ -1,17 +1,15 @@
-//! The regular expressions of the whole product: those of Keepalived's `url` blocks and of HAProxy's
-//! rules, matched against bytes.
+//! Regular expressions over bytes, for Keepalived's `url` blocks and HAProxy's rules.
 //!
-//! Both originals take PCRE2's; `translate` puts into the words of fancy-regex what the two say
-//! differently. What cannot be said is named by [`objection`], so that a configuration check tells it.
-//! An [`Expression`] is compiled once and searches without a thread, a lock or memory of its own.
-//! Patterns without look-around and back references, which are nearly all, take linear time: the
-//! `regex` crate's engine is below. The others backtrack. Where that takes many steps, `scan` finds the
-//! match in linear time; with back references or atomic groups it finds candidates, and the search may give up.
+//! Both programs use PCRE2. `translate` rewrites PCRE2 syntax for fancy-regex, and [`objection`] identifies what
+//! cannot be translated, so that a configuration check reports it. An [`Expression`] is compiled once and searches
+//! without its own thread, lock or memory. Patterns without lookaround or back references, which are nearly all,
+//! run in linear time on the `regex` crate's engine. The others backtrack. If that takes many steps, `scan` finds
+//! the match in linear time. With back references or atomic groups it only finds candidates, and the search may be
+//! aborted.
 //!
-//! The answer of a web server is searched as a whole when it is complete. Keepalived searches it as it
-//! comes in, portion by portion, headers included if they come together with the beginning of the body;
-//! where `^` matches there depends on the network. Here a match counts in the body, and otherwise in
-//! headers and body together.
+//! An HTTP response is searched once it is complete. Keepalived searches each piece as it arrives, including the
+//! headers if they arrive with the start of the body, so where `^` matches depends on the network. Standfast
+//! searches the body first, then the headers and body together.
 #![forbid(unsafe_code)]
 
 mod run;
@@ -79,7 +77,7 @@ pub enum Unusable {
     #[error("`never_backslash_c` forbids \\C")]
     BackslashC,
     /// A match would have to begin beyond what is searched.
-    #[error("only the first {} bytes of an answer are searched", SEARCHED)]
+    #[error("only the first {} bytes of a response are searched", SEARCHED)]
     Offset,
     /// Nobody understands it.
     #[error("{0}")]
@@ -174,7 +172,7 @@ impl Expression {
         };
         let condition = highest_condition(&translated, options);
         if condition >= regex.captures_len() {
-            let group = format!("there is no group {condition}, which a condition asks for");
+            let group = format!("a condition refers to group {condition}, which does not exist");
             return Err(Unusable::Syntax(group));
         }
         Ok(Self {

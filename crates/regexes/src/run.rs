@@ -1,5 +1,6 @@
-//! Patterns that limit a length: `.{2048,}`, `id=[^&]{4096}`. The engine follows a match from each byte at once.
-//! From about 2,000 on its cache has no room for that, and each search takes tenths of a second. Here bytes are counted.
+//! Patterns that test a length, such as `.{2048,}` and `id=[^&]{4096}`. The engine tracks a match from every byte
+//! at once. Above about 2,000 repetitions its cache overflows and a search takes tenths of a second, so this module
+//! counts bytes instead.
 
 use std::sync::LazyLock;
 

@@ -1,9 +1,9 @@
-//! Finds where matches begin, in linear time also for patterns with look-around.
+//! Finds where matches start in linear time, even for patterns with lookaround.
 //!
-//! fancy-regex backtracks for those, and for `$` before a line end: a few kilobytes of padding make it give up. Here
-//! an automaton (Thompson's NFA) passes over the text once for each look-around and notes where that holds, and then
-//! once for the whole pattern. It knows no groups or UTF-8. It takes a back reference for any text and an atomic group
-//! for a plain one, so with those it finds only the candidates for a match.
+//! fancy-regex backtracks for lookaround and for `$` before a newline, so a few kilobytes of padding exceed its
+//! step limit. Here a Thompson NFA scans the text once per lookaround to record where it matches, then once for the
+//! whole pattern. It does not support groups or UTF-8. It treats a back reference as any text and an atomic group
+//! as a plain group, so with those it finds only candidate matches.
 
 use std::collections::HashMap;
 

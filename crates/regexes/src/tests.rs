@@ -1,4 +1,4 @@
-//! What PCRE2 10.42 said of the same patterns and texts; objections.
+//! Compares results with those of PCRE2 10.42, and tests the errors for unsupported patterns.
 
 use proptest::strategy::Strategy;
 
@@ -169,16 +169,16 @@ fn what_cannot_be_honoured_is_named() {
             "match_unset_backref",
             "a back reference with `match_unset_backref` is not supported",
         ),
-        ("[a", "", "a class `[…` does not end"),
-        ("(a)?(?(3)x|y)", "", "there is no group 3, which a condition asks for"),
-        ("(?<n'a)(?>z)?(?(5)x|y)", "", "there is no group 5"),
-        ("(a)?(?(1)x|y)", "no_auto_capture", "there is no group 1"),
-        (r"a\", "", "a \\ at the end"),
+        ("[a", "", "unclosed character class `[…`"),
+        ("(a)?(?(3)x|y)", "", "a condition refers to group 3, which does not exist"),
+        ("(?<n'a)(?>z)?(?(5)x|y)", "", "a condition refers to group 5"),
+        ("(a)?(?(1)x|y)", "no_auto_capture", "a condition refers to group 1"),
+        (r"a\", "", "a trailing \\"),
         (r"\y", "", "unknown escape \\y"),
         ("(?z)", "", "unknown setting `z`"),
         ("[z-a]", "", "invalid"),
         ("*a", "", "Target of repeat operator is invalid"),
-        (r"\x{110000}", "utf", "there is no character of number 0x110000"),
+        (r"\x{110000}", "utf", "invalid code point 0x110000"),
     ] {
         let said = objection(&regex(pattern, options)).unwrap_or_default();
         assert!(said.contains(wanted), "/{pattern}/ {options}: {said:?}, wanted {wanted:?}");
@@ -203,7 +203,7 @@ fn offsets() {
     let far = Pattern { min_offset: 1 << 20, ..regex("ok", "") };
     assert_eq!(
         objection(&far).as_deref(),
-        Some("only the first 1048576 bytes of an answer are searched")
+        Some("only the first 1048576 bytes of a response are searched")
     );
 }
 

@@ -1,8 +1,7 @@
-//! From the language of PCRE2 to that of fancy-regex.
+//! Translates PCRE2 syntax to fancy-regex syntax.
 //!
-//! What both understand is passed on; this rewrites what one of them reads differently or only
-//! PCRE2 knows: literal braces and brackets, `$` before a last line end, classes, escapes, octal
-//! numbers, quotes, options.
+//! Common syntax passes through. This module rewrites what the two interpret differently or only PCRE2 supports:
+//! literal braces and brackets, `$` before a final newline, classes, escapes, octal numbers, quoting and options.
 
 mod classes;
 
@@ -219,7 +218,7 @@ impl<'a> Translator<'a> {
             (false, Ok(byte), _) => self.byte(byte),
             (true, _, Some(_)) => self.out.push_str(&format!("\\x{{{code:X}}}")),
             _ => {
-                return Err(Unusable::Syntax(format!("there is no character of number {code:#x}")));
+                return Err(Unusable::Syntax(format!("invalid code point {code:#x}")));
             }
         }
         Ok(())
@@ -317,9 +316,9 @@ impl<'a> Translator<'a> {
                 return unsupported("recursion");
             }
             ['?', '-', '0'..='9', ..] => return unsupported("recursion"),
-            ['?', 'C', ..] => return unsupported("a call-out, (?C…),"),
+            ['?', 'C', ..] => return unsupported("a callout, (?C…),"),
             ['?', '^' | 'J' | 'n', ..] => return unsupported("a setting such as (?^), (?J), (?n)"),
-            ['?', '(', '?', ..] => return unsupported("a look-around as condition"),
+            ['?', '(', '?', ..] => return unsupported("a lookaround as a condition"),
             ['?', '(', rest @ ..] => {
                 let end = rest.iter().position(|c| *c == ')').unwrap_or(rest.len());
                 if matches!(rest.first(), Some('R' | 'D' | 'V')) {
@@ -390,7 +389,7 @@ impl<'a> Translator<'a> {
     fn flags(&mut self, flags: &'a [char]) -> Result<(), Unusable> {
         let end = flags.iter().position(|c| matches!(c, ')' | ':'));
         let Some(end) = end else {
-            return Err(Unusable::Syntax("a group does not end".to_owned()));
+            return Err(Unusable::Syntax("unclosed group".to_owned()));
         };
         let (mut on, mut now) = (true, self.now());
         for (at, flag) in flags[..end].iter().enumerate() {
@@ -436,7 +435,7 @@ impl<'a> Translator<'a> {
 
     fn escape(&mut self, in_class: bool) -> Result<(), Unusable> {
         let Some((letter, rest)) = self.rest[1..].split_first() else {
-            return Err(Unusable::Syntax("a \\ at the end".to_owned()));
+            return Err(Unusable::Syntax("a trailing \\".to_owned()));
         };
         self.rest = rest;
         let unicode = self.options.ucp;
@@ -540,7 +539,7 @@ impl<'a> Translator<'a> {
 
     /// `{…}`: a number.
     fn braced(&mut self, radix: u32) -> Result<(), Unusable> {
-        let bad = || Unusable::Syntax("a character's number in braces is expected".to_owned());
+        let bad = || Unusable::Syntax("expected a code point in braces".to_owned());
         let end = self.rest.iter().position(|c| *c == '}').ok_or_else(bad)?;
         let digits: String = self.rest.get(1..end).ok_or_else(bad)?.iter().collect();
         if self.rest.first() != Some(&'{') {
@@ -573,7 +572,7 @@ impl<'a> Translator<'a> {
             return self.back_reference(&format!("(?:\\{number})"));
         }
         let Some(mut code) = first.to_digit(8) else {
-            return Err(Unusable::Syntax(format!("there is no group {text}")));
+            return Err(Unusable::Syntax(format!("group {text} does not exist")));
         };
         for _ in 0..2 {
             let Some(digit) = self.rest.first().and_then(|c| c.to_digit(8)) else { break };

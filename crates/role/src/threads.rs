@@ -140,7 +140,10 @@ impl Frame {
         while let Some(report) = self.worker.as_ref().and_then(Worker::try_report) {
             match report {
                 Report::Tracker(report) => trackers.push(report),
-                Report::CheckOutput { .. } | Report::ProxyLeaves { .. } | Report::ProxyLeft => {
+                Report::CheckOutput { .. }
+                | Report::ProxyLeaves { .. }
+                | Report::ProxyLeft
+                | Report::ProxyCrashLoop { .. } => {
                     self.failover_reports.push(report);
                 }
                 other => self.worker_report(other),
@@ -179,7 +182,8 @@ impl Frame {
             Report::Tracker(_)
             | Report::CheckOutput { .. }
             | Report::ProxyLeaves { .. }
-            | Report::ProxyLeft => {}
+            | Report::ProxyLeft
+            | Report::ProxyCrashLoop { .. } => {}
             Report::ChecksEnded => self.part_is_ready_for_upgrade(),
             Report::StopDelivered => self.awaits_stop = false,
             Report::ScriptDequeued(subject) => self.backlog.pop(&subject),

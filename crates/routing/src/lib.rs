@@ -1,7 +1,7 @@
 //! Addresses, routes and policy rules: one type each, from keepalived.conf to the kernel. No I/O.
 //!
-//! The language reads them, the failover role looks up the indexes of their interfaces, and netlink
-//! sends them. Numbers are the kernel's.
+//! The configuration parser creates them, the failover role resolves their interface indexes, and netlink sends
+//! them. Numeric values are the kernel's.
 
 #![forbid(unsafe_code)]
 

@@ -1,5 +1,5 @@
-//! Arguments of fetches and converters: `name(a,b)` with its own level of quotes, and what the tables
-//! say of them.
+//! Arguments of fetches and converters: the `name(a,b)` syntax with its own quoting level, and the argument
+//! specifications in the tables.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -128,9 +128,9 @@ pub(crate) fn split(text: &str, open: usize) -> Result<(Vec<Raw>, usize)> {
             other => word.push(other),
         }
     }
-    let message = if single || double { "a quote is not closed" } else { "expected ')'" };
+    let message = if single || double { "unclosed quote" } else { "expected ')'" };
     Err(Error::new(open.saturating_sub(1)..text.len(), message)
-        .help("quote arguments that have a comma, a quote or a parenthesis in them"))
+        .help("quote arguments that contain a comma, a quote or a parenthesis"))
 }
 
 /// What functions of the tables read their arguments with.

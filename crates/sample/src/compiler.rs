@@ -1,5 +1,5 @@
-//! Makes expressions, conditions and formats from the words of a configuration, and knows what they
-//! share: files, user lists, named ACLs.
+//! Compiles expressions, conditions and formats from configuration words, and holds what they share: files, user
+//! lists and named ACLs.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::net::IpAddr;
@@ -292,7 +292,7 @@ impl<'a> Compiler<'a> {
         if parsed.end < word.len() {
             let rest = &word[parsed.end..];
             return Err(Error::new(parsed.end..word.len(), format!("unexpected '{rest}'"))
-                .help("converters follow after a comma"));
+                .help("separate converters with commas"));
         }
         Ok(parsed.program.into())
     }
@@ -355,7 +355,7 @@ impl<'a> Compiler<'a> {
                 let Some(length) = words[at..].iter().position(|word| *word == "}") else {
                     let message = "missing closing '}' in condition";
                     return Err(Error::new(marks..word.len(), message)
-                        .help("braces stand alone, with spaces round them")
+                        .help("put spaces around each brace")
                         .in_word(place));
                 };
                 let test = self.test(&words[at..at + length]);
@@ -416,8 +416,9 @@ impl<'a> Compiler<'a> {
         if let Some(next) = words.get(1).filter(|_| criterion.ends_with(','))
             && Self::names_converter(next)
         {
-            let error = Error::new(0..next.len(), format!("a space before converter '{next}'"));
-            return Err(error.in_word(1).help("take the space away, or else the comma"));
+            let error =
+                Error::new(0..next.len(), format!("unexpected space before converter '{next}'"));
+            return Err(error.in_word(1).help("remove the space or the comma"));
         }
         let mut is_forgotten = parsed.method.is_some() && !parsed.program.steps.is_empty();
         let users = self.list_of_groups(&parsed.program);
@@ -442,7 +443,8 @@ impl<'a> Compiler<'a> {
                 "-u" => {
                     let number = value("a number")?;
                     let parsed = number.parse::<u32>();
-                    id = Some(parsed.map_err(|_| refused(format!("'{number}' is not an id")))?);
+                    id =
+                        Some(parsed.map_err(|_| refused(format!("'{number}' is not a valid id")))?);
                 }
                 "-m" => {
                     let name = value("a matching method")?;
@@ -492,7 +494,9 @@ impl<'a> Compiler<'a> {
                     "matching method must be specified first (using '-m') when using a sample \
                      fetch of this type ('{criterion}')"
                 );
-                return Err(Error::new(0..criterion.len(), message).help("for text add '-m str'"));
+                return Err(
+                    Error::new(0..criterion.len(), message).help("for strings, add '-m str'")
+                );
             }
         };
         let keyword = criterion.split(['(', ',']).next().unwrap_or_default();

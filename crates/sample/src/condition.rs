@@ -1,4 +1,4 @@
-//! Conditions: ACLs joined by "and", "or" and "not", evaluated only as far as needed.
+//! Conditions: ACLs combined with "and", "or" and "not", with short-circuit evaluation.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -6,7 +6,7 @@ use std::ops::Not;
 use std::sync::Arc;
 
 use crate::expression::{Expression, Needs};
-use crate::inputs::{Inputs, Look};
+use crate::inputs::{AclTrace, Inputs};
 use crate::pattern::{Method, Patterns};
 use crate::value::Value;
 
@@ -266,7 +266,7 @@ impl Test {
     fn watched<'a>(
         &'a self,
         inputs: &Inputs<'a>,
-        looks: &RefCell<Vec<Look>>,
+        looks: &RefCell<Vec<AclTrace>>,
         matches: &mut dyn FnMut(&Value<'_>) -> bool,
     ) -> Option<bool> {
         let criterion = self.expression.text();
@@ -282,7 +282,7 @@ impl Test {
                 _ => self.patterns.find(&value, |entry| entry.key.clone()).ok().flatten(),
             };
             let matches = matches(&value);
-            looks.borrow_mut().push(Look {
+            looks.borrow_mut().push(AclTrace {
                 criterion: criterion.to_owned(),
                 found,
                 matches,
@@ -292,7 +292,12 @@ impl Test {
         });
         if nothing {
             let criterion = criterion.to_owned();
-            looks.borrow_mut().push(Look { criterion, found: None, matches: false, pattern: None });
+            looks.borrow_mut().push(AclTrace {
+                criterion,
+                found: None,
+                matches: false,
+                pattern: None,
+            });
         }
         any
     }

@@ -1,4 +1,4 @@
-//! Calendar dates of moments, as logs, headers and `utime` write them.
+//! Converts timestamps to calendar dates for logs, headers and `utime`.
 
 const MONTHS: [&str; 12] =
     ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];

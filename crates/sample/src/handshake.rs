@@ -1,5 +1,5 @@
-//! What the two sides of a TLS session say in the clear before it is secret: the first messages of client
-//! and server. Read from the bytes of the connection, for what the TLS library does not tell.
+//! Parses the unencrypted ClientHello and ServerHello from the connection's bytes, for values that the TLS library
+//! does not expose.
 
 use std::ops::Range;
 

@@ -1,6 +1,5 @@
-//! What an expression can look at: the connections, the messages, the variables, and the state of
-//! the process round them. The proxy fills it with what is there; `standfast try` with what somebody
-//! has made up.
+//! The inputs of an expression: connections, messages, variables and process state. The proxy supplies real values;
+//! `standfast try` supplies simulated ones.
 
 use std::any::Any;
 use std::cell::RefCell;
@@ -28,7 +27,7 @@ pub const USUAL_RING: &str = "buf0";
 #[derive(Clone, Copy)]
 pub struct Inputs<'a> {
     /// The process: proxies, servers, tables.
-    pub world: &'a dyn World,
+    pub world: &'a dyn ProcessView,
     /// The client's connection.
     pub client: &'a Connection,
     /// The connection to the server.
@@ -66,7 +65,7 @@ pub struct Inputs<'a> {
     /// It is the first request of its connection.
     pub first_request: bool,
     /// Somebody wants to know what conditions look at: `standfast try`.
-    pub looks: Option<&'a RefCell<Vec<Look>>>,
+    pub looks: Option<&'a RefCell<Vec<AclTrace>>>,
     /// What rules asked for besides changes of messages.
     pub overrides: &'a Overrides,
     /// What scripts keep with the request.
@@ -110,7 +109,7 @@ impl Inputs<'_> {
 
 /// What one line of an ACL looked at.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Look {
+pub struct AclTrace {
     /// The criterion, as in `path_beg`.
     pub criterion: String,
     /// What it found; `None`: nothing.
@@ -393,7 +392,7 @@ pub struct SocketId {
 }
 
 /// The state of the process, for fetches such as `nbsrv`, `be_conn`, `table_http_req_rate`.
-pub trait World {
+pub trait ProcessView {
     /// A proxy's state by its name.
     fn proxy(&self, name: &str) -> Option<ProxyStatus>;
     /// Whether a frontend has this name.

@@ -1,5 +1,5 @@
-//! Expressions of haproxy.cfg: what can be fetched from a connection or a message, converted, compared
-//! and written. Compiled when the file is read; no I/O.
+//! Sample expressions of haproxy.cfg: they fetch values from a connection or message, and convert, match
+//! and format them. Compiled when the file is read; no I/O.
 //!
 //! ```text
 //!   condition   format          what rules and logs evaluate
@@ -8,11 +8,11 @@
 //!        /    |    \
 //!   fetch  convert  pattern     one table row for each keyword
 //!        \    |    /
-//!    inputs, value, variables   what there is to look at
+//!    inputs, value, variables   the data that they read
 //! ```
 //!
-//! [`Compiler`] makes them from words. While a request waits nothing is looked up by name but
-//! variables, tables and proxies.
+//! [`Compiler`] builds them from configuration words. At request time, only variables, tables and
+//! proxies are looked up by name.
 #![forbid(unsafe_code)]
 
 mod args;

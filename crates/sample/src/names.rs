@@ -1,4 +1,4 @@
-//! Names of fetches and converters as scripts write them: `req_hdr` for `req.hdr`.
+//! Fetch and converter names as Lua scripts spell them: `req_hdr` for `req.hdr`.
 
 use crate::{convert, fetch};
 

@@ -1,4 +1,4 @@
-//! From text to an expression: `fetch(args),converter(args),…`.
+//! Parses an expression: `fetch(args),converter(args),…`.
 
 use std::sync::Arc;
 
@@ -266,7 +266,7 @@ impl Compiler<'_> {
         Ok(match kind {
             Kind::Text => Arg::Text(show(text.as_bytes()).into()),
             Kind::Field => Arg::Text(text.to_ascii_lowercase().into_bytes().into()),
-            Kind::Int => Arg::Int(text.parse().map_err(|_| wrong("a whole number"))?),
+            Kind::Int => Arg::Int(text.parse().map_err(|_| wrong("an integer"))?),
             Kind::Operand => match text.parse() {
                 Ok(number) => Arg::Int(number),
                 Err(_) => Arg::Variable(
@@ -275,8 +275,8 @@ impl Compiler<'_> {
             },
             Kind::Variable => Arg::Variable(Name::parse(text).ok_or_else(|| {
                 let help =
-                    "a variable is scope.name, with the scope proc, sess, txn, req, res or check";
-                (format!("'{text}' is not the name of a variable"), Some(help.to_owned()))
+                    "a variable name has the form scope.name, where scope is proc, sess, txn, req, res or check";
+                (format!("'{text}' is not a valid variable name"), Some(help.to_owned()))
             })?),
             Kind::TextOrVariable => match Name::parse(text) {
                 Some(name) => Arg::Variable(name),
@@ -301,7 +301,7 @@ impl Compiler<'_> {
                     Some((backend, server)) => (backend.into(), server.into()),
                     // Rules of `defaults` run in many proxies.
                     None if self.proxy.is_empty() => {
-                        let message = format!("the backend of server '{text}' must be named");
+                        let message = format!("server '{text}' needs a backend name");
                         return Err((message, None));
                     }
                     None => (Arc::clone(&self.proxy), text.into()),
@@ -343,7 +343,7 @@ impl Compiler<'_> {
             Kind::Bool => match &*text.to_ascii_lowercase() {
                 "true" | "yes" | "1" => Arg::Int(1),
                 "false" | "no" | "0" => Arg::Int(0),
-                _ => return Err(wrong("a truth value (true or false)")),
+                _ => return Err(wrong("a boolean (true or false)")),
             },
             Kind::Address => Arg::Address(text.parse().map_err(|_| wrong("an address"))?),
             Kind::Word(words) => {

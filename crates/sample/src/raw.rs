@@ -1,5 +1,5 @@
-//! Bytes that are no UTF-8 in words of a configuration (`"\xE0"`): words are texts, so each such byte stands in
-//! them as a character that nobody else uses, until a value is made of the word.
+//! Non-UTF-8 bytes in configuration words (`"\xE0"`). Words are strings, so each such byte is represented by a
+//! reserved character until the word is converted to a value.
 
 use std::borrow::Cow;
 

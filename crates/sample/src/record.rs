@@ -1,4 +1,4 @@
-//! What is logged of a session or a request: facts first, text last.
+//! The log record of a session or request: structured data that is formatted as text last.
 
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};

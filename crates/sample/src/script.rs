@@ -1,4 +1,4 @@
-//! `lua.name(args)` in expressions: functions of scripts, which the world runs.
+//! `lua.name(args)` in expressions: script functions, which the proxy runs.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What an expression gives: a value of a type, or that there is none, or that there is none yet.
+//! The result of an expression: a typed value, no value, or no value yet.
 
 use std::borrow::Cow;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

@@ -1,4 +1,4 @@
-//! OpenSSL's names for what is wrong with a certificate.
+//! OpenSSL's names for certificate verification errors.
 
 const PREFIX: &str = "X509_V_ERR_";
 

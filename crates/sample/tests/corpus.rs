@@ -1,4 +1,4 @@
-//! What the fuzz targets `samples` and `certificates` do, over their seeds.
+//! Runs the fuzz targets `samples` and `certificates` on their seeds.
 
 #[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
 #[path = "../../../fuzz/src/certificates.rs"]

@@ -1,8 +1,8 @@
-//! The task that talks to the master agent: it keeps the session, answers questions, and sends
+//! The task that talks to the master agent: it maintains the session, responds to requests, and sends
 //! notifications.
 //!
-//! Questions are answered from a snapshot of what the other roles tell. It is taken when somebody asks,
-//! and kept for [`known_for`]: a walk over thousands of objects costs the roles one or a few answers.
+//! Responses come from a snapshot of the other roles' state. It is taken on demand and cached for [`known_for`], so
+//! a walk over thousands of objects costs the roles only a few queries.
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
@@ -19,7 +19,7 @@ use tokio::sync::mpsc::Receiver;
 use tokio::time::{sleep, timeout};
 
 use crate::master::{self, Connection};
-use crate::mib::{self, Mib, Transitions, Trap, World, subtrees};
+use crate::mib::{self, Mib, MibData, Transitions, Trap, subtrees};
 use crate::role::{BALANCER, FAILOVER};
 use crate::source::Source;
 use crate::weights::Weight;
@@ -29,7 +29,7 @@ const KNOWN_FOR: Duration = Duration::from_secs(5);
 /// How long it is shown after something has happened.
 const CHANGING: Duration = Duration::from_millis(500);
 /// The other roles have so long to tell their state. The master waits for a second.
-const PATIENCE: Duration = Duration::from_millis(800);
+const QUERY_TIMEOUT: Duration = Duration::from_millis(800);
 /// The master has so long to take what is written.
 const WRITING: Duration = Duration::from_secs(5);
 /// The most objects in an answer to GetBulk.
@@ -38,7 +38,7 @@ const MOST: usize = 1000;
 const WAITING: (usize, Duration) = (1000, Duration::from_secs(60));
 
 /// What the agent is told.
-pub(crate) enum Told {
+pub(crate) enum AgentInput {
     /// Something has happened in a role.
     Events(&'static str, Vec<Record>),
     /// There is another configuration.
@@ -74,7 +74,7 @@ struct Agent {
 }
 
 /// Serves the objects until it is told to stop.
-pub(crate) async fn run(link: Rc<Link>, model: Rc<Model>, mut told: Receiver<Told>) {
+pub(crate) async fn run(link: Rc<Link>, model: Rc<Model>, mut told: Receiver<AgentInput>) {
     let began = Instant::now();
     let session = Session::new(settings(&model), Duration::ZERO);
     let mut agent = Agent {
@@ -102,14 +102,14 @@ pub(crate) async fn run(link: Rc<Link>, model: Rc<Model>, mut told: Receiver<Tol
         let pause = agent.session.poll_timeout().map(|at| at.saturating_sub(now));
         tokio::select! {
             told = told.recv() => match told {
-                Some(Told::Events(role, events)) => agent.hear(role, events),
-                Some(Told::Reload(model)) => agent.reload(model).await,
-                Some(Told::Stop) | None => return agent.end().await,
+                Some(AgentInput::Events(role, events)) => agent.hear(role, events),
+                Some(AgentInput::Reload(model)) => agent.reload(model).await,
+                Some(AgentInput::Stop) | None => return agent.end().await,
             },
             read = read(&mut agent.connection, &mut bytes) => {
                 let now = agent.now();
                 match read {
-                    Ok(0) => agent.session.handle(Input::Lost("it has closed the connection"), now),
+                    Ok(0) => agent.session.handle(Input::Lost("it closed the connection"), now),
                     Ok(length) => agent.session.handle(Input::Received(&bytes[..length]), now),
                     Err(error) => agent.session.handle(Input::Lost(&error.to_string()), now),
                 }
@@ -190,7 +190,7 @@ impl Agent {
                     } else {
                         // What else is to be sent must not wait as long again.
                         self.connection = None;
-                        self.session.handle(Input::Lost("it takes no messages"), now);
+                        self.session.handle(Input::Lost("it does not accept messages"), now);
                     }
                 }
                 Output::Disconnect => {
@@ -199,16 +199,19 @@ impl Agent {
                 }
                 Output::Asked(message) => self.answer(&message).await,
                 Output::Opened => {
-                    log::info!("SNMP: the master agent at {} serves our objects", self.master());
+                    log::info!(
+                        "SNMP: the master agent at {} accepted the registration",
+                        self.master()
+                    );
                     self.send_waiting();
                 }
                 Output::Trouble(why) => log::warn!(
-                    "SNMP: the master agent at {} is not there: {why}. It is tried again until it \
-                     is (snmpd needs `master agentx` in its configuration)",
+                    "SNMP: the master agent at {} is unavailable: {why}. Retrying (snmpd needs \
+                     `master agentx` in its configuration)",
                     self.master()
                 ),
                 Output::Taken(subtree) => log::warn!(
-                    "SNMP: the master agent gives us nothing below {subtree}: another program, \
+                    "SNMP: the master agent refused to register {subtree}: another program, \
                      perhaps Keepalived, serves it"
                 ),
             }
@@ -243,15 +246,15 @@ impl Agent {
             async move { link.role(role, &Request::Status).await.map_err(drop) }
         };
         let (failover, balancing) = tokio::join!(
-            self.failover.ask(state(FAILOVER), PATIENCE),
-            self.balancer.ask(state(BALANCER), PATIENCE)
+            self.failover.ask(state(FAILOVER), QUERY_TIMEOUT),
+            self.balancer.ask(state(BALANCER), QUERY_TIMEOUT)
         );
         self.is_stale = false;
         let before = self.known.take().map(|(_, mib)| mib.world);
         let (old_failover, old_balancing) =
             before.map_or((None, None), |world| (world.failover, world.balancing));
         let now = role::timestamp(sys::clock::unix_now());
-        let world = World {
+        let world = MibData {
             model: Rc::clone(&self.model),
             failover: match failover {
                 Ok(Some(Reply::Snapshot(snapshot))) => Some(*snapshot),
@@ -271,10 +274,9 @@ impl Agent {
     async fn reload(&mut self, model: Rc<Model>) {
         let before = std::mem::replace(&mut self.model, model);
         // The roles are busy now: what they said last still counts while they are slow.
-        self.known = self
-            .known
-            .take()
-            .map(|(at, mib)| (at, Mib::new(World { model: Rc::clone(&self.model), ..mib.world })));
+        self.known = self.known.take().map(|(at, mib)| {
+            (at, Mib::new(MibData { model: Rc::clone(&self.model), ..mib.world }))
+        });
         self.is_stale = true;
         let (old, new) = (&before.global.snmp, &self.model.global.snmp);
         if master::address(old) != master::address(new) || subtrees(old) != subtrees(new) {

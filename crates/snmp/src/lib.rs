@@ -2,12 +2,12 @@
 //! notifications, as a part of the machine's SNMP agent.
 //!
 //! ```text
-//!  managers ◄─► snmpd ◄── AgentX ──► agent ─┬─► mib ─► World: configuration, states of the roles
+//!  managers ◄─► snmpd ◄── AgentX ──► agent ─┬─► mib ─► MibData: configuration, states of the roles
 //!                                           └─► link ─► failover, balancer
 //! ```
 //!
-//! It has no privileges, and nothing waits for it: it may hang or die while addresses move. What it
-//! shows, the other roles tell everybody who asks for their state.
+//! The role has no privileges, and no other role waits for it, so failover works even if it hangs or dies. It shows
+//! only what the other roles report to any client.
 #![forbid(unsafe_code)]
 
 mod agent;

@@ -1,4 +1,4 @@
-//! The way to the master agent.
+//! The connection to the master agent.
 
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ const DEFAULT: &str = "unix:/var/agentx/master";
 /// The usual port of a master agent (RFC 2741, 8.1.1).
 const PORT: u16 = 705;
 /// A connection by TCP has so long to be made.
-const PATIENCE: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A connection, by whatever way.
 pub(crate) type Connection = Box<dyn Stream>;
@@ -46,7 +46,7 @@ pub(crate) async fn connect(link: &Link, snmp: &Snmp) -> Result<Connection, Stri
     if master_socket(snmp).is_some() {
         let stream =
             link.stream(SupervisorRequest::SnmpMaster).await.map_err(|error| error.to_string())?;
-        return Ok(Box::new(stream.ok_or("nobody listens there")?));
+        return Ok(Box::new(stream.ok_or("nothing is listening there")?));
     }
     let place =
         host_and_port(address(snmp)).ok_or("only unix:PATH and tcp:HOST:PORT can be used")?;
@@ -57,10 +57,10 @@ pub(crate) async fn connect(link: &Link, snmp: &Snmp) -> Result<Connection, Stri
         };
         sys::blocking::connect(found).await
     };
-    match timeout(PATIENCE, connecting).await {
+    match timeout(CONNECT_TIMEOUT, connecting).await {
         Ok(Ok(stream)) => Ok(Box::new(stream)),
         Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err("it does not answer".to_owned()),
+        Err(_) => Err("it does not respond".to_owned()),
     }
 }
 

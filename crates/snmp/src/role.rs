@@ -1,4 +1,4 @@
-//! The role: the supervisor's orders, and the task that talks to the master agent.
+//! The role: handles supervisor commands, and runs the task that talks to the master agent.
 
 use std::fs::File;
 use std::io;
@@ -17,7 +17,7 @@ use tokio::runtime::LocalOptions;
 use tokio::sync::mpsc::{Sender, channel};
 use tokio::time::{Instant, sleep_until};
 
-use crate::agent::{self, Told};
+use crate::agent::{self, AgentInput};
 
 /// The role of the virtual routers.
 pub(crate) const FAILOVER: &str = "failover";
@@ -79,13 +79,13 @@ async fn serve(mut frame: Frame, link: Rc<Link>, model: Rc<Model>) -> io::Result
             match order {
                 RoleCommand::Stop => {
                     // What it still has to say, it looks up through this loop.
-                    tokio::task::spawn_local(inform(tell.clone(), Told::Stop));
+                    tokio::task::spawn_local(inform(tell.clone(), AgentInput::Stop));
                     ends_at.get_or_insert(Instant::now() + FAREWELL);
                 }
                 RoleCommand::Orphaned => return Ok(()),
                 RoleCommand::Reload { generation, configuration } => {
                     let outcome = read(&configuration).map(|model| {
-                        tokio::task::spawn_local(inform(tell.clone(), Told::Reload(model)));
+                        tokio::task::spawn_local(inform(tell.clone(), AgentInput::Reload(model)));
                     });
                     frame.reloaded(generation, outcome.map_err(|error| error.to_string()));
                 }
@@ -110,13 +110,13 @@ async fn wait_until(time: Option<Instant>) {
 }
 
 /// Tells the agent, which may be busy.
-async fn inform(tell: Sender<Told>, what: Told) {
+async fn inform(tell: Sender<AgentInput>, what: AgentInput) {
     // It has ended otherwise.
     let _ = tell.send(what).await;
 }
 
 /// Passes on what happens in a role, and what had happened there no longer than `age` ago.
-async fn follow(link: Rc<Link>, role: &'static str, age: Duration, tell: Sender<Told>) {
+async fn follow(link: Rc<Link>, role: &'static str, age: Duration, tell: Sender<AgentInput>) {
     let started = role::timestamp(sys::clock::unix_now());
     let (mut news, mut events) = Events::of(&link, role, 0).await;
     if news.is_empty() {
@@ -125,7 +125,7 @@ async fn follow(link: Rc<Link>, role: &'static str, age: Duration, tell: Sender<
     }
     news.retain(|record| record.time.micros + age.as_micros() as u64 >= started.micros);
     loop {
-        if !news.is_empty() && tell.send(Told::Events(role, news)).await.is_err() {
+        if !news.is_empty() && tell.send(AgentInput::Events(role, news)).await.is_err() {
             return;
         }
         news = events.next(&link).await;

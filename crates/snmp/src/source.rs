@@ -1,5 +1,5 @@
-//! A role that is asked for its state. It may be slower than the master agent waits, on a busy machine or with a
-//! large table: then the question goes on, and its answer counts the next time.
+//! Queries a role for its state. On a busy machine or with a large table, the role may respond after the master
+//! agent's timeout. The query then continues, and its result serves the next request.
 
 use std::time::Duration;
 
@@ -11,12 +11,12 @@ use tokio::time::{Instant, timeout};
 const SILENCE: Duration = Duration::from_secs(5);
 
 /// What a role says of its state: nothing if it does not run, an error if there is no answer.
-type Answer<T> = Result<Option<T>, ()>;
+type QueryResult<T> = Result<Option<T>, ()>;
 
 /// The questions to one role.
 pub(crate) struct Source<T> {
     /// One whose answer was not taken yet, and when it was asked.
-    open: Option<(Instant, JoinHandle<Answer<T>>)>,
+    open: Option<(Instant, JoinHandle<QueryResult<T>>)>,
     /// What has happened until then is in its last answer.
     told_until: Option<Instant>,
     /// Since when it has not answered.
@@ -32,9 +32,9 @@ impl<T: 'static> Source<T> {
     /// does not run.
     pub(crate) async fn ask(
         &mut self,
-        question: impl Future<Output = Answer<T>> + 'static,
+        question: impl Future<Output = QueryResult<T>> + 'static,
         patience: Duration,
-    ) -> Answer<T> {
+    ) -> QueryResult<T> {
         let mut newest = Err(());
         let asking = async {
             self.hear(&mut newest).await;
@@ -56,7 +56,7 @@ impl<T: 'static> Source<T> {
     }
 
     /// Waits for the answer to the open question.
-    async fn hear(&mut self, newest: &mut Answer<T>) {
+    async fn hear(&mut self, newest: &mut QueryResult<T>) {
         if let Some((asked, question)) = &mut self.open
             && let Ok(Ok(answer)) = question.await
         {

@@ -1,5 +1,5 @@
-//! `realServerWeight`, the one object that can be written: an operator's order to the balancer, as
-//! `standfast server weight` gives it.
+//! `realServerWeight`, the only writable object. A write sends the balancer the same command as `standfast server
+//! weight`.
 
 use link::Link;
 use status::api::{Attributed, Reply, ServerCommand, ServerRequest};

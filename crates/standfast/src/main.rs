@@ -15,6 +15,8 @@ mod check;
 mod cli;
 mod client;
 mod difference;
+#[cfg(test)]
+mod docs;
 mod doctor;
 mod haproxy;
 mod journal_reader;

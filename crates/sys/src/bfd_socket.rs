@@ -1,6 +1,6 @@
-//! UDP sockets for BFD (RFC 5881 §4): a [`Receiver`] for each port and family, a [`Sender`] for
-//! each family. Each packet says its interface, source address and hop limit, so that all packets
-//! that are due together leave in one system call, whatever sessions they belong to.
+//! UDP sockets for BFD (RFC 5881 §4): a [`Receiver`] for each port and family, a [`Sender`] for each family. Each
+//! packet specifies its interface, source address and hop limit, so that all due packets of all sessions are sent
+//! in one system call.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};

@@ -1,4 +1,5 @@
-//! Calls that block, for tasks. tokio's pool panics where the system has no thread left, which ends our process.
+//! Runs blocking calls for async tasks. tokio's pool panics if it cannot create a thread, which would terminate the
+//! process.
 
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};

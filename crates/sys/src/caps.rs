@@ -1,8 +1,8 @@
-//! Giving up capabilities.
+//! Drops capabilities.
 //!
-//! The bounding set is not changed: a script that we start as root has the same capabilities as
-//! under Keepalived. Only our own code (and anybody who exploits it) loses the dropped
-//! capabilities. Where a script gets no more than we have, they are only switched off.
+//! The bounding set is not changed, so a script started as root has the same capabilities as under Keepalived. Only
+//! our own code (and any exploit of it) loses them. Where a script cannot gain more than this process has, they are
+//! only disabled.
 
 use std::io;
 

@@ -1,10 +1,10 @@
 //! How a TCP connection ends when its last descriptor is closed (`SO_LINGER`).
 //!
-//! After a close in order the kernel goes on sending, for minutes if the network is cut. A request or a message that
-//! was given up would then arrive after newer ones. So who sends one asks for [`by_reset`] first, and for [`in_order`]
-//! once it is answered, if the other side minds a reset.
+//! After a graceful close the kernel keeps retransmitting, for minutes if the network is down. An abandoned request
+//! or message could then arrive after newer ones. So the sender calls [`by_reset`] first, and [`in_order`] after
+//! the response if a reset would disturb the peer.
 //!
-//! The kernel refuses this option for no socket, so there are no errors.
+//! The kernel accepts this option on every socket, so the functions return no errors.
 
 use std::os::fd::AsFd;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! File access that others cannot turn against us. Writing in directories where others may write too (/tmp)
-//! never follows links and never goes into files prepared by others; reading never waits for a FIFO.
+//! File access that is safe against other local users. Writes in shared directories (/tmp) never follow symbolic
+//! links or reuse another user's file, and reads never block on a FIFO.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{DirBuilder, File, OpenOptions, Permissions};
@@ -133,7 +133,9 @@ fn locate(path: &Path) -> io::Result<(File, OsString)> {
                 let Some(user) = makers.iter().find(|it| !entitled.contains(it)) else {
                     return Ok((folder, name));
                 };
-                let why = format!("a link of user {user} leads to a folder of somebody else");
+                let why = format!(
+                    "a symbolic link owned by user {user} points to another user's directory"
+                );
                 return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
             }
         }
@@ -154,7 +156,10 @@ pub fn set_socket_access(
 ) -> io::Result<()> {
     let file = File::from(nix::fcntl::open(path, HOLD, Mode::empty())?);
     if !file.metadata()?.file_type().is_socket() {
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, "somebody has replaced its file"));
+        return Err(io::Error::new(
+            io::ErrorKind::InvalidInput,
+            "its file was replaced by another process",
+        ));
     }
     let owned = match (uid.map(Uid::from_raw), gid.map(Gid::from_raw)) {
         (None, None) => Ok(()),

@@ -1,4 +1,4 @@
-//! The first process of a container, which nobody else reaps the orphans for.
+//! Runs as PID 1 of a container, which must reap orphaned processes.
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;

@@ -7,19 +7,19 @@
 //! | to | see |
 //! |---|---|
 //! | wait for descriptors, a deadline, other threads | [`event_loop`], [`clock`], [`signals`], [`queue`] |
-//! | accept connections, and end them | [`accept`], [`closing`] |
+//! | accept connections, and close them | [`accept`], [`closing`] |
 //! | speak VRRP, BFD, ARP and ND | [`vrrp_socket`], [`bfd_socket`], [`arp`], [`who_has`](mod@who_has) |
 //! | start programs, and ourselves again | [`process`], [`script`], [`inherited`], [`users`], [`acl`], [`daemon`] |
 //! | be the first process of a container | [`init`] |
-//! | end when anything panics | [`panics`] |
+//! | exit on any panic | [`panics`] |
 //! | talk and share memory between our processes | [`channel`], [`memfd`] |
-//! | change what we may and how we are scheduled | [`caps`], [`sched`], [`limits`], [`memory`], [`netns`] |
+//! | change privileges, limits and scheduling | [`caps`], [`sched`], [`limits`], [`memory`], [`netns`] |
 //! | know how much memory is left | [`memory_limits`], [`heap`] |
 //! | read and write kernel settings | [`sysctl`] |
-//! | have interfaces that vanish with us | [`tun`] |
-//! | ask a driver for its link | [`link_state`] |
+//! | create interfaces that are removed at exit | [`tun`] |
+//! | query a driver's link state | [`link_state`] |
 //! | wait for descriptors, or for calls that block, in a tokio runtime | [`readiness`], [`blocking`] |
-//! | hear of other processes | [`proc_events`] |
+//! | receive process events | [`proc_events`] |
 //! | draw on a terminal | [`terminal`] |
 //! | write files and logs safely | [`pidfile`], [`fsafe`], [`logging`], [`disk`], [`null`] |
 

@@ -1,4 +1,4 @@
-//! Asks the driver of a network interface for its link: some never tell the kernel that a cable was pulled.
+//! Queries a network driver for the link state, because some drivers never report a lost link.
 //!
 //! A call takes as long as the driver needs to read the registers of its chip, often milliseconds.
 

@@ -1,4 +1,5 @@
-//! The multicast groups that interfaces have joined. A socket cannot tell: it keeps a membership that its interface has lost.
+//! The multicast groups that interfaces have joined. A socket is no reliable source: it keeps a membership that its
+//! interface has lost.
 
 use std::collections::HashSet;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! `/dev/null`, which a process still has after it has changed its root.
+//! Keeps `/dev/null` available after a chroot.
 
 use std::fs::{File, OpenOptions};
 use std::io;

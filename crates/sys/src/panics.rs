@@ -41,7 +41,7 @@ pub fn end_the_process_unless(is_alone: fn() -> bool) {
         let part =
             if IS_CONTAINED.get() { Some("attempt") } else { is_alone().then_some("connection") };
         log::error!(
-            "a bug ends this {}: thread {} panicked at {place}: {}",
+            "a bug terminated this {}: thread {} panicked at {place}: {}",
             part.unwrap_or("process"),
             thread.name().unwrap_or("?"),
             panic.payload_as_str().unwrap_or("no message"),

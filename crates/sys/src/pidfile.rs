@@ -32,7 +32,7 @@ pub struct PidFile {
 #[derive(Debug, thiserror::Error)]
 pub enum PidFileError {
     /// Another process has locked it; the pid is that in the file.
-    #[error("{} holds it: already running", holder(*.0))]
+    #[error("locked by {}: already running", holder(*.0))]
     Running(Option<u32>),
     /// The path is a link, a directory or another special file.
     #[error("it is not a regular file")]

@@ -1,8 +1,8 @@
-//! A queue from which a real-time thread can take.
+//! A queue that is safe for a real-time receiver.
 //!
-//! `try_recv` of the standard library spins while a sender is in the middle of a message. A real-time thread that has
-//! taken the processor from this sender spins until the kernel throttles it: for a second. Here the receiver only
-//! asks for messages that are complete.
+//! The standard library's `try_recv` spins while a sender is in the middle of a message. A real-time thread that
+//! has preempted that sender spins until the kernel throttles it, which takes a second. This receiver only reads
+//! complete messages.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, SendError, TryRecvError};

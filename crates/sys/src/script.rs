@@ -87,8 +87,8 @@ impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Exited(status) => write!(f, "exited with status {status}"),
-            Self::Signalled(signal) => write!(f, "ended by signal {signal}"),
-            Self::TimedOut => f.write_str("took too long and was terminated"),
+            Self::Signalled(signal) => write!(f, "killed by signal {signal}"),
+            Self::TimedOut => f.write_str("timed out and was terminated"),
             Self::NotStarted(why) => write!(f, "could not be started: {why}"),
         }
     }
@@ -217,7 +217,7 @@ pub fn reap(mut script: Child) -> Outcome {
         },
         Err(error) => {
             // It was reaped elsewhere, which is a bug. Do not count this as success.
-            log::error!("the result of process {} is lost: {error}", script.id());
+            log::error!("cannot get the exit status of process {}: {error}", script.id());
             Outcome::Signalled(0)
         }
     }
@@ -243,12 +243,14 @@ fn explain(command: &ScriptCommand, error: &SpawnError) -> String {
         }
         (Step::Execute, Some(Errno::EACCES)) => match &command.run_as {
             Some(Credentials { uid, .. }) => {
-                format!("user {uid} must be able to execute it and reach it")
+                format!("user {uid} needs permission to execute it and to search its directories")
             }
             None => format!("make it executable: chmod +x {program}"),
         },
         (Step::Execute, None) => return format!("{program}: {source}"),
-        (Step::Execute, Some(Errno::ENOEXEC)) => "it is no program for this machine".to_owned(),
+        (Step::Execute, Some(Errno::ENOEXEC)) => {
+            "it is not a valid executable for this machine".to_owned()
+        }
         (Step::Process, _) => "the system is out of processes or memory".to_owned(),
         _ => return format!("{program}: {error}"),
     };

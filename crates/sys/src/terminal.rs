@@ -1,4 +1,4 @@
-//! The terminal of a program that draws: its size, keys as they are pressed, and text that is safe to show.
+//! Terminal access for full-screen programs: window size, key presses, and sanitised text.
 
 use std::fs::File;
 use std::io;

@@ -1,7 +1,7 @@
-//! Network interfaces that last as long as somebody holds them (TUN devices).
+//! Network interfaces that exist only while a process holds them open (TUN devices).
 //!
-//! Nothing is read from them or written to them: what counts is that the kernel removes the interface, with its
-//! addresses and routes, when the last holder ends, however it ends.
+//! They carry no traffic. They are used because the kernel removes the interface, with its addresses and routes,
+//! when the last holder exits for any reason.
 
 use std::ffi::{c_int, c_short};
 use std::fs::OpenOptions;

@@ -1,5 +1,5 @@
-//! Asks a network who has an IPv4 address (ARP probes, RFC 5227 §2.1.1): two answers are two machines that
-//! believe to have it.
+//! Finds the hosts that hold an IPv4 address, with ARP probes (RFC 5227 §2.1.1). Two replies mean a duplicate
+//! address.
 
 use std::io;
 use std::net::Ipv4Addr;

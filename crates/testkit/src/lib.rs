@@ -1,4 +1,4 @@
-//! What the tests of several crates share: privileges, namespaces, ports, scripts. Only a dev-dependency.
+//! Test helpers shared by several crates: privileges, namespaces, ports, scripts. Only a dev-dependency.
 //!
 //! A missing tool fails a test. A test that needs a privilege which a developer may not have is skipped with a
 //! message, but only if the variable `CI` is not set. [`privileged`] is the only place that skips.

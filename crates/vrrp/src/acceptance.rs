@@ -1,6 +1,5 @@
-//! Accepts or rejects received adverts. Checks are in Keepalived's order (§2.7 of the reference,
-//! RFC 9568 §7.1); the first failure is the reason for the rejection. No state is changed here: a
-//! rejected packet only results in a counter and a log line.
+//! Accepts or rejects received adverts. The checks run in Keepalived's order (RFC 9568 §7.1), and the first failure
+//! is the reason for the rejection. A rejected packet changes no state: it only increments a counter and is logged.
 
 use std::net::IpAddr;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Encodes and sends adverts (§2.1 of the reference, RFC 9568 §5).
+//! Encodes and sends adverts (RFC 9568 §5).
 
 use std::net::IpAddr;
 

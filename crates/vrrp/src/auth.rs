@@ -1,4 +1,4 @@
-//! Authentication keys, and the timestamps of `auth_hmac` (§2.3 of the reference).
+//! Authentication keys, and the timestamps of `auth_hmac`.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Configuration of the engine: virtual routers and sync groups.
 //!
-//! Independent of the configuration language, which fills [`Settings`] and names what they need: addresses,
-//! interfaces, tracked objects. The defaults are Keepalived's.
+//! The types do not depend on the configuration language. The parser fills [`Settings`], and the caller adds
+//! addresses, interfaces and tracked objects. The defaults are Keepalived's.
 
 use std::fmt;
 use std::net::IpAddr;

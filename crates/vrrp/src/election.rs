@@ -1,5 +1,5 @@
-//! Master election: how a BACKUP and a MASTER react to an accepted advert. RFC 9568 §6.4.2 and
-//! §6.4.3 (RFC 3768 likewise), with Keepalived's rules (§2.5, §2.6 of the reference).
+//! Master election: how a BACKUP and a MASTER react to an accepted advert. Follows RFC 9568 §6.4.2 and §6.4.3 (and
+//! RFC 3768), with Keepalived's additions.
 
 use std::net::IpAddr;
 use std::time::Duration;

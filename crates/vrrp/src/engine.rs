@@ -88,7 +88,7 @@ impl Engine {
             Input::Tracker { id, state } => self.facts([(id, state)], []),
             Input::SourceAddress { router, address } => self.facts([], [(router, Ok(address))]),
             Input::Obstacle { router, text } => self.facts([], [(router, Err(text))]),
-            Input::Facts(facts) => self.facts(facts.trackers, facts.sources),
+            Input::Changes(facts) => self.facts(facts.trackers, facts.sources),
             Input::Path { path, state } => self.path(path, state),
             Input::Reload(config) => self.reload(*config),
             Input::Stop if !self.stopping => self.stop(),

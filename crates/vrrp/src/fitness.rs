@@ -1,8 +1,9 @@
 //! An unfit node holds the addresses only if no other node does.
 //!
 //! A node is unfit while one of [`Config::needs`](crate::Config::needs) is absent. Its routers then have the lowest
-//! priority, so they preempt no master and take over last. That does not move a peer with `nopreempt`, so a MASTER also
-//! offers its addresses: it sends priority 0 in place of an advert, and stays MASTER until another router is heard.
+//! priority, so they never preempt and take over last. A peer with `nopreempt` would not react to that, so an unfit
+//! MASTER also offers its addresses: it sends priority 0 instead of an advert, and stays MASTER until another
+//! router advertises.
 //!
 //! Among unfit nodes the usual election applies, so that their checks still count. An offer is three adverts: [`UNFIT`], the
 //! router's rank (the priority that it would have if it were fit), and 0. An unfit BACKUP accepts if it would preempt that rank.

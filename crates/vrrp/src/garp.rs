@@ -1,5 +1,4 @@
-//! Schedules the announcement of addresses (§2.8 of the reference). The caller handles the interval
-//! between frames.
+//! Schedules gratuitous ARP and neighbour advertisements. The caller handles the interval between frames.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Sync groups: their members are MASTER together or not at all (§2.13 of the reference).
+//! Sync groups: either all members are MASTER or none is.
 
 use std::time::Duration;
 

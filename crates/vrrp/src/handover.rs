@@ -1,11 +1,11 @@
-//! When a router that was handed over preempts all the same.
+//! Decides when a router that was handed over may preempt.
 //!
-//! A check with a weight moves the addresses only by preemption. Without that, a master whose service has failed would
-//! keep them beside a healthy BACKUP. So after a handover the two routers change places: what would have cost us the
-//! addresses when we were MASTER, now costs the successor.
+//! A weighted check moves the addresses only by preemption. If a handover disabled preemption completely, a master
+//! with a failed service would keep the addresses although the BACKUP is healthy. So a handover swaps the roles of
+//! the two routers: the priority drop that would have cost this router the addresses now costs the successor.
 //!
-//! A successor that BFD has lost may only stand still. The router takes the addresses, but it just stands in: it remains
-//! handed over, and says the lowest priority, until adverts alone would have missed that.
+//! A successor that BFD reports as lost may only be stalled. This router then takes the addresses as a stand-in: it
+//! stays handed over and advertises the lowest priority until the master-down timer would have expired.
 
 use std::net::IpAddr;
 use std::time::Duration;

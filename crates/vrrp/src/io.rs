@@ -48,7 +48,7 @@ pub enum Input<'a> {
     },
     /// Tracked objects and source addresses that have changed in the same moment. Routers are judged once, by all of
     /// them: one after the other they could lead through a state that was never true.
-    Facts(Facts),
+    Changes(Changes),
     /// What became of a path that [`Output::Watch`] named. All routers with this path are concerned.
     Path {
         /// Which.
@@ -86,9 +86,9 @@ pub enum Input<'a> {
     Release,
 }
 
-/// The content of [`Input::Facts`].
+/// The content of [`Input::Changes`].
 #[derive(Clone, Debug, Default)]
-pub struct Facts {
+pub struct Changes {
     /// Each as by [`Input::Tracker`].
     pub trackers: BTreeMap<TrackerId, TrackerState>,
     /// Each as by [`Input::SourceAddress`] or [`Input::Obstacle`].

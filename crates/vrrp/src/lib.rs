@@ -3,14 +3,14 @@
 //! ```text
 //!   packets, tracker states, addresses ─┐                       ┌─► Transmit, Hold, Withdraw, Announce
 //!   reload, stop, handover ─────────────┼─► Engine (all routers)─┼─► Notify (scripts, FIFOs)
-//!   what time it is ────────────────────┘        │              └─► Event (what happened, and why)
-//!                                                └─► poll_timeout: when to come back
+//!   current time ───────────────────────┘        │              └─► Event (what happened, and why)
+//!                                                └─► poll_timeout: next deadline
 //! ```
 //!
 //! The engine has no clock, no socket, no thread and no randomness. Its caller
 //!
 //! 1. feeds [`Input`]s with [`Engine::handle`], waiting packets first,
-//! 2. calls [`Engine::handle_timeout`] once [`Engine::poll_timeout`] has come,
+//! 2. calls [`Engine::handle_timeout`] once [`Engine::poll_timeout`] is reached,
 //! 3. carries out the outputs of [`Engine::poll_output`] in order until there are none.
 //!
 //! The same code runs in the daemon and in the cluster simulation of `tests/`. `LIFECYCLE.md` in
@@ -58,7 +58,7 @@ pub use event::{
 };
 pub use handover::BestPriorities;
 pub use io::{
-    Announced, Datagram, Facts, Input, MasterPath, Notify, NotifyKind, Output, PathState, Source,
+    Announced, Changes, Datagram, Input, MasterPath, Notify, NotifyKind, Output, PathState, Source,
     Subject, Transmit,
 };
 pub use path::{LostMaster, Watch};

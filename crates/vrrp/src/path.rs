@@ -1,17 +1,16 @@
-//! Fast takeover: the path to a BACKUP's master is watched by a BFD session (RFC 5880), whose loss counts
-//! long before three adverts are missed.
+//! Fast takeover: a BACKUP monitors its master with a BFD session (RFC 5880), which detects a failure long before
+//! three adverts are missed.
 //!
-//! Nobody takes over because of BFD alone. A BACKUP that hears of the loss asks first: it sends adverts
-//! that the master has to answer, and becomes MASTER if none of them is answered within a time that grows
-//! with the skew of its priority. So a path that loses nothing but BFD changes no state; it is not trusted
-//! for a while, and adverts alone count.
+//! BFD alone never causes a takeover. When the session goes down, the BACKUP probes the master with low-priority
+//! adverts, to which a live master must respond. It becomes MASTER only if no response arrives within a time that
+//! grows with its skew. After a false alarm, BFD is ignored for a while and only adverts are used.
 //!
-//! Several backups keep to the order of the election: who hears another one ask does the same, and who hears
-//! a better one ask leaves the addresses to it.
+//! Several backups keep the order of the election: a backup that receives another's probe starts probing too, and
+//! stops when it receives a probe from a backup with a higher priority.
 //!
-//! A backup that has followed a master against which it would win an election (`nopreempt`, `preempt_delay`, the same
-//! priority) must not depose it for a moment of silence. It takes the addresses, but stands in: it goes on with the
-//! priority of its questions until adverts alone would have missed that master.
+//! A backup that would win an election against its master (`nopreempt`, `preempt_delay`, equal priority) must not
+//! replace it permanently after a short silence. It takes the addresses as a stand-in, and keeps advertising the
+//! priority of its probes until the master-down timer would have expired.
 
 use std::cmp::Ordering;
 use std::net::IpAddr;
@@ -223,7 +222,7 @@ impl Router {
     }
 
     /// How long a lost master may take to answer: all questions together.
-    fn patience(&self) -> Duration {
+    fn probe_timeout(&self) -> Duration {
         ANSWER * QUESTIONS + self.fast_skew()
     }
 
@@ -269,7 +268,7 @@ impl Router {
     pub(crate) fn takeover_time(&self) -> Duration {
         let by_adverts = self.down_time();
         match self.watch.detection {
-            Some(detection) => (detection + self.patience()).min(by_adverts),
+            Some(detection) => (detection + self.probe_timeout()).min(by_adverts),
             None => by_adverts,
         }
     }
@@ -366,7 +365,7 @@ impl Engine {
             return;
         };
         alarm.left -= 1;
-        let next = self.now.mono + router.patience() / QUESTIONS;
+        let next = self.now.mono + router.probe_timeout() / QUESTIONS;
         let lower = router.asking_priority(theirs);
         self.send_advert_as_backup(id, lower, None);
         self.arm(id, Timer::Path, Some(next));

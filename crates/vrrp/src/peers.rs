@@ -1,6 +1,6 @@
-//! Other routers heard for a virtual router, and which problems were already reported.
+//! The other routers seen for a virtual router, and the problems already reported about them.
 //!
-//! All tables have a maximum size, because anybody on the network can send packets.
+//! All tables have a maximum size, because any host on the network can send packets.
 
 use std::mem::{Discriminant, discriminant};
 use std::net::IpAddr;

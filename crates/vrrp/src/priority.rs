@@ -1,4 +1,4 @@
-//! Computes the priority, and faults of tracked objects (§2.9 of the reference).
+//! Computes the effective priority and the faults from the tracked objects.
 
 use std::collections::HashMap;
 

@@ -1,12 +1,12 @@
-//! Records the inputs that decide, so that [`replay`](crate::replay()) can run an engine over them again.
+//! Records the inputs that affect decisions, so that [`replay`](crate::replay()) can reproduce them.
 //!
 //! | input | what is recorded |
 //! |---|---|
-//! | configuration, orders, trackers, source addresses | each change, without secrets |
-//! | adverts | the first of each kind from each sender, as it was judged; those that repeat it are counted |
-//! | timers | nothing: a replay knows when they are due. Only that the caller was late |
+//! | configuration, commands, trackers, source addresses | each change, without secrets |
+//! | adverts | the first of each kind from each sender, with its verdict; repetitions are counted |
+//! | timers | only late calls: a replay computes when timers are due |
 //!
-//! A quiet network costs nothing but the comparison of each advert with the last one of its sender.
+//! On a stable network, the only cost is comparing each advert with the previous one from the same sender.
 
 use std::collections::{HashMap, VecDeque};
 use std::mem::discriminant;
@@ -19,7 +19,7 @@ use crate::acceptance::Advert;
 use crate::config::{Auth, Config, RouterConfig, RouterId, Secret, TrackerId, TrackerState};
 use crate::engine::Engine;
 use crate::event::Rejection;
-use crate::io::{Facts, Input, MasterPath, PathState};
+use crate::io::{Changes, Input, MasterPath, PathState};
 use crate::save::SavedRouter;
 use crate::time::{Now, Time};
 
@@ -104,7 +104,7 @@ pub enum Step {
         /// Why.
         text: String,
     },
-    /// [`Input::Facts`], if more than one is news.
+    /// [`Input::Changes`], if more than one is news.
     Facts {
         /// Each as the step that it would be alone.
         steps: Vec<Step>,
@@ -290,7 +290,7 @@ impl Engine {
                 let router = place(router).filter(|_| is_news);
                 router.map(|router| Step::Obstacle { router, text: text.clone() })
             }
-            Input::Facts(facts) => self.step_of_facts(facts),
+            Input::Changes(facts) => self.step_of_facts(facts),
             Input::Path { path, state } => {
                 let is_news =
                     self.order.iter().any(|&id| self.routers[id].watch.is_news(*path, *state));
@@ -309,7 +309,7 @@ impl Engine {
         }
     }
 
-    fn step_of_facts(&self, facts: &Facts) -> Option<Step> {
+    fn step_of_facts(&self, facts: &Changes) -> Option<Step> {
         let trackers = facts.trackers.iter().map(|(&id, &state)| Input::Tracker { id, state });
         let sources = facts.sources.iter().map(|(&router, source)| match source.clone() {
             Ok(address) => Input::SourceAddress { router, address },

@@ -1,4 +1,4 @@
-//! Applies the first configuration, and the differences to a new one (§2.15 of the reference).
+//! Applies the first configuration, and the changes at a reload.
 //!
 //! Routers are matched by VRID, family, interface and unicast source, not by name. A matched router
 //! keeps its state and statistics. The caller manages addresses, routes and rules, and applies

@@ -1,7 +1,7 @@
-//! Runs an engine over recorded inputs: the same code decides again.
+//! Replays recorded inputs through a new engine to reproduce its decisions.
 //!
-//! Timers run when they are due, and not before the inputs that overtook them. Nothing runs beyond the
-//! last recorded moment of a process, because nobody knows what it heard then.
+//! Timers run when they are due, but not before inputs that the original process handled first. The replay stops at
+//! the last recorded time of each process, because later inputs are unknown.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use crate::acceptance::Advert;
 use crate::engine::Engine;
 use crate::event::{Event, Rejection, State};
-use crate::io::{Facts, Input, Output};
+use crate::io::{Changes, Input, Output};
 use crate::record::{Recorded, Repeated, Step};
 use crate::time::{Now, Time};
 
@@ -121,7 +121,7 @@ impl<'a> Replay<'a> {
             Step::Obstacle { router: place, text } => {
                 router(place).map(|router| Input::Obstacle { router, text })
             }
-            Step::Facts { steps } => Some(Input::Facts(self.facts(steps))),
+            Step::Facts { steps } => Some(Input::Changes(self.facts(steps))),
             Step::Path { path, state } => Some(Input::Path { path, state }),
             Step::Reload { config } => Some(Input::Reload(config)),
             Step::Stop => Some(Input::Stop),
@@ -142,8 +142,8 @@ impl<'a> Replay<'a> {
     }
 
     /// The content of a [`Step::Facts`].
-    fn facts(&self, steps: Vec<Step>) -> Facts {
-        let mut facts = Facts::default();
+    fn facts(&self, steps: Vec<Step>) -> Changes {
+        let mut facts = Changes::default();
         for step in steps {
             let (place, source) = match step {
                 Step::SourceAddress { router, address } => (router, Ok(address)),

@@ -1,5 +1,5 @@
-//! Planned ends: stop, handover and removal. Make before break: a MASTER resigns, but keeps its
-//! addresses until its successor has sent an advert or must have taken over. Exclusive addresses go at once.
+//! Planned stop, handover and removal. Make before break: a MASTER resigns, but keeps its addresses until its
+//! successor has sent an advert or must have taken over. Exclusive addresses are removed immediately.
 
 use std::net::IpAddr;
 use std::time::Duration;

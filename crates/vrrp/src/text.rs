@@ -1,4 +1,4 @@
-//! Texts of events. Those that operators search logs for are Keepalived's.
+//! Event messages. The lines that operators search logs for are identical to Keepalived's.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -86,7 +86,7 @@ impl Event {
                 Some(cause.to_string())
             }
             EventKind::GroupTransition { member: Some(member), .. } => {
-                Some(format!("its member {member} made it so"))
+                Some(format!("its member {member} changed state"))
             }
             EventKind::PriorityChanged { to: 1, total: 2.., .. } => {
                 Some("the node is unfit".to_owned())
@@ -114,25 +114,25 @@ impl Event {
             EventKind::Rejected { reason, .. } => return rejection_hint(reason).map(str::to_owned),
             EventKind::NobodyHeard { peers, interface, .. } if peers.is_empty() => {
                 return Some(format!(
-                    "if there is another router, look whether its adverts reach this interface \
-                     (tcpdump -i {interface} proto 112), whether a firewall drops IP protocol 112, \
-                     and whether the switch passes the multicast group"
+                    "if there is another router, check that its adverts reach this interface \
+                     (tcpdump -i {interface} proto 112), that no firewall drops IP protocol 112, \
+                     and that the switch forwards the multicast group"
                 ));
             }
             EventKind::NobodyHeard { .. } => {
-                "look whether the peers run, whether their unicast_peer names this address, and \
-                 whether a firewall on the way drops IP protocol 112"
+                "check that the peers are running, that their unicast_peer lists this address, \
+                 and that no firewall between them drops IP protocol 112"
             }
             EventKind::LateMaster { .. } => {
-                "the machine was suspended or starved of CPU time; real-time priority \
-                 (vrrp_rt_priority) helps against the latter"
+                "the machine was suspended or starved of CPU time; for CPU starvation, set a \
+                 real-time priority (vrrp_rt_priority)"
             }
             EventKind::TwoOwners { .. } => "only one router may have priority 255",
             EventKind::SamePriority { .. } => {
                 "give each node a different priority, and set `state MASTER` on only one of them"
             }
             EventKind::PossibleLoop { .. } => {
-                "either another machine has this address, or the network returns our own packets"
+                "either another machine has this address, or the network loops this node's packets back"
             }
             EventKind::AddressListDiffers { .. } => {
                 "the virtual_ipaddress lists of all routers of a group must be the same"
@@ -144,13 +144,13 @@ impl Event {
             }
             EventKind::HandoverFailed { .. } => "no other router is ready to take over",
             EventKind::FalseAlarm { .. } => {
-                "look whether a packet filter drops UDP port 8784, and whether the other node was \
+                "check whether a firewall drops UDP port 8784, and whether the other node was \
                  starved of CPU time or suspended"
             }
             EventKind::AdvertTimeout { held_back_by, .. } if !held_back_by.is_empty() => {
-                "all members of a sync group must want MASTER before any becomes it"
+                "a sync group becomes MASTER only when all its members are ready to"
             }
-            EventKind::SequenceExhausted => "restart the routers of this group, or leave AH",
+            EventKind::SequenceExhausted => "restart the routers of this group, or stop using AH",
             _ => return None,
         };
         Some(text.to_owned())
@@ -168,9 +168,9 @@ fn second_master_hint(address: IpAddr, differs: &[Difference]) -> String {
                 format!("its addresses differ ({})", lists(missing, extra))
             }
             Difference::Nothing => format!(
-                "{address} does not hear this node, or rejects what it hears: `standfast explain` and \
-                 `standfast doctor` there tell which. Mostly a firewall drops IP protocol 112, or the \
-                 switch loses multicast"
+                "{address} does not receive this node's adverts, or rejects them: run `standfast \
+                 explain` and `standfast doctor` there. Usually a firewall drops IP protocol \
+                 112, or the switch drops multicast"
             ),
         });
     }
@@ -198,20 +198,20 @@ fn rejection_hint(reason: &Rejection) -> Option<&'static str> {
         }
         Rejection::Password => "auth_pass must be the same on all routers of a group",
         Rejection::AhInvalid => {
-            "auth_pass must be the same on all routers of a group, and nothing on the way may \
-             change the IP header"
+            "auth_pass must be the same on all routers of a group, and no device between them \
+             may change the IP header"
         }
         Rejection::Ttl { .. } => {
-            "the packet passed a router, or comes from elsewhere; a neighbour's has TTL 255"
+            "the packet was routed or comes from another network; an advert from a neighbour has TTL 255"
         }
         Rejection::Version { .. } => "vrrp_version must be the same on all routers of a group",
         Rejection::HmacMissing => {
-            "the sender does not sign; use mode permissive until all routers do"
+            "the sender does not sign its adverts; use mode permissive until all routers do"
         }
         Rejection::HmacUnknownKey { .. } => "give all routers the new key before its first use",
         Rejection::HmacInvalid => "the secrets of this key differ, or the packet is forged",
         Rejection::HmacReplay => {
-            "the sender's clock was set back, or somebody repeats adverts that he recorded"
+            "the sender's clock was set back, or recorded adverts are being replayed"
         }
         Rejection::HmacStale { .. } => "the clocks are too far apart: synchronise them (NTP)",
         Rejection::Interval { .. } => {
@@ -229,10 +229,10 @@ fn rejection_hint(reason: &Rejection) -> Option<&'static str> {
         Rejection::MulticastUnexpected | Rejection::UnicastUnexpected => {
             "all routers of a group must use unicast, or all multicast"
         }
-        Rejection::UnknownPeer => "name the sender in unicast_peer, or find out who it is",
+        Rejection::UnknownPeer => "add the sender to unicast_peer, or find out which machine it is",
         Rejection::OtherGroup => {
-            "if it belongs to another group, give one of them another virtual_router_id; if to \
-             this one, make the virtual_ipaddress lists the same"
+            "if the sender belongs to another group, change the virtual_router_id of one group; \
+             otherwise make the virtual_ipaddress lists the same"
         }
         _ => return None,
     })
@@ -286,19 +286,17 @@ impl fmt::Display for EventKind {
             ),
             Self::MasterWatched { master, by_bfd: true, within } => write!(
                 f,
-                "the master {master} is watched by BFD: its loss is made good within {}",
+                "the master {master} is monitored by BFD: failover within {} if it dies",
                 secs(*within)
             ),
             Self::MasterWatched { master, by_bfd: false, within } => write!(
                 f,
-                "the master {master} is watched by its adverts alone: its loss is made good within {}",
+                "the master {master} is monitored by adverts only: failover within {} if it dies",
                 secs(*within)
             ),
-            Self::FalseAlarm { master, lasting } => write!(
-                f,
-                "BFD lost {master}, which was still there: adverts alone count for {}",
-                secs(*lasting)
-            ),
+            Self::FalseAlarm { master, lasting } => {
+                write!(f, "false BFD alarm for {master}: using adverts only for {}", secs(*lasting))
+            }
             Self::MasterResigned { from, skew } => write!(
                 f,
                 "Backup received priority 0 advertisement from {from}, taking over in {}",
@@ -336,16 +334,20 @@ impl fmt::Display for EventKind {
             ),
             Self::Rejected { from, reason } => write!(f, "advert from {from} rejected: {reason}"),
             Self::NobodyHeard { listened, peers, .. } if peers.is_empty() => {
-                write!(f, "MASTER without having heard another router for {}", secs(*listened))
+                write!(
+                    f,
+                    "MASTER, and no advert received from another router for {}",
+                    secs(*listened)
+                )
             }
             Self::NobodyHeard { listened, peers, .. } => write!(
                 f,
-                "MASTER without having heard any of the {} unicast peers for {}",
+                "MASTER, and no advert received from any of the {} unicast peers for {}",
                 peers.len(),
                 secs(*listened)
             ),
             Self::PeerSeen { address, priority } => {
-                write!(f, "first advert of {address} (priority {priority})")
+                write!(f, "first advert from {address} (priority {priority})")
             }
             Self::MasterChanged { from: Some(from), to, priority } => {
                 write!(f, "master changed from {from} to {to} (priority {priority})")
@@ -355,12 +357,12 @@ impl fmt::Display for EventKind {
             }
             Self::LateMaster { silent, limit } => write!(
                 f,
-                "our last advert was {} ago, others wait {}: yielding to whoever took over",
+                "our last advert was {} ago, and other routers wait only {}: yielding to the new master",
                 secs(*silent),
                 secs(*limit)
             ),
             Self::TwoOwners { address, we_give_way } => {
-                let what = if *we_give_way { "we give way" } else { "it has to give way" };
+                let what = if *we_give_way { "this node yields" } else { "it must yield" };
                 write!(
                     f,
                     "CONFIGURATION ERROR: {address} is configured as address owner too; {what}"
@@ -372,7 +374,7 @@ impl fmt::Display for EventKind {
                  {address}"
             ),
             Self::AddressListDiffers { from, missing, extra } => {
-                write!(f, "address list of {from} is not ours ({})", lists(missing, extra))
+                write!(f, "address list of {from} differs from ours ({})", lists(missing, extra))
             }
             Self::IntervalDiffers { from, theirs, ours } => write!(
                 f,
@@ -391,7 +393,7 @@ impl fmt::Display for EventKind {
             }
             Self::ClockSkew { from, skew, window } => write!(
                 f,
-                "the clock of {from} is {} from ours, the window is {}",
+                "the clock of {from} differs from ours by {}, the window is {}",
                 secs(*skew),
                 secs(*window)
             ),
@@ -406,26 +408,26 @@ impl fmt::Display for EventKind {
                 write!(f, "{successor} has taken over after {}", secs(*after))
             }
             Self::Yielded { successor: None, after } => {
-                write!(f, "no successor was heard within {}", secs(*after))
+                write!(f, "no advert from a successor within {}", secs(*after))
             }
             Self::HandoverFailed { waited } => write!(
                 f,
-                "handover failed: nobody took over within {}, MASTER as before",
+                "handover failed: no node took over within {}, staying MASTER",
                 secs(*waited)
             ),
             Self::HandedOver => {
-                write!(f, "handed over: BACKUP until the master fails or it is reclaimed")
+                write!(f, "handed over: BACKUP until the master fails or the handover is undone")
             }
             Self::HandoverEnded { successor } => {
-                write!(f, "the handover has ended: {successor} is not MASTER again")
+                write!(f, "the handover has ended: {successor} did not return as MASTER")
             }
-            Self::Reclaimed => write!(f, "reclaimed: takes part in elections again"),
+            Self::Reclaimed => write!(f, "handover undone: rejoining the election"),
             Self::Resumed { state } => write!(f, "resumed as {state}"),
             Self::Added => write!(f, "added by reload"),
             Self::Changed { old_name: Some(old) } => write!(f, "changed by reload, was ({old})"),
             Self::Changed { old_name: None } => write!(f, "changed by reload"),
             Self::Removed => write!(f, "removed by reload"),
-            Self::SequenceExhausted => write!(f, "AH sequence numbers are used up"),
+            Self::SequenceExhausted => write!(f, "AH sequence numbers are exhausted"),
             Self::UnknownVrid { from, vrid } => {
                 write!(f, "unknown virtual router id {vrid} from {from}")
             }
@@ -437,25 +439,25 @@ impl fmt::Display for Cause {
     /// A clause that follows "because".
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Started => write!(f, "it starts"),
+            Self::Started => write!(f, "it is starting"),
             Self::Owner => write!(f, "it owns the addresses (priority 255)"),
             Self::MasterDown { last: Some((address, priority)), silent } => write!(
                 f,
-                "nothing was heard of the master {address} (priority {priority}) for {}",
+                "no advert was received from the master {address} (priority {priority}) for {}",
                 secs(*silent)
             ),
             Self::MasterDown { last: None, silent } => {
-                write!(f, "no master was heard for {}", secs(*silent))
+                write!(f, "no advert was received from a master for {}", secs(*silent))
             }
             Self::PathLost { master, priority, detection, .. } => write!(
                 f,
-                "BFD heard nothing of the master {master} (priority {priority}) for {}, and it did \
-                 not answer",
+                "no BFD packet was received from the master {master} (priority {priority}) for \
+                 {}, and it did not respond to adverts",
                 secs(*detection)
             ),
             Self::MasterRejected { from, reason, silent } => write!(
                 f,
-                "the adverts of {from} are rejected ({reason}), and no others were heard for {}",
+                "the adverts of {from} are rejected ({reason}), and no others were received for {}",
                 secs(*silent)
             ),
             Self::MasterResigned { from } => write!(f, "the master {from} resigned (priority 0)"),
@@ -473,14 +475,14 @@ impl fmt::Display for Cause {
                 f,
                 "{from} advertises the same priority {priority} and has the higher address"
             ),
-            Self::TwoOwners { from } => write!(f, "{from} says that it owns the addresses too"),
+            Self::TwoOwners { from } => write!(f, "{from} also claims to own the addresses"),
             Self::Fault { reasons } => {
                 for (n, reason) in reasons.iter().enumerate() {
                     write!(f, "{}{reason}", if n > 0 { "; " } else { "" })?;
                 }
                 Ok(())
             }
-            Self::FaultCleared => write!(f, "the last fault is gone"),
+            Self::FaultCleared => write!(f, "the last fault has cleared"),
             Self::Group { group, member } => {
                 write!(f, "its sync group {group} follows the member {member}")
             }
@@ -491,12 +493,12 @@ impl fmt::Display for Cause {
                 write!(f, "it was handed over to {address}")
             }
             Self::Handover { successor: None } => write!(f, "it was handed over"),
-            Self::Reclaimed => write!(f, "it was reclaimed"),
+            Self::Reclaimed => write!(f, "the handover was undone"),
             Self::Stopped => write!(f, "of a planned stop"),
             Self::Released => write!(f, "of an immediate stop"),
             Self::Removed => write!(f, "it is no longer configured"),
-            Self::SequenceExhausted => write!(f, "AH sequence numbers are used up"),
-            Self::Resumed => write!(f, "it was so before a crash"),
+            Self::SequenceExhausted => write!(f, "AH sequence numbers are exhausted"),
+            Self::Resumed => write!(f, "that was its state before a crash"),
         }
     }
 }
@@ -522,7 +524,7 @@ impl fmt::Display for FaultReason {
             }
             Self::NoPeers => write!(f, "there are no unicast peers"),
             Self::DuplicateVrid { other } => {
-                write!(f, "({other}) has the same virtual router id in the same place")
+                write!(f, "({other}) has the same virtual router id on the same interface")
             }
             Self::Configuration { text } => write!(f, "configuration: {text}"),
             Self::GroupMember { group, member } => {
@@ -556,7 +558,7 @@ impl fmt::Display for Rejection {
             Self::HmacInvalid => write!(f, "wrong auth_hmac code"),
             Self::HmacStale { off, window } => write!(
                 f,
-                "auth_hmac stamp is {} from our clock, the window is {}",
+                "auth_hmac timestamp is {} from our clock, the window is {}",
                 // Whole seconds: the fraction depends on the advert's delay.
                 secs(
                     Duration::from_secs(off.as_secs_f64().round() as u64)
@@ -564,7 +566,7 @@ impl fmt::Display for Rejection {
                 ),
                 secs(*window)
             ),
-            Self::HmacReplay => write!(f, "auth_hmac stamp was used before"),
+            Self::HmacReplay => write!(f, "auth_hmac timestamp was used before"),
             Self::AuthTypeInvalid { got } => write!(f, "Invalid auth type: {got}"),
             Self::AuthTypeMismatch { got, expected } => {
                 write!(f, "received a {got} auth, expecting {expected}")
@@ -590,7 +592,7 @@ impl fmt::Display for Rejection {
                 write!(f, "discarding unicast packet on multicast instance")
             }
             Self::UnknownPeer => write!(f, "unicast source address not a unicast peer"),
-            Self::Source => write!(f, "impossible source address"),
+            Self::Source => write!(f, "invalid source address"),
             Self::OtherGroup => write!(f, "none of our virtual addresses is in its list"),
         }
     }

@@ -1,4 +1,4 @@
-//! Packets from people who mean no good: whatever is rejected changes no state and no timer.
+//! Hostile packets: a rejected packet changes no state and no timer.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::num::NonZeroU8;

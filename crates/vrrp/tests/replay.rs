@@ -1,4 +1,4 @@
-//! What an engine decided is decided again from its recording, whatever happened to the cluster.
+//! A replay of a recording reproduces the engine's decisions, whatever happened to the cluster.
 
 mod support;
 
@@ -50,7 +50,9 @@ fn a_takeover_is_decided_again_for_the_same_reason() {
         found.map(|event| (event.time.mono, event.kind.to_string(), event.cause()))
     };
     let real: Vec<Event> = lan.nodes[1].events.iter().map(|(_, event)| event.clone()).collect();
-    assert!(last(&real).is_some_and(|(_, _, cause)| cause.unwrap().contains("nothing was heard")));
+    assert!(last(&real).is_some_and(|(_, _, cause)| {
+        cause.unwrap().contains("no advert was received from the master")
+    }));
     assert_eq!(last(&events), last(&real));
 }
 
@@ -66,8 +68,8 @@ fn facts_of_one_moment_are_judged_once_and_so_again() {
     let address = support::address(0, 0, Family::V4);
     let mut feed = |state, source| {
         let trackers = [(vrrp::TrackerId(1), state)].into();
-        let facts = vrrp::Facts { trackers, sources: [(router, source)].into() };
-        lan.input(0, vrrp::Input::Facts(facts));
+        let facts = vrrp::Changes { trackers, sources: [(router, source)].into() };
+        lan.input(0, vrrp::Input::Changes(facts));
         lan.run(ms(1000));
     };
     feed(Down, Ok(None));

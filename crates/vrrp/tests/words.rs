@@ -1,4 +1,4 @@
-//! The words: lines that operators grep for, causes and hints, as people read them.
+//! Message texts: the lines that operators search for, causes and hints.
 
 mod support;
 
@@ -43,20 +43,20 @@ fn a_life_in_lines() {
     assert_eq!(
         told(&mut lan, 0),
         [
-            "(V) Entering BACKUP STATE (init) | it starts",
-            "(V) Receive advertisement timeout | no master was heard for 3.414 s",
-            "(V) Entering MASTER STATE | no master was heard for 3.414 s",
-            "(V) MASTER without having heard another router for 3.414 s | hint: if there is another \
-             router, look whether its adverts reach this interface (tcpdump -i eth0 proto 112), \
-             whether a firewall drops IP protocol 112, and whether the switch passes the multicast \
+            "(V) Entering BACKUP STATE (init) | it is starting",
+            "(V) Receive advertisement timeout | no advert was received from a master for 3.414 s",
+            "(V) Entering MASTER STATE | no advert was received from a master for 3.414 s",
+            "(V) MASTER, and no advert received from another router for 3.414 s | hint: if there is another \
+             router, check that its adverts reach this interface (tcpdump -i eth0 proto 112), \
+             that no firewall drops IP protocol 112, and that the switch forwards the multicast \
              group",
         ]
     );
     assert_eq!(
         told(&mut lan, 1),
         [
-            "(V) Entering BACKUP STATE (init) | it starts",
-            "(V) first advert of 198.51.100.1 (priority 150)",
+            "(V) Entering BACKUP STATE (init) | it is starting",
+            "(V) first advert from 198.51.100.1 (priority 150)",
             "(V) master is 198.51.100.1 (priority 150)",
         ]
     );
@@ -66,7 +66,7 @@ fn a_life_in_lines() {
         told(&mut lan, 0),
         [
             "(V) Changing effective priority from 150 to 90 | base 150 - 60 (script chk1)",
-            "(V) first advert of 198.51.100.2 (priority 100)",
+            "(V) first advert from 198.51.100.2 (priority 100)",
             "(V) Master received advert from 198.51.100.2 with higher priority 100, ours 90",
             "(V) Entering BACKUP STATE | 198.51.100.2 advertises priority 100, ours is 90",
         ]
@@ -85,7 +85,7 @@ fn a_life_in_lines() {
     let lines = told(&mut lan, 0);
     assert!(
         lines[1].starts_with(
-            "(V) Entering MASTER STATE | nothing was heard of the master 198.51.100.2 (priority \
+            "(V) Entering MASTER STATE | no advert was received from the master 198.51.100.2 (priority \
              100) for 3.648"
         ),
         "{lines:?}"
@@ -96,7 +96,7 @@ fn a_life_in_lines() {
         told(&mut lan, 0),
         [
             "(V) sent 0 priority; waiting for a successor, 1.046 s at most",
-            "(V) no successor was heard within 1.046 s",
+            "(V) no advert from a successor within 1.046 s",
             "(V) Entering INIT STATE (stop) | of a planned stop",
         ]
     );
@@ -145,7 +145,7 @@ fn what_does_not_fit_is_named() {
     let mut lan = lan(vec![router_v2(0, 150), other]);
     assert!(
         told(&mut lan, 1).contains(
-            &"(V) address list of 198.51.100.1 is not ours (without 203.0.113.52) | hint: the \
+            &"(V) address list of 198.51.100.1 differs from ours (without 203.0.113.52) | hint: the \
           virtual_ipaddress lists of all routers of a group must be the same"
                 .to_owned()
         )
@@ -158,9 +158,9 @@ fn what_does_not_fit_is_named() {
     assert_eq!(
         lines[..5],
         [
-            "(V) address list of 198.51.100.2 is not ours (also 203.0.113.52) | hint: the \
+            "(V) address list of 198.51.100.2 differs from ours (also 203.0.113.52) | hint: the \
              virtual_ipaddress lists of all routers of a group must be the same",
-            "(V) first advert of 198.51.100.2 (priority 100)",
+            "(V) first advert from 198.51.100.2 (priority 100)",
             "(V) Received advert from 198.51.100.2 with lower priority 100, ours 150, forcing new \
              election",
             "(V) Received advert from 198.51.100.2 with lower priority 100, ours 150, forcing new \

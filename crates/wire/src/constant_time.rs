@@ -1,4 +1,4 @@
-//! Comparison of secrets in a time that does not depend on where they differ.
+//! Constant-time comparison of secrets.
 
 use std::hint::black_box;
 

@@ -52,7 +52,7 @@ pub enum Error {
         got: usize,
     },
     /// A length field contradicts the format.
-    #[error("{format}: length field says {got}")]
+    #[error("{format}: invalid length field {got}")]
     BadLength {
         /// The format
         format: Format,
@@ -76,7 +76,7 @@ pub enum Error {
         got: u32,
     },
     /// An IP fragment, which a `Repr` cannot represent.
-    #[error("{0}: a fragment")]
+    #[error("{0}: fragmented packet")]
     Fragment(Format),
     /// Too large: over 255 addresses in an advert, or a datagram over 65,535 bytes.
     #[error("{format}: {got} is more than {limit}")]
@@ -89,7 +89,7 @@ pub enum Error {
         got: usize,
     },
     /// An address of the other family.
-    #[error("{0}: an address of the other family")]
+    #[error("{0}: wrong address family")]
     WrongFamily(Format),
 }
 

@@ -173,7 +173,7 @@ impl Centiseconds {
     }
 }
 
-/// The checksum format. `docs/compatibility.md` explains which one applies.
+/// The checksum format. `docs/differences-keepalived.md` explains which one applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ChecksumForm {
     /// Over the VRRP packet alone: version 2 always; version 3 over IPv4 by RFC 9568 §5.2.8 and

@@ -1,4 +1,4 @@
-//! Constraints of names: for which names an authority may sign (RFC 5280, section 4.2.1.10).
+//! Name constraints: the names that a CA may issue certificates for (RFC 5280, section 4.2.1.10).
 
 use super::{Certificate, Name, SEQUENCE, element, expect, optional};
 

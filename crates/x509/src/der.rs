@@ -1,4 +1,4 @@
-//! Writes DER: what certificates and requests for them are made of.
+//! Writes DER, the encoding of certificates and certificate signing requests.
 
 /// Elements in a fixed order.
 pub const SEQUENCE: u8 = 0x30;

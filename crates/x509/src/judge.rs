@@ -1,9 +1,9 @@
-//! Whether the other side's certificate is good, with OpenSSL's number for what is wrong.
+//! Verifies a peer's certificate chain, and reports failures with OpenSSL's error numbers.
 //!
-//! Chains are judged here, and the library checks each signature. Its own judge of chains takes each certificate of
-//! `ca-file` for a bare key: dates, lengths of paths and purposes do not count there, nor do those of a root above it.
-//! It also refuses what `openssl x509 -req` and `openssl ca -gencrl` make to this day: certificates of version 1, those
-//! of authorities that hosts use, critical policies, and revocation lists of any version.
+//! This module validates the chain, and the library checks each signature. The library's own verifier treats every
+//! certificate in `ca-file` as a bare key: it ignores its dates, path length and purposes, and those of a root
+//! above it. It also rejects what `openssl x509 -req` and `openssl ca -gencrl` still produce: version 1
+//! certificates, CA certificates used by hosts, critical policies, and some revocation list versions.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, LazyLock};
@@ -334,14 +334,15 @@ fn lists(files: [&[u8]; 2], authorities: &[CertificateDer<'_>]) -> Result<Vec<Li
     let read = |pem| CertificateRevocationListDer::pem_slice_iter(pem);
     // A download that failed. With certificates in it HAProxy starts, and lets nobody in.
     if read(files[0]).next().is_none() && certificates(files[0]).is_err() {
-        return Err("crl-file: no revocation list in it".to_owned());
+        return Err("crl-file: contains no revocation list".to_owned());
     }
     let authorities = authorities.iter().filter_map(|it| Certificate::parse(it));
     let authorities: Vec<_> = authorities.map(|it| (it.subject.plain(), it)).collect();
     let lists = files.into_iter().flat_map(read).map(|der| {
         // The error has the bytes of the line, which may be a whole key.
-        let der = der.map_err(|_| "crl-file: a block of PEM is damaged or incomplete")?;
-        let list = RevocationList::parse(&der).ok_or("crl-file: a list cannot be read")?;
+        let der = der.map_err(|_| "crl-file: a PEM block is damaged or incomplete")?;
+        let list =
+            RevocationList::parse(&der).ok_or("crl-file: a revocation list cannot be parsed")?;
         let issuer = list.name.plain();
         let by = authorities.iter().find(|(name, it)| *name == issuer && has_signed(it, &der));
         Ok(List {
@@ -601,9 +602,11 @@ pub fn error(number: u32) -> Error {
         NO_LIST => CertificateError::UnknownRevocationStatus,
         OTHER_PURPOSE => CertificateError::InvalidPurpose,
         NOT_UNDERSTOOD => CertificateError::UnhandledCriticalExtension,
-        REJECTED => other("is from an authority that ca-file marks as rejected"),
-        PATH_TOO_LONG => other("has a longer chain than an authority allows"),
-        NAME_NOT_PERMITTED | NAME_EXCLUDED => other("has a name that an authority does not allow"),
+        REJECTED => other("was issued by a CA that ca-file marks as rejected"),
+        PATH_TOO_LONG => other("has a longer chain than a CA allows"),
+        NAME_NOT_PERMITTED | NAME_EXCLUDED => {
+            other("has a name that a CA's name constraints do not allow")
+        }
         _ => CertificateError::UnknownIssuer,
     })
 }
@@ -646,9 +649,9 @@ fn with_trust_marks(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> 
     };
     // The error has the bytes of the line, which may be a whole key.
     match all {
-        Ok(all) if all.is_empty() => Err("no certificate in it".to_owned()),
+        Ok(all) if all.is_empty() => Err("contains no certificate".to_owned()),
         Ok(all) => Ok(all),
-        Err(_) => Err("a block of PEM is damaged or incomplete".to_owned()),
+        Err(_) => Err("a PEM block is damaged or incomplete".to_owned()),
     }
 }
 
@@ -672,7 +675,7 @@ mod tests {
     fn a_damaged_block_is_not_quoted() {
         let files: [&[u8]; 2] = [b"-----BEGIN PRIVATE KEY-----MIGH\n", b""];
         let told = lists(files, &[]).err();
-        assert_eq!(told.as_deref(), Some("crl-file: a block of PEM is damaged or incomplete"));
+        assert_eq!(told.as_deref(), Some("crl-file: a PEM block is damaged or incomplete"));
     }
 
     #[test]

@@ -1,8 +1,7 @@
-//! Certificates and revocation lists of any version, read from their DER.
+//! Parses DER certificates and revocation lists of any version.
 //!
-//! [`judge`] decides whether a chain of them is good, for the proxy, health checks, mail and webhooks alike.
-//! [`ocsp`] reads what responders say of one, and [`der`] writes their parts.
-//! [`pem`] reads a PEM file, or names the format that it has instead.
+//! [`judge`] verifies chains for the proxy, health checks, e-mail and webhooks. [`ocsp`] parses OCSP responses, and
+//! [`der`] writes DER. [`pem`] reads a PEM file, or identifies the format of a file that is not PEM.
 #![forbid(unsafe_code)]
 
 mod constraints;

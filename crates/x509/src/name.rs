@@ -1,4 +1,4 @@
-//! Distinguished names: how they are shown, and when two are the same.
+//! Formats and compares distinguished names.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;

@@ -1,4 +1,4 @@
-//! What an authority says of a certificate: OCSP responses (RFC 6960), as they are stapled.
+//! Parses OCSP responses (RFC 6960) for stapling.
 
 use std::ops::Range;
 

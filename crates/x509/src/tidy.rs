@@ -1,4 +1,4 @@
-//! The text of PEM files, made fit for readers that are stricter than OpenSSL.
+//! Normalises PEM text for parsers that are stricter than OpenSSL.
 
 /// PEM without what would hide a block: tabs, characters outside ASCII (editors and `cat` leave invisible ones anywhere),
 /// blanks at the end of a line, and the end of the previous block, where `cat` met a file without a final newline.

@@ -1,4 +1,4 @@
-//! What an agent on a server may say (`agent-check`), and weights as agents and operators write them.
+//! Parses `agent-check` replies, and weights as agents and operators write them.
 
 use super::Order;
 

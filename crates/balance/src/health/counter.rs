@@ -1,4 +1,4 @@
-//! What a row of checks says: up or down, and how many results in a row speak against that.
+//! The rise/fall counter: turns consecutive check results into up or down.
 
 /// The results of the checks, or of the agent, of one server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

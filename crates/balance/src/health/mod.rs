@@ -1,5 +1,5 @@
-//! The state of one server, from checks, agents, traffic, operators, the server that it tracks and its
-//! name. Events go in, changes and their causes come out.
+//! The state of one server, derived from checks, agents, traffic, operators, the tracked server and DNS. It takes
+//! events and returns state changes with their causes.
 
 mod agent;
 mod counter;

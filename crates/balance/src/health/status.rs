@@ -1,4 +1,4 @@
-//! What others see of a server's health: words, numbers, and what it can be used for.
+//! The externally visible health of a server: status words, numbers and usability.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Words, bits and log lines seen of HAProxy 2.6.12, and how counters move.
+//! Status words, flags and log lines observed in HAProxy 2.6.12, and counter behaviour.
 
 use std::time::Duration;
 

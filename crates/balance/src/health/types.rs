@@ -1,4 +1,4 @@
-//! What happens to a server, and what comes of it.
+//! Server events and the changes that they cause.
 
 use std::fmt;
 use std::sync::Arc;
@@ -304,7 +304,7 @@ impl fmt::Display for Change {
             Self::Counted => f.write_str("was checked"),
             Self::Weight(weight) => write!(f, "has weight {weight}"),
             Self::MaxConnections(most) => write!(f, "has maxconn {most}"),
-            Self::CheckSoon => f.write_str("is checked soon"),
+            Self::CheckSoon => f.write_str("will be checked soon"),
         }
     }
 }

@@ -1,9 +1,9 @@
-//! `leasttime`: how soon a server answers, and how often it fails.
+//! `leasttime`: tracks the response time and failures of each server.
 //!
-//! Its cost is its usual time to answer, times the requests that it already has, for its weight. Each
-//! failure makes it dearer, up to a hundred times. A server that is too dear to be asked would never
-//! show that it has recovered: so it gets a single request again after a while, whose answer counts for
-//! half, and the next one only when that has been answered. Servers of about the same cost take turns.
+//! A server's cost is its typical response time, multiplied by its current requests and divided by its weight. Each
+//! failure raises the cost, up to a hundredfold. A server that is too costly to be selected could never show that
+//! it has recovered, so after a while it gets a single probe request. That response has a weight of one half in the
+//! average, and the next probe waits for it. Servers with similar costs take turns.
 
 use std::time::Duration;
 

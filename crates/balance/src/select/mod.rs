@@ -1,14 +1,14 @@
-//! Which server of a backend gets the next request: algorithms, slots (`maxconn`) and queues.
+//! Selects the server for a backend's next request: algorithms, slots (`maxconn`) and queues.
 //!
-//! A slot is a permit. Who is answered with [`Answer::Server`], or is named as the next by
-//! [`Pool::give_back`] or [`Pool::next`], has taken one, and gives it back exactly once.
+//! A slot is a permit. A caller that receives [`Answer::Server`], or is dequeued by
+//! [`Pool::give_back`] or [`Pool::next`], holds one and must release it exactly once.
 //!
 //! | file | what it decides |
 //! |---|---|
-//! | `turns` | `roundrobin`, `leastconn`, `first`: an order that follows each request; `random` |
+//! | `turns` | `roundrobin`, `leastconn`, `first`: an ordering updated on each request; `random` |
 //! | `ring` | `static-rr` and hashes: tables that change only with the servers |
 //! | `latency` | `leasttime` |
-//! | `queue` | who waits, and who is next |
+//! | `queue` | waiting requests and their order |
 
 mod latency;
 mod queue;
@@ -19,7 +19,9 @@ mod types;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-pub use types::{Affinity, Algorithm, Answer, Member, Settings, Ticket, Usable, Why, Wish};
+pub use types::{
+    Affinity, Algorithm, Answer, Member, SelectionCriteria, Settings, Ticket, Unavailable, Usable,
+};
 
 use crate::Time;
 use latency::Latency;
@@ -199,7 +201,7 @@ impl<T> Pool<T> {
     }
 
     /// A server for a request, or a place in a queue.
-    pub fn ask(&mut self, wish: &Wish, now: Time) -> Answer {
+    pub fn ask(&mut self, wish: &SelectionCriteria, now: Time) -> Answer {
         if let Some(server) =
             wish.server.filter(|&server| self.serves_returning(server, wish.force))
         {
@@ -210,19 +212,19 @@ impl<T> Pool<T> {
                 return self.wait_at(server, true, wish, now);
             }
             if wish.stays {
-                return Answer::Nobody(Why::QueueFull(server));
+                return Answer::Nobody(Unavailable::QueueFull(server));
             }
             // Nobody waits for a dying server for ever: the client loses its place there.
         }
         if self.group.is_empty() {
-            return Answer::Nobody(Why::NoServer);
+            return Answer::Nobody(Unavailable::NoServer);
         }
         let hashed = wish.hash.filter(|_| self.settings.algorithm == Algorithm::Hash);
         if let Some(server) = hashed.and_then(|hash| self.by_hash(hash, wish.avoid)) {
             return if self.has_room(server) {
                 self.take(server, now)
             } else if self.is_queue_full(server) {
-                Answer::Nobody(Why::QueueFull(server))
+                Answer::Nobody(Unavailable::QueueFull(server))
             } else {
                 self.wait_at(server, false, wish, now)
             };
@@ -235,7 +237,13 @@ impl<T> Pool<T> {
         }
     }
 
-    fn wait_at(&mut self, server: usize, returning: bool, wish: &Wish, now: Time) -> Answer {
+    fn wait_at(
+        &mut self,
+        server: usize,
+        returning: bool,
+        wish: &SelectionCriteria,
+        now: Time,
+    ) -> Answer {
         let ticket = self.queues.enter(Line::Server(server), returning, wish, now);
         self.rank(server);
         Answer::Wait(ticket)

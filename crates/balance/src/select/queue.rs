@@ -1,8 +1,8 @@
-//! Who waits for a slot: one line for the backend, one for each server.
+//! Requests waiting for a slot: one queue for the backend and one for each server.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::{Ticket, Wish};
+use super::{SelectionCriteria, Ticket};
 use crate::Time;
 
 /// A line.
@@ -16,7 +16,7 @@ pub(super) enum Line {
 
 /// Lower goes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Place {
+struct QueuePosition {
     class: i32,
     /// When it came, in milliseconds, moved by its offset.
     since: i64,
@@ -26,11 +26,11 @@ struct Place {
 #[derive(Clone, Copy, Debug)]
 struct Waiter {
     line: Line,
-    place: Place,
+    place: QueuePosition,
     /// The client belongs to the server that it waits for; with `force` to no other.
     returning: bool,
     force: bool,
-    /// See [`Wish::hash`].
+    /// See [`SelectionCriteria::hash`].
     hash: Option<u32>,
 }
 
@@ -38,7 +38,7 @@ struct Waiter {
 pub(super) struct Queues {
     waiters: HashMap<Ticket, Waiter>,
     /// Without those where nobody stands.
-    lines: BTreeMap<Line, BTreeSet<Place>>,
+    lines: BTreeMap<Line, BTreeSet<QueuePosition>>,
     tickets: u64,
 }
 
@@ -57,11 +57,17 @@ impl Queues {
         if self.is_empty() { 0 } else { self.lines.get(&line).map_or(0, BTreeSet::len) }
     }
 
-    pub(super) fn enter(&mut self, line: Line, returning: bool, wish: &Wish, now: Time) -> Ticket {
+    pub(super) fn enter(
+        &mut self,
+        line: Line,
+        returning: bool,
+        wish: &SelectionCriteria,
+        now: Time,
+    ) -> Ticket {
         self.tickets += 1;
         let ticket = Ticket(self.tickets);
         let since = now.as_millis() as i64 + i64::from(wish.offset);
-        let place = Place { class: wish.class, since, ticket };
+        let place = QueuePosition { class: wish.class, since, ticket };
         self.lines.entry(line).or_default().insert(place);
         let (force, hash) = (returning && wish.force, wish.hash);
         self.waiters.insert(ticket, Waiter { line, place, returning, force, hash });

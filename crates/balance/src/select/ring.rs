@@ -1,5 +1,5 @@
-//! Tables that hashes look into: one place for each unit of weight (`map-based`, `static-rr`), and the
-//! ring of `consistent`. Both are HAProxy's, place for place.
+//! Hash lookup tables: one entry per unit of weight (`map-based`, `static-rr`), and the `consistent` ring. Both
+//! match HAProxy's entry for entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};

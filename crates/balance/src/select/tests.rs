@@ -1,4 +1,4 @@
-//! Orders seen of HAProxy 2.6.12, and what must hold of slots and waiters.
+//! Selection orders observed in HAProxy 2.6.12, and the invariants of slots and queues.
 
 use std::net::Ipv4Addr;
 
@@ -18,7 +18,7 @@ fn by(algorithm: Algorithm) -> Settings {
 }
 
 /// Requests one after the other, each answered before the next. Servers are numbered from 1.
-fn order(pool: &mut Pool, wishes: impl IntoIterator<Item = Wish>) -> String {
+fn order(pool: &mut Pool, wishes: impl IntoIterator<Item = SelectionCriteria>) -> String {
     let mut order = String::new();
     for wish in wishes {
         match pool.ask(&wish, START) {
@@ -55,7 +55,7 @@ fn sequences_are_haproxys() {
         (LeastConnections, &[1, 1, 1], "123123123123123123123123"),
         (LeastConnections, &[1, 2, 4], "123123123123123123123123"),
     ] {
-        let found = order(&mut pool(by(algorithm), weights), [Wish::default(); 24]);
+        let found = order(&mut pool(by(algorithm), weights), [SelectionCriteria::default(); 24]);
         assert_eq!(found, expected, "{algorithm:?} {weights:?}");
     }
 }
@@ -63,11 +63,11 @@ fn sequences_are_haproxys() {
 #[test]
 fn static_rounds_go_on_when_a_server_goes_or_comes() {
     let mut pool = pool(by(Algorithm::StaticRoundRobin), &[1; 5]);
-    assert_eq!(order(&mut pool, [Wish::default(); 3]), "123");
+    assert_eq!(order(&mut pool, [SelectionCriteria::default(); 3]), "123");
     pool.set_usable(4, Usable::No);
-    assert_eq!(order(&mut pool, [Wish::default(); 3]), "412");
+    assert_eq!(order(&mut pool, [SelectionCriteria::default(); 3]), "412");
     pool.set_usable(4, Usable::Yes);
-    assert_eq!(order(&mut pool, [Wish::default(); 4]), "3451");
+    assert_eq!(order(&mut pool, [SelectionCriteria::default(); 4]), "3451");
 }
 
 #[test]
@@ -107,8 +107,10 @@ fn hashes_lead_to_haproxys_servers() {
         let settings = Settings { hash, ..by(Algorithm::Hash) };
         for (weights, expected) in [(&[1; 7][..], even), (&[3, 1, 5, 2], weighted)] {
             let mut pool = pool(settings, weights);
-            let wish =
-                |key: &str| Wish { hash: Some(hash.hash(key.as_bytes())), ..Wish::default() };
+            let wish = |key: &str| SelectionCriteria {
+                hash: Some(hash.hash(key.as_bytes())),
+                ..SelectionCriteria::default()
+            };
             let found = order(&mut pool, keys.split(' ').map(wish));
             // A request without the header (`-`) has no key and goes round robin.
             let without_gap = |order: &str| [&order[..8], &order[9..]].concat();
@@ -131,10 +133,10 @@ fn a_ring_that_was_changed_leads_where_a_new_one_leads() {
         }
         let mut new = Pool::new(settings, (0..6).filter_map(|place| pool.member(place).copied()));
         // From one end of the ring to the other, and past the nearest server too.
-        let wishes = (0..=51).map(|part| Wish {
+        let wishes = (0..=51).map(|part| SelectionCriteria {
             hash: Some(u32::MAX / 51 * part),
             avoid: Some(part as usize % 7),
-            ..Wish::default()
+            ..SelectionCriteria::default()
         });
         assert_eq!(order(&mut pool, wishes.clone()), order(&mut new, wishes), "step {step}");
     }
@@ -154,7 +156,10 @@ fn clients_addresses_lead_to_haproxys_servers() {
     ] {
         let wish = |last| {
             let address = Ipv4Addr::new(127, 0, 0, last);
-            Wish { hash: Some(hash.hash_address(address.into())), ..Wish::default() }
+            SelectionCriteria {
+                hash: Some(hash.hash_address(address.into())),
+                ..SelectionCriteria::default()
+            }
         };
         for (weights, expected) in [(&[1, 1, 1][..], even), (&[2, 2, 1, 7], weighted)] {
             let mut pool = pool(Settings { hash, ..by(Algorithm::Hash) }, weights);
@@ -185,7 +190,8 @@ fn weights_hold_over_each_round() {
             for _ in 0..3 {
                 let mut counts = vec![0_u32; weights.len()];
                 for _ in 0..weights.iter().sum::<u32>() {
-                    let Answer::Server(server) = pool.ask(&Wish::default(), START) else {
+                    let Answer::Server(server) = pool.ask(&SelectionCriteria::default(), START)
+                    else {
                         panic!("no server")
                     };
                     counts[server] += 1;
@@ -203,10 +209,10 @@ fn weights_hold_over_each_round() {
 fn a_server_that_was_full_makes_up_for_nothing() {
     let members = (1..=3).map(|id| Member { id, maxconn: 1, ..Member::default() });
     let mut pool = Pool::new(by(Algorithm::RoundRobin), members);
-    assert_eq!(pool.ask(&Wish::default(), START), Answer::Server(0));
-    assert!(!order(&mut pool, [Wish::default(); 600]).contains('1'));
+    assert_eq!(pool.ask(&SelectionCriteria::default(), START), Answer::Server(0));
+    assert!(!order(&mut pool, [SelectionCriteria::default(); 600]).contains('1'));
     pool.give_back(0, START);
-    let after = order(&mut pool, [Wish::default(); 60]);
+    let after = order(&mut pool, [SelectionCriteria::default(); 60]);
     assert!(after.matches('1').count() <= 23, "{after}");
 }
 
@@ -221,7 +227,7 @@ fn a_server_that_flaps_takes_no_turns_from_the_others() {
         let (mut got, mut due) = (String::new(), vec![0.0; weights.len()]);
         for (usable, requests) in [(Usable::Yes, up), (Usable::No, down)].repeat(200) {
             pool.set_usable(flaps, usable);
-            got += &order(&mut pool, vec![Wish::default(); requests]);
+            got += &order(&mut pool, vec![SelectionCriteria::default(); requests]);
             for &server in pool.in_use() {
                 due[server] +=
                     f64::from(requests as u32 * weights[server]) / f64::from(pool.total_weight());
@@ -246,9 +252,9 @@ fn a_higher_weight_counts_at_once() {
     };
     for raise in [by_order, by_reload] {
         let mut pool = pool(by(Algorithm::RoundRobin), &[256, 256, 1]);
-        (0..600).find(|_| order(&mut pool, [Wish::default()]) == "3").expect("a turn");
+        (0..600).find(|_| order(&mut pool, [SelectionCriteria::default()]) == "3").expect("a turn");
         raise(&mut pool);
-        assert!(order(&mut pool, [Wish::default(); 12]).matches('3').count() >= 3);
+        assert!(order(&mut pool, [SelectionCriteria::default(); 12]).matches('3').count() >= 3);
     }
 }
 
@@ -318,12 +324,12 @@ fn churn(pool: &mut Pool, dice: &mut Dice) {
         let now = START + Duration::from_millis(step);
         match dice.below(10) {
             0..=4 => {
-                let wish = Wish {
+                let wish = SelectionCriteria {
                     hash: (dice.below(2) == 0).then_some(dice.below(1000) as u32),
                     server: (dice.below(4) == 0).then_some(dice.below(4)),
                     class: dice.below(3) as i32,
                     offset: dice.below(50) as i32,
-                    ..Wish::default()
+                    ..SelectionCriteria::default()
                 };
                 match pool.ask(&wish, now) {
                     Answer::Server(server) => taken.push(server),
@@ -393,7 +399,10 @@ fn who_came_first_is_served_first_unless_priorities_say_otherwise() {
     let mut pool =
         Pool::new(by(Algorithm::RoundRobin), [Member { maxconn: 1, ..Member::default() }]);
     let mut ask = |class, offset, at| {
-        pool.ask(&Wish { class, offset, ..Wish::default() }, START + Duration::from_millis(at))
+        pool.ask(
+            &SelectionCriteria { class, offset, ..SelectionCriteria::default() },
+            START + Duration::from_millis(at),
+        )
     };
     assert_eq!(ask(0, 0, 0), Answer::Server(0));
     let waits = [ask(0, 0, 1), ask(0, 0, 2), ask(0, -10, 3), ask(-1, 0, 4), ask(1, -900, 5)];
@@ -407,11 +416,11 @@ fn backups_serve_only_without_active_servers() {
     let members = [false, true, true].map(|backup| Member { backup, ..Member::default() });
     for (all_backups, expected) in [(false, "2222"), (true, "2323")] {
         let mut pool = Pool::new(Settings { all_backups, ..Settings::default() }, members);
-        assert_eq!(order(&mut pool, [Wish::default(); 4]), "1111");
+        assert_eq!(order(&mut pool, [SelectionCriteria::default(); 4]), "1111");
         pool.set_usable(0, Usable::No);
-        assert_eq!(order(&mut pool, [Wish::default(); 4]), expected);
+        assert_eq!(order(&mut pool, [SelectionCriteria::default(); 4]), expected);
         pool.set_usable(0, Usable::Yes);
-        assert_eq!(order(&mut pool, [Wish::default(); 4]), "1111");
+        assert_eq!(order(&mut pool, [SelectionCriteria::default(); 4]), "1111");
     }
 }
 
@@ -419,38 +428,48 @@ fn backups_serve_only_without_active_servers() {
 fn a_returning_client_gets_its_server_or_a_place_in_its_queue() {
     let member = Member { maxconn: 1, maxqueue: 1, ..Member::default() };
     let mut pool = Pool::new(by(Algorithm::RoundRobin), [member; 2]);
-    let back = Wish { server: Some(1), ..Wish::default() };
+    let back = SelectionCriteria { server: Some(1), ..SelectionCriteria::default() };
     assert_eq!(pool.ask(&back, START), Answer::Server(1));
     let Answer::Wait(first) = pool.ask(&back, START) else { panic!("it waits for its server") };
     assert_eq!(pool.queued_at(1), 1);
-    let stays = Wish { stays: true, ..back };
-    assert_eq!(pool.ask(&stays, START), Answer::Nobody(Why::QueueFull(1)), "without redispatch");
+    let stays = SelectionCriteria { stays: true, ..back };
+    assert_eq!(
+        pool.ask(&stays, START),
+        Answer::Nobody(Unavailable::QueueFull(1)),
+        "without redispatch"
+    );
     assert_eq!(pool.ask(&back, START), Answer::Server(0), "the queue is full: another server");
     assert_eq!(pool.give_back(0, START), None, "the other server is not its own");
     assert_eq!(pool.give_back(1, START), Some((first, 1)));
     pool.set_usable(1, Usable::No);
     assert_eq!(pool.ask(&back, START), Answer::Server(0));
-    let forced = pool.ask(&Wish { force: true, ..back }, START);
+    let forced = pool.ask(&SelectionCriteria { force: true, ..back }, START);
     assert!(matches!(forced, Answer::Wait(_)), "{forced:?}");
     pool.set_usable(0, Usable::No);
-    assert_eq!(pool.ask(&Wish::default(), START), Answer::Nobody(Why::NoServer));
+    assert_eq!(
+        pool.ask(&SelectionCriteria::default(), START),
+        Answer::Nobody(Unavailable::NoServer)
+    );
 }
 
 #[test]
 fn a_drained_server_keeps_its_clients() {
     let mut pool = pool(by(Algorithm::RoundRobin), &[1, 1]);
     pool.set_usable(0, Usable::OnlyReturning);
-    let back = Wish { server: Some(0), ..Wish::default() };
-    assert_eq!(order(&mut pool, [Wish::default(), back, Wish::default()]), "212");
+    let back = SelectionCriteria { server: Some(0), ..SelectionCriteria::default() };
+    assert_eq!(
+        order(&mut pool, [SelectionCriteria::default(), back, SelectionCriteria::default()]),
+        "212"
+    );
 }
 
 #[test]
 fn who_waits_for_a_drained_server_by_its_hash_goes_elsewhere() {
     let members = (1..=2).map(|id| Member { id, maxconn: 1, ..Member::default() });
     let mut pool = Pool::new(Settings { redispatch: false, ..by(Algorithm::Hash) }, members);
-    let new = Wish { hash: Some(0), ..Wish::default() };
+    let new = SelectionCriteria { hash: Some(0), ..SelectionCriteria::default() };
     assert_eq!(pool.ask(&new, START), Answer::Server(0));
-    let wishes = [Wish { server: Some(0), ..new }, new];
+    let wishes = [SelectionCriteria { server: Some(0), ..new }, new];
     let [Answer::Wait(returning), Answer::Wait(hashed)] = wishes.map(|it| pool.ask(&it, START))
     else {
         panic!("the server is full");
@@ -467,7 +486,8 @@ fn who_waits_when_the_last_server_goes_is_refused_or_waits_for_its_return() {
     {
         let member = Member { maxconn: 1, ..Member::default() };
         let mut pool = Pool::new(Settings { refuses_stranded, ..Settings::default() }, [member; 2]);
-        let [_, _, Answer::Wait(ticket)] = [(); 3].map(|()| pool.ask(&Wish::default(), START))
+        let [_, _, Answer::Wait(ticket)] =
+            [(); 3].map(|()| pool.ask(&SelectionCriteria::default(), START))
         else {
             panic!("both are full");
         };
@@ -482,16 +502,16 @@ fn who_waits_when_the_last_server_goes_is_refused_or_waits_for_its_return() {
 fn first_fills_one_server_after_the_other() {
     let members = [3, 1, 2].map(|id| Member { id, maxconn: 2, ..Member::default() });
     let mut pool = Pool::new(by(Algorithm::First), members);
-    let servers: Vec<_> = (0..6).map(|_| pool.ask(&Wish::default(), START)).collect();
+    let servers: Vec<_> = (0..6).map(|_| pool.ask(&SelectionCriteria::default(), START)).collect();
     assert_eq!(servers, [1, 1, 2, 2, 0, 0].map(Answer::Server));
-    assert!(matches!(pool.ask(&Wish::default(), START), Answer::Wait(_)));
+    assert!(matches!(pool.ask(&SelectionCriteria::default(), START), Answer::Wait(_)));
 }
 
 #[test]
 fn least_connections_follow_weights() {
     let mut pool = pool(by(Algorithm::LeastConnections), &[1, 3]);
     for _ in 0..40 {
-        pool.ask(&Wish::default(), START);
+        pool.ask(&SelectionCriteria::default(), START);
     }
     assert_eq!((pool.served(0), pool.served(1)), (10, 30));
 }
@@ -502,7 +522,8 @@ fn a_server_that_failed_is_avoided_where_there_is_another() {
         [Algorithm::RoundRobin, Algorithm::StaticRoundRobin, Algorithm::Random(2), Algorithm::Hash]
     {
         let mut pool = pool(by(algorithm), &[1, 1]);
-        let wish = Wish { avoid: Some(0), hash: Some(0), ..Wish::default() };
+        let wish =
+            SelectionCriteria { avoid: Some(0), hash: Some(0), ..SelectionCriteria::default() };
         assert_eq!(order(&mut pool, [wish; 4]), "2222", "{algorithm:?}");
         pool.set_usable(1, Usable::No);
         assert_eq!(order(&mut pool, [wish; 2]), "11", "{algorithm:?}");
@@ -515,7 +536,7 @@ fn a_balance_factor_limits_how_unequal_hashes_may_be() {
     let settings = Settings { hash, balance_factor: 150, ..by(Algorithm::Hash) };
     let mut pool = pool(settings, &[1, 1, 1]);
     for _ in 0..30 {
-        pool.ask(&Wish { hash: Some(12345), ..Wish::default() }, START);
+        pool.ask(&SelectionCriteria { hash: Some(12345), ..SelectionCriteria::default() }, START);
     }
     let mut served = [0, 1, 2].map(|server| pool.served(server));
     served.sort_unstable();
@@ -532,7 +553,7 @@ fn affinity_says_when_a_hash_leaves_its_busy_server() {
     ] {
         let members = (1..=2).map(|id| Member { id, maxconn: 1, maxqueue: 1, ..Member::default() });
         let mut pool: Pool = Pool::new(Settings { hash, affinity, ..by(Algorithm::Hash) }, members);
-        let wish = Wish { hash: Some(12345), ..Wish::default() };
+        let wish = SelectionCriteria { hash: Some(12345), ..SelectionCriteria::default() };
         let answers = [(); 4].map(|()| match pool.ask(&wish, START) {
             Answer::Server(_) => "served",
             Answer::Wait(_) => "waits",
@@ -546,7 +567,7 @@ fn affinity_says_when_a_hash_leaves_its_busy_server() {
 fn who_waits_for_a_server_that_dies_follows_its_hash() {
     let members = (1..=3).map(|id| Member { id, maxconn: 1, ..Member::default() });
     let mut pool = Pool::new(by(Algorithm::Hash), members);
-    let wish = Wish { hash: Some(3), ..Wish::default() };
+    let wish = SelectionCriteria { hash: Some(3), ..SelectionCriteria::default() };
     assert_eq!(pool.ask(&wish, START), Answer::Server(0));
     let [Answer::Wait(first), Answer::Wait(second)] = [(); 2].map(|()| pool.ask(&wish, START))
     else {
@@ -564,11 +585,11 @@ fn fullconn_moves_the_limit_between_minconn_and_maxconn() {
     let mut pool = Pool::new(settings, [member]);
     assert_eq!(pool.limit(0), Some(2));
     for _ in 0..10 {
-        pool.ask(&Wish::default(), START);
+        pool.ask(&SelectionCriteria::default(), START);
     }
     assert_eq!(pool.limit(0), Some(5), "half of fullconn");
     for _ in 0..20 {
-        pool.ask(&Wish::default(), START);
+        pool.ask(&SelectionCriteria::default(), START);
     }
     assert_eq!(pool.limit(0), Some(10));
 }
@@ -589,9 +610,11 @@ fn who_asks_counts_towards_fullconn() {
     let settings = Settings { fullconn: 4, ..Settings::default() };
     let mut pool = Pool::new(settings, [member]);
     for _ in 0..4 {
-        assert_eq!(pool.ask(&Wish::default(), START), Answer::Server(0));
+        assert_eq!(pool.ask(&SelectionCriteria::default(), START), Answer::Server(0));
     }
-    let Answer::Wait(ticket) = pool.ask(&Wish::default(), START) else { panic!("it is full") };
+    let Answer::Wait(ticket) = pool.ask(&SelectionCriteria::default(), START) else {
+        panic!("it is full")
+    };
     assert_eq!(pool.waits_for(ticket), None, "any server would do");
 }
 
@@ -601,10 +624,10 @@ fn a_slow_start_lowers_weight_and_maxconn() {
     let mut pool = Pool::new(Settings::default(), [member; 2]);
     pool.set_throttle(0, 10);
     assert_eq!((pool.limit(0), pool.weight(0)), (Some(10), 2));
-    let requests = order(&mut pool, [Wish::default(); 90]);
+    let requests = order(&mut pool, [SelectionCriteria::default(); 90]);
     assert_eq!(requests.matches('1').count(), 10, "2/16 beside 16/16");
     pool.set_throttle(0, 100);
-    let requests = order(&mut pool, [Wish::default(); 90]);
+    let requests = order(&mut pool, [SelectionCriteria::default(); 90]);
     assert!((43..=47).contains(&requests.matches('1').count()), "{requests}");
 }
 
@@ -616,7 +639,7 @@ fn least_time_leaves_slow_and_failing_servers_and_tries_them_again() {
         let mut counts = [0; 3];
         for _ in 0..count {
             now = now + Duration::from_millis(20);
-            let Answer::Server(server) = pool.ask(&Wish::default(), now) else {
+            let Answer::Server(server) = pool.ask(&SelectionCriteria::default(), now) else {
                 panic!("no server")
             };
             counts[server] += 1;
@@ -642,7 +665,7 @@ fn least_time_leaves_slow_and_failing_servers_and_tries_them_again() {
 fn slots_and_waiters_go_with_their_servers() {
     let member = |id| Member { id, maxconn: 1, ..Member::default() };
     let mut pool = Pool::of(by(Algorithm::RoundRobin), [1, 2, 3].map(|id| (member(id), id)));
-    let to = |server| Wish { server: Some(server), ..Wish::default() };
+    let to = |server| SelectionCriteria { server: Some(server), ..SelectionCriteria::default() };
     assert_eq!([0, 1, 2].map(|place| pool.ask(&to(place), START)), [0, 1, 2].map(Answer::Server));
     let Answer::Wait(lost) = pool.ask(&to(0), START) else { panic!("its server is full") };
     let Answer::Wait(faithful) = pool.ask(&to(1), START) else { panic!("its server is full") };

@@ -1,6 +1,6 @@
-//! `roundrobin`, `leastconn` and `first` keep their servers in an order, in which each server moves as it gets
-//! requests and ends them: what a choice costs does not grow with the number of servers. Nor does it with `random` and
-//! `leasttime`, as long as some have room.
+//! `roundrobin`, `leastconn` and `first` keep their servers sorted, and move a server as its requests start and
+//! end. The cost of a selection does not grow with the number of servers. The same is true of `random` and
+//! `leasttime` while some servers have free slots.
 
 use super::{Algorithm, Pool, SCALE, Server};
 use crate::Time;

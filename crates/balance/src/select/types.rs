@@ -1,4 +1,4 @@
-//! What a pool is asked, what it answers, and its settings.
+//! The inputs, results and settings of a pool.
 
 use crate::hash::HashType;
 
@@ -70,7 +70,7 @@ pub enum Algorithm {
     First,
     /// `random(draws)`
     Random(u32),
-    /// `source`, `uri`, `url_param`, `hdr`, `rdp-cookie`, `hash`: by [`Wish::hash`], round robin without
+    /// `source`, `uri`, `url_param`, `hdr`, `rdp-cookie`, `hash`: by [`SelectionCriteria::hash`], round robin without
     /// one.
     Hash,
     /// `leasttime`: the server that answers soonest, counted by [`super::Pool::report`].
@@ -134,7 +134,7 @@ pub enum Usable {
 
 /// What a request asks for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Wish {
+pub struct SelectionCriteria {
     /// The hash of its key ([`HashType::hash`]), for [`Algorithm::Hash`].
     pub hash: Option<u32>,
     /// The server that the client belongs to (cookie, stick table, `use-server`).
@@ -159,7 +159,7 @@ pub enum Answer {
     /// A place in a queue. Its turn comes out of [`super::Pool::give_back`] or [`super::Pool::next`].
     Wait(Ticket),
     /// Nothing.
-    Nobody(Why),
+    Nobody(Unavailable),
 }
 
 /// A place in a queue.
@@ -168,7 +168,7 @@ pub struct Ticket(pub(super) u64);
 
 /// Why there is no server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Why {
+pub enum Unavailable {
     /// None can be used.
     NoServer,
     /// As many as `maxqueue` allows wait for the only server that would do.

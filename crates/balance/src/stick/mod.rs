@@ -1,5 +1,5 @@
-//! Stick tables: what is remembered of clients, by address or another key. Shared by all threads;
-//! each call locks one shard for a moment.
+//! Stick tables: data about clients, keyed by address or another value. Shared by all threads;
+//! each call locks one shard briefly.
 //!
 //! ```
 //! use std::time::Duration;
@@ -30,7 +30,7 @@ use std::time::Duration;
 
 pub use data::{Data, Settings, Store};
 pub use key::{Key, KeyType};
-pub use share::{Changed, Datum, Place};
+pub use share::{Changed, Datum, DumpCursor};
 
 use crate::Time;
 use crate::rate::Rate;

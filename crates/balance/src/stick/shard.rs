@@ -1,4 +1,4 @@
-//! One part of a table: entries by key, in a line from the least to the most recently used.
+//! One shard of a table: entries by key, ordered from least to most recently used.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -1,4 +1,4 @@
-//! Tables that several processes share: what changed here since they were last told, and what they tell.
+//! Table synchronization between peers: local changes since the last update, and changes received from peers.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -57,7 +57,7 @@ pub enum Datum {
 
 /// How far somebody is who copies a whole table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Place {
+pub struct DumpCursor {
     shard: usize,
     entry: u32,
 }
@@ -129,7 +129,7 @@ impl Table {
 
     /// The next entries of the whole table, at most so many. Empty: that was all. What changes meanwhile may
     /// be missed; [`Self::changes`] has it, after the numbers that [`Self::reserve_numbers`] gave before.
-    pub fn copies(&self, from: &mut Place, most: usize, now: Time) -> Vec<Changed> {
+    pub fn copies(&self, from: &mut DumpCursor, most: usize, now: Time) -> Vec<Changed> {
         let mut found = Vec::new();
         while found.len() < most
             && let Some(shard) = self.shards.get(from.shard)
@@ -143,7 +143,7 @@ impl Table {
                 }
             }
             if rest.next().is_none() {
-                *from = Place { shard: from.shard + 1, entry: 0 };
+                *from = DumpCursor { shard: from.shard + 1, entry: 0 };
             }
         }
         found

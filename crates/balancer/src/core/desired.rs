@@ -10,7 +10,7 @@ use netlink::ipvs::{Destination, Entry, Forwarding, SchedulerFlags, ServiceKey, 
 use super::engine::Core;
 use super::io::Output;
 use super::plan::{SorryPlan, destination};
-use super::server::{Ordered, RealServer, VirtualServer};
+use super::server::{OverrideKind, RealServer, VirtualServer};
 
 impl Core {
     /// The desired IPVS table.
@@ -187,7 +187,7 @@ enum Share {
 fn share(vs: &VirtualServer, server: &RealServer) -> Share {
     match server.ordered() {
         _ if !server.alive && server.told_down => Share::Failed,
-        Some(Ordered::Drained | Ordered::Disabled) => Share::OrderedOut,
+        Some(OverrideKind::Drained | OverrideKind::Disabled) => Share::OrderedOut,
         _ => Share::Weight(server.weight(vs.plan_of(server))),
     }
 }

@@ -12,7 +12,7 @@ use notify::mail::text::ServerCause;
 use notify::mail::{self, Mail};
 
 use super::event::{DownCause, Event, EventKind, Notice, Server, UpCause, WeightCause};
-use super::io::{CheckOrder, CheckResult, Input, Lookup, Now, Output};
+use super::io::{CheckRequest, CheckResult, Input, Lookup, Now, Output};
 use super::key::VsKey;
 use super::marks::MarkNumbers;
 use super::plan::{CheckPlan, Plan, VsPlan, destination};
@@ -161,7 +161,7 @@ impl Core {
     }
 
     /// The checks without a result that the waiting outputs will start.
-    pub(crate) fn new_checks(&self) -> impl Iterator<Item = &CheckOrder> {
+    pub(crate) fn new_checks(&self) -> impl Iterator<Item = &CheckRequest> {
         self.outputs.iter().filter_map(|output| match output {
             Output::StartCheck(order) if order.resumed.is_none() => Some(order),
             _ => None,
@@ -303,7 +303,7 @@ impl Core {
         self.next_check += 1;
         self.checks.insert(id, (v, server));
         let vs = &self.virtual_servers[v];
-        self.pending.push_back(Output::StartCheck(CheckOrder {
+        self.pending.push_back(Output::StartCheck(CheckRequest {
             id,
             service: vs.plan.name.clone(),
             server,

@@ -104,7 +104,7 @@ pub enum CheckResult {
 /// An operator's override for a real server. It replaces the previous one, and survives reloads and
 /// restarts of the role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Order {
+pub enum OperatorCommand {
     /// Sets the weight, whatever the configuration and the checks set. Also ends a drain.
     Weight(u32),
     /// Accepts no new connections; the server is removed when none is open or the deadline has
@@ -123,7 +123,7 @@ pub enum Order {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
     /// No such virtual server.
-    #[error("there is no virtual server {0}")]
+    #[error("virtual server {0} does not exist")]
     NoVirtualServer(VsKey),
     /// No such real server.
     #[error("{virtual_server} has no real server {server}")]
@@ -134,7 +134,7 @@ pub enum Refused {
         server: SocketAddr,
     },
     /// The weight is too large for the kernel.
-    #[error("a weight is at most 2147483647, not {0}")]
+    #[error("the maximum weight is 2147483647, not {0}")]
     Weight(u32),
     /// The core is stopping.
     #[error("the balancer is stopping")]
@@ -186,7 +186,7 @@ pub enum Output {
     /// latest when there is no further output.
     Kernel,
     /// Start a check.
-    StartCheck(CheckOrder),
+    StartCheck(CheckRequest),
     /// End a check.
     StopCheck(CheckId),
     /// Suspend a check (`ha_suspend`).
@@ -205,7 +205,7 @@ pub enum Output {
 
 /// A check to run.
 #[derive(Clone, Debug, PartialEq)]
-pub struct CheckOrder {
+pub struct CheckRequest {
     /// Its id, never reused by a core.
     pub id: CheckId,
     /// Name of the virtual server in logs: `[198.51.100.1]:tcp:80`.

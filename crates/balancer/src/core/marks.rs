@@ -1,5 +1,5 @@
-//! `nftables_ipvs`: the virtual server of a group is one kernel service by mark, however many addresses
-//! the group has, and nftables marks the packets to them. This decides which packets get which mark.
+//! `nftables_ipvs`: decides which packets get which firewall mark. A group's virtual server is a
+//! single IPVS service by mark, however many addresses the group has.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::IpAddr;

@@ -216,8 +216,8 @@ impl<'a, S: FnMut(&Command) -> Option<ScriptId>> Planner<'a, S> {
             // A group may contain an address twice, which is handled already.
             if first != place {
                 self.plan.notes.push(format!(
-                    "{service} belongs to the virtual servers {} and {}: their servers are joined, \
-                     and the settings of the first count",
+                    "{service} belongs to the virtual servers {} and {}: their real servers are \
+                     merged, and the settings of the first apply",
                     self.plan.virtual_servers[first].name, vs.name
                 ));
             }
@@ -279,8 +279,8 @@ impl<'a, S: FnMut(&Command) -> Option<ScriptId>> Planner<'a, S> {
         let mut suspend = server.ha_suspend;
         if suspend && services.iter().any(|(key, _)| is_mark(key)) {
             self.plan.notes.push(format!(
-                "{name}: a firewall mark has no address that ha_suspend could wait for; its checks \
-                 always run"
+                "{name}: ha_suspend has no effect on a firewall mark, which has no address; its \
+                 checks always run"
             ));
             suspend = false;
         }
@@ -294,7 +294,7 @@ impl<'a, S: FnMut(&Command) -> Option<ScriptId>> Planner<'a, S> {
             if !marks_only || seen.insert(real.key.clone()) {
                 servers.push(real);
             } else {
-                self.plan.notes.push(format!("{name} has the server {} twice", real.key));
+                self.plan.notes.push(format!("{name} lists the server {} twice", real.key));
             }
         }
         let sorry = server.sorry_server.as_ref().map(|sorry| sorry_plan(sorry, &server, protocol));
@@ -336,8 +336,8 @@ impl<'a, S: FnMut(&Command) -> Option<ScriptId>> Planner<'a, S> {
             return true;
         };
         self.plan.notes.push(format!(
-            "{name}: the sorry server {} is of another family than {without} and is not used there; \
-             only a tunnel leads from one to the other (sorry_server_lvs_method TUN)",
+            "{name}: the sorry server {} has a different address family than {without} and is \
+             not used there; mixing families needs a tunnel (sorry_server_lvs_method TUN)",
             sorry.name
         ));
         services.iter().any(|(key, _)| reaches(key))
@@ -355,7 +355,7 @@ impl<'a, S: FnMut(&Command) -> Option<ScriptId>> Planner<'a, S> {
         let (keys, marking, shared) = self.marker.as_mut()?.mark(key, server.protocol, entries)?;
         if shared {
             self.plan.notes.push(format!(
-                "{name} has addresses of a virtual server further up, which gets their clients"
+                "{name} shares addresses with an earlier virtual server, which gets their clients"
             ));
         }
         Some((keys, marking))
@@ -393,7 +393,7 @@ impl<'a, S: FnMut(&Command) -> Option<ScriptId>> Planner<'a, S> {
             };
             if !room {
                 self.plan.notes.push(format!(
-                    "{name} has more than {MOST_SERVICES} addresses; the rest is left out"
+                    "{name} has more than {MOST_SERVICES} addresses; the rest are ignored"
                 ));
                 break;
             }

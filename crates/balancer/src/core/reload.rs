@@ -7,7 +7,7 @@ use super::engine::Core;
 use super::event::{EventKind, UpCause, WeightCause};
 use super::key::{RsKey, VsKey};
 use super::plan::{Plan, RsPlan, VsPlan};
-use super::server::{Check, Ordered, VirtualServer};
+use super::server::{Check, OverrideKind, VirtualServer};
 
 impl Core {
     /// Applies a new plan. Virtual servers are matched by group, mark or protocol and address, real
@@ -246,7 +246,7 @@ impl Core {
         let vs = &self.virtual_servers[v];
         let server = &vs.servers[s];
         let now = server.configured(vs.plan_of(server));
-        let order = server.order.as_ref().filter(|order| order.order != Ordered::Weight(now));
+        let order = server.order.as_ref().filter(|order| order.order != OverrideKind::Weight(now));
         let Some(order) = order else { return };
         let order = order.words();
         self.event(v, Some(s), EventKind::OverrideConflict { order, before, now }, None);

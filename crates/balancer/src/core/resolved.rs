@@ -1,9 +1,10 @@
 //! Real servers by DNS name: each address of the name becomes a server. Also builds a virtual
 //! server's list of servers.
 //!
-//! DNS servers may tell only some of many addresses, and others each time. So a server that is missing
-//! in an answer gets no new clients, but keeps its connections; and when it is back it is as it was.
-//! One that drains stays a server until the drain ends, so that its deadline holds and it can be waited for.
+//! DNS servers may return a different subset of the addresses each time. A server that is missing
+//! from a response therefore gets no new clients, but keeps its connections and returns with its
+//! previous state. A draining server stays until the drain ends, so that its deadline holds and an
+//! operator can wait for it.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::SocketAddr;
@@ -16,7 +17,7 @@ use super::event::{DownCause, EventKind, Notice, UpCause, WeightCause};
 use super::io::{Answer, Lookup, Output};
 use super::plan::RsPlan;
 use super::save::SavedService;
-use super::server::{Leaving, Ordered, RealServer};
+use super::server::{Leaving, OverrideKind, RealServer};
 
 /// Maximum number of addresses in [`VirtualServer::absent`](super::server::VirtualServer::absent).
 const MOST_ABSENT: usize = 512;
@@ -83,7 +84,8 @@ impl Core {
     pub(super) fn resolved(&mut self, lookup: &Lookup, mut answers: Vec<Answer>) {
         answers.retain(|answer| if answer.ip.is_ipv4() { lookup.ipv4 } else { lookup.ipv6 });
         if answers.is_empty() {
-            return self.lookup_failed(lookup, "it has no address of the right family".to_owned());
+            return self
+                .lookup_failed(lookup, "it has no address of the required family".to_owned());
         }
         answers.sort_unstable();
         answers.dedup();
@@ -280,9 +282,9 @@ impl Core {
         let server = &mut self.virtual_servers[v].servers[s];
         // It was drained before its name stopped resolving to it, so it has no connections.
         if let Some(order) = server.order.as_deref_mut()
-            && matches!(order.order, Ordered::Draining { .. })
+            && matches!(order.order, OverrideKind::Draining { .. })
         {
-            order.order = Ordered::Drained;
+            order.order = OverrideKind::Drained;
         }
         let alpha = server.checks.iter().find(|check| check.plan.checker.schedule.alpha);
         let passed = alpha.map(|check| check.plan.keyword()).filter(|_| server.alive);
@@ -329,7 +331,8 @@ impl Core {
             Host::Name(name) if by_name => Some(name.to_string()),
             _ => None,
         };
-        let forgotten = name.as_ref().map(|name| format!("{name} does not stand for it any more"));
+        let forgotten =
+            name.as_ref().map(|name| format!("{name} no longer resolves to this address"));
         let cause = forgotten.as_deref().map_or(ServerCause::Removed, ServerCause::Other);
         let notice = alive.then(|| Notice {
             mail: self.server_mail(v, s, false, cause),
@@ -338,7 +341,7 @@ impl Core {
         self.event(v, Some(s), EventKind::ServerRemoved { name, served: alive, inhibited }, notice);
         let server = self.virtual_servers[v].servers.remove(s);
         let serves = |server: &RealServer| {
-            !matches!(server.ordered(), Some(Ordered::Drained | Ordered::Disabled))
+            !matches!(server.ordered(), Some(OverrideKind::Drained | OverrideKind::Disabled))
         };
         if by_name && alive && serves(&server) && self.virtual_servers[v].plan.may_leave() {
             let leaving = Leaving { forwarding, since: self.now.mono, quiet: None };

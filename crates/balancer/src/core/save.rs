@@ -14,7 +14,7 @@ use super::io::{Answer, Lookup, Now};
 use super::key::{RsKey, VsKey};
 use super::plan::CheckPlan;
 use super::resolved::QueryState;
-use super::server::{Check, Doubt, Leaving, Ordered, Override, RealServer, VirtualServer};
+use super::server::{Check, Doubt, Leaving, Override, OverrideKind, RealServer, VirtualServer};
 use crate::record::Part;
 
 /// A virtual server as saved by [`Core::save`]. Later versions of the program read it: fields are added at
@@ -120,7 +120,7 @@ impl SavedService {
     /// The draining servers that were found by a name: block and address.
     pub(super) fn draining_by_name(&self) -> impl Iterator<Item = (&RsKey, SocketAddr)> {
         self.servers.iter().filter_map(|Part(server)| {
-            let drains = matches!(server.order.as_ref()?.0.order, Ordered::Draining { .. });
+            let drains = matches!(server.order.as_ref()?.0.order, OverrideKind::Draining { .. });
             drains.then_some((&server.block, server.address?))
         })
     }

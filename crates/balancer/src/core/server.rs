@@ -122,7 +122,7 @@ pub(super) enum Doubt {
 /// An operator's override for a real server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Override {
-    pub(super) order: Ordered,
+    pub(super) order: OverrideKind,
     /// When.
     pub(super) since: Now,
 }
@@ -130,7 +130,7 @@ pub(super) struct Override {
 /// The override and its progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum Ordered {
+pub(super) enum OverrideKind {
     Weight(u32),
     Draining {
         /// On the monotonic clock.
@@ -242,11 +242,17 @@ impl VirtualServer {
         let out = settings.inhibit_on_failure.then_some(0);
         let weight = match server.ordered() {
             // In spite of `inhibit_on_failure` it goes where clients would still be sent to it.
-            Some(Ordered::Drained | Ordered::Disabled) => out.filter(|_| self.plan.may_leave()),
+            Some(OverrideKind::Drained | OverrideKind::Disabled) => {
+                out.filter(|_| self.plan.may_leave())
+            }
             // Open connections continue, even while the sorry server takes new ones.
-            Some(Ordered::Draining { .. }) if server.alive => Some(0),
+            Some(OverrideKind::Draining { .. }) if server.alive => Some(0),
             // It may have connections from the time of an earlier daemon.
-            Some(Ordered::Draining { .. } | Ordered::Weight(0)) if server.is_undecided() => Some(0),
+            Some(OverrideKind::Draining { .. } | OverrideKind::Weight(0))
+                if server.is_undecided() =>
+            {
+                Some(0)
+            }
             _ if !server.alive && !server.is_last_resort || sorry => out,
             _ => Some(server.weight(plan)),
         };
@@ -266,7 +272,7 @@ impl RealServer {
     }
 
     /// The operator's override.
-    pub(super) fn ordered(&self) -> Option<Ordered> {
+    pub(super) fn ordered(&self) -> Option<OverrideKind> {
         self.order.as_ref().map(|order| order.order)
     }
 
@@ -277,12 +283,12 @@ impl RealServer {
 
     /// Whether the operator lets it have new clients.
     pub(super) fn may_get_clients(&self) -> bool {
-        matches!(self.ordered(), None | Some(Ordered::Weight(1..)))
+        matches!(self.ordered(), None | Some(OverrideKind::Weight(1..)))
     }
 
     /// Whether it waits for the end of its connections.
     pub(super) fn is_draining(&self) -> bool {
-        matches!(self.ordered(), Some(Ordered::Draining { .. }))
+        matches!(self.ordered(), Some(OverrideKind::Draining { .. }))
     }
 
     /// The configured weight, or the SRV record's if none is configured. SRV weight 0 becomes 1:
@@ -320,8 +326,10 @@ impl RealServer {
     /// because they accept no new clients.
     pub(super) fn weight(&self, plan: &RsPlan) -> u32 {
         match self.ordered() {
-            Some(Ordered::Weight(weight)) => weight,
-            Some(Ordered::Draining { .. } | Ordered::Drained | Ordered::Disabled) => 0,
+            Some(OverrideKind::Weight(weight)) => weight,
+            Some(
+                OverrideKind::Draining { .. } | OverrideKind::Drained | OverrideKind::Disabled,
+            ) => 0,
             None => adjusted(self.configured(plan).into(), self.added(plan)),
         }
     }
@@ -360,17 +368,17 @@ impl Override {
     /// The override as text.
     pub(super) fn words(&self) -> String {
         match self.order {
-            Ordered::Weight(weight) => format!("weight {weight}"),
-            Ordered::Draining { .. } => "drain".to_owned(),
-            Ordered::Drained => "drained".to_owned(),
-            Ordered::Disabled => "disabled".to_owned(),
+            OverrideKind::Weight(weight) => format!("weight {weight}"),
+            OverrideKind::Draining { .. } => "drain".to_owned(),
+            OverrideKind::Drained => "drained".to_owned(),
+            OverrideKind::Disabled => "disabled".to_owned(),
         }
     }
 
     /// When a drain ends in any case.
     pub(super) fn deadline(&self) -> Option<Duration> {
         match self.order {
-            Ordered::Draining { deadline, .. } => deadline,
+            OverrideKind::Draining { deadline, .. } => deadline,
             _ => None,
         }
     }

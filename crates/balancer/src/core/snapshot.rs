@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use super::engine::Core;
 use super::io::Now;
 use super::plan::{CheckPlan, VsPlan};
-use super::server::{Check, Doubt, Ordered, RealServer, VirtualServer};
+use super::server::{Check, Doubt, OverrideKind, RealServer, VirtualServer};
 use checkers::CheckId;
 use keepalived_conf::model::Command;
 use keepalived_conf::model::balancer::Service;
@@ -194,15 +194,15 @@ fn real_server(
     shown
 }
 
-fn shown_order(order: Ordered, now: Now) -> out::Override {
+fn shown_order(order: OverrideKind, now: Now) -> out::Override {
     match order {
-        Ordered::Weight(weight) => out::Override::Weight { weight },
-        Ordered::Draining { deadline, .. } => out::Override::Drain {
+        OverrideKind::Weight(weight) => out::Override::Weight { weight },
+        OverrideKind::Draining { deadline, .. } => out::Override::Drain {
             deadline_in: deadline.map(|at| at.saturating_sub(now.mono).as_secs_f64()),
             finished: false,
         },
-        Ordered::Drained => out::Override::Drain { deadline_in: None, finished: true },
-        Ordered::Disabled => out::Override::Disable,
+        OverrideKind::Drained => out::Override::Drain { deadline_in: None, finished: true },
+        OverrideKind::Disabled => out::Override::Disable,
     }
 }
 

@@ -1,4 +1,4 @@
-//! Texts of events. Those that operators search logs for are Keepalived's.
+//! Event messages. Those that operators search logs for match Keepalived's.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use status::{Record, Severity};
 use super::event::{DownCause, Event, EventKind, Quorum, UpCause, WeightCause};
 use super::snapshot::stamp;
 
-const GONE: &str = "is gone from the file, and with it what an operator ordered";
+const GONE: &str = "was removed from the configuration, so its override was dropped";
 
 impl Event {
     /// The severity of the event.
@@ -87,22 +87,22 @@ impl Event {
             EventKind::ServerDown { cause, .. } => down_cause(cause),
             EventKind::QuorumGained(quorum) => quorum_cause(quorum, true),
             EventKind::QuorumLost(quorum) => quorum_cause(quorum, false),
-            EventKind::SorryServerIn { .. } => "the quorum is lost".to_owned(),
-            EventKind::SorryServerOut { .. } => "the quorum is gained".to_owned(),
+            EventKind::SorryServerIn { .. } => "quorum was lost".to_owned(),
+            EventKind::SorryServerOut { .. } => "quorum was regained".to_owned(),
             EventKind::WeightChanged { cause, .. } => match cause {
-                WeightCause::Check(check) => format!("{check} says so"),
-                WeightCause::Reload => "the file says so now".to_owned(),
-                WeightCause::Name => "the SRV record says so".to_owned(),
-                WeightCause::Operator => "an operator's order".to_owned(),
+                WeightCause::Check(check) => format!("set by {check}"),
+                WeightCause::Reload => "changed in the configuration".to_owned(),
+                WeightCause::Name => "set by the SRV record".to_owned(),
+                WeightCause::Operator => "operator override".to_owned(),
             },
             EventKind::ServerRemoved { name: Some(name), .. } => {
-                format!("{name} does not stand for it any more")
+                format!("{name} no longer resolves to this address")
             }
             EventKind::ServerRemoved { name: None, .. } | EventKind::VirtualServerRemoved => {
-                "the file does not name it any more".to_owned()
+                "removed from the configuration".to_owned()
             }
             EventKind::VirtualServerDown { stopping: true, .. }
-            | EventKind::ServerShutDown { .. } => "the daemon stops".to_owned(),
+            | EventKind::ServerShutDown { .. } => "the daemon is stopping".to_owned(),
             EventKind::NameFailed { reason, .. } => reason.clone(),
             EventKind::ChecksSuspended => "its address is not on this host".to_owned(),
             EventKind::ChecksResumed => "its address is on this host".to_owned(),
@@ -115,12 +115,12 @@ impl Event {
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         let text = match &self.kind {
-            EventKind::OverrideConflict { .. } => "`standfast server enable` ends what was ordered",
+            EventKind::OverrideConflict { .. } => "`standfast server enable` clears the override",
             EventKind::DrainFinished { left } if *left > 0 => {
-                "their packets are dropped from now on: give a later deadline if they matter"
+                "their packets are now dropped; use a longer deadline to let them finish"
             }
             EventKind::QuorumLost(quorum) if quorum.hysteresis > 0 => {
-                "it is gained again at quorum + hysteresis"
+                "quorum is regained when the total weight reaches quorum + hysteresis"
             }
             _ => return None,
         };
@@ -227,8 +227,8 @@ impl fmt::Display for Event {
             EventKind::VirtualServerDown { .. } => write!(f, "VS {vs} is down"),
             EventKind::OrderedWeight { weight, configured } => write!(
                 f,
-                "An operator gives service {rs} of VS {vs} the weight {weight} ({configured} in the \
-                 file)"
+                "Operator set the weight of service {rs} of VS {vs} to {weight} (configured: \
+                 {configured})"
             ),
             EventKind::DrainBegan { deadline: None } => {
                 write!(f, "Draining service {rs} of VS {vs}")
@@ -237,28 +237,28 @@ impl fmt::Display for Event {
                 write!(f, "Draining service {rs} of VS {vs} for at most {deadline} s")
             }
             EventKind::DrainFinished { left: 0 } => {
-                write!(f, "Drained service {rs} of VS {vs}: no connection is open")
+                write!(f, "Drained service {rs} of VS {vs}: no open connections")
             }
             EventKind::DrainFinished { left } => {
                 let s = if *left == 1 { "" } else { "s" };
                 write!(
                     f,
-                    "Drained service {rs} of VS {vs}: the time is up, {left} connection{s} left"
+                    "Drained service {rs} of VS {vs}: deadline reached, {left} connection{s} left"
                 )
             }
-            EventKind::Disabled => write!(f, "An operator disables service {rs} of VS {vs}"),
-            EventKind::Enabled => write!(f, "An operator enables service {rs} of VS {vs}"),
+            EventKind::Disabled => write!(f, "Operator disabled service {rs} of VS {vs}"),
+            EventKind::Enabled => write!(f, "Operator enabled service {rs} of VS {vs}"),
             EventKind::OverrideConflict { order, before, now } => {
-                write!(f, "service {rs} of VS {vs} stays as an operator ordered ({order}); ")?;
+                write!(f, "service {rs} of VS {vs} keeps its operator override ({order}); ")?;
                 match before == now {
-                    true => write!(f, "the file says weight {now}"),
-                    false => write!(f, "the file says weight {now} now, {before} before"),
+                    true => write!(f, "the configured weight is {now}"),
+                    false => write!(f, "the configured weight is now {now} (was {before})"),
                 }
             }
             EventKind::OverrideDropped { order } => {
                 write!(f, "service {rs} of VS {vs} {GONE} ({order})")
             }
-            EventKind::NameEnabled { name } => write!(f, "An operator enables {name} of VS {vs}"),
+            EventKind::NameEnabled { name } => write!(f, "Operator enabled {name} of VS {vs}"),
             EventKind::NameOverrideDropped { name, order } => {
                 write!(f, "{name} of VS {vs} {GONE} ({order})")
             }
@@ -271,12 +271,12 @@ impl fmt::Display for Event {
                 write!(f, "No address for {} of VS {vs}: {reason}; ", lookup.name)?;
                 match kept {
                     0 => f.write_str("it has no servers yet"),
-                    1 => f.write_str("the one known is kept"),
-                    kept => write!(f, "the {kept} known are kept"),
+                    1 => f.write_str("keeping the last known address"),
+                    kept => write!(f, "keeping the last {kept} known addresses"),
                 }
             }
             EventKind::NameFound { lookup } => {
-                write!(f, "{} of VS {vs} has addresses again", lookup.name)
+                write!(f, "{} of VS {vs} resolves again", lookup.name)
             }
             EventKind::ChecksSuspended => write!(f, "Suspending healthcheckers for VS {vs}"),
             EventKind::ChecksResumed => write!(f, "Activating healthcheckers for VS {vs}"),
@@ -303,15 +303,15 @@ pub(super) fn quorum_cause(quorum: &Quorum, up: bool) -> String {
         true => u64::from(quorum) + u64::from(hysteresis),
         false => u64::from(quorum - hysteresis.min(quorum)),
     };
-    format!("the servers that serve weigh {have}, needed {needed}")
+    format!("total weight of active servers is {have}, quorum needs {needed}")
 }
 
 pub(super) fn up_cause(cause: UpCause) -> String {
     match cause {
         UpCause::Check(check) => format!("{check} succeeded"),
-        UpCause::Start => "it starts as up".to_owned(),
-        UpCause::Reload => "the check that had failed is gone from the file".to_owned(),
-        UpCause::Name => "its name stands for it again".to_owned(),
+        UpCause::Start => "assumed up at startup".to_owned(),
+        UpCause::Reload => "the failing check was removed from the configuration".to_owned(),
+        UpCause::Name => "its name resolves to this address again".to_owned(),
         UpCause::Unable(check) => format!("{check} cannot run, and too few other servers pass"),
     }
 }
@@ -321,6 +321,6 @@ pub(super) fn down_cause(cause: &DownCause) -> String {
         DownCause::Check { check, failure } | DownCause::Alpha { check, failure } => {
             format!("{check}: {failure}")
         }
-        DownCause::Reload => "the file gave it a check that has not succeeded yet".to_owned(),
+        DownCause::Reload => "a reload added a check that has not succeeded yet".to_owned(),
     }
 }

@@ -1,5 +1,6 @@
-//! The name servers and the domains of a `resolv.conf`, asked as the C library asks them. Left to itself, the resolver
-//! would believe the faster of two name servers, and go on to the next domain after a failure of one.
+//! Queries the name servers and search domains of `resolv.conf` in the same order as the C library.
+//! By default the resolver would use the faster of two name servers, and try the next domain after
+//! a server failure.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;

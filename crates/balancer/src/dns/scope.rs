@@ -1,4 +1,5 @@
-//! The interface of a link-local name server, for which the resolver's configuration has no place.
+//! Supplies the interface of a link-local name server, which the resolver's configuration cannot
+//! express.
 
 use std::io;
 use std::net::SocketAddr;

@@ -3,7 +3,7 @@
 
 use netlink::ipvs::{Request, SyncDaemon, SyncInterface, Timeouts, plan_daemons};
 
-use super::words::{described, why};
+use super::messages::{described, why};
 use super::{Kernel, Outcome};
 
 #[derive(Default)]
@@ -51,7 +51,7 @@ impl Kernel {
                 }
                 Ok(running) => requests.extend(plan_daemons(&running, wanted)),
                 Err(error) => {
-                    self.global_settings.refused.push(format!("synchronisation daemons: {error}"));
+                    self.global_settings.refused.push(format!("sync daemons: {error}"));
                 }
             }
         }

@@ -1,4 +1,5 @@
-//! Large tables: parts, shares, and what is told of many refusals; what is refused and pursued.
+//! Tests for large tables (partial reads, batching, reports of many errors) and for retries of
+//! rejected requests.
 
 use std::sync::Mutex;
 

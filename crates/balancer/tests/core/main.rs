@@ -1,19 +1,19 @@
-//! The balancer's core: configuration, check results, DNS answers and orders in; changes of the kernel's
-//! table, notifications and events out.
+//! Tests of the balancer's core. Inputs are configuration, check results, DNS responses and
+//! commands; outputs are table changes, notifications and events.
 
-mod world;
+mod harness;
 
 mod checks;
 mod memory;
 mod notices;
-mod orders;
+mod overrides;
 mod properties;
 mod quorum;
 mod reload;
 mod scale;
 mod services;
 
-use world::{rs, vs};
+use harness::{rs, vs};
 const VS: &str = "198.51.100.1:80";
 const A: &str = "203.0.113.11:80";
 const B: &str = "203.0.113.12:80";

@@ -1,13 +1,13 @@
-//! What a check knows belongs to what it asks: it survives another schedule, another place in the file
-//! and the end of the process. And what becomes of a check that cannot judge.
+//! A check's state survives a new schedule, a move within the file and a process restart. Also
+//! covers checks that cannot run.
 
 use standfast_balancer::core::Weight;
 
-use crate::world::{World, rs, rs_with, vs, vs_on};
+use crate::harness::{Harness, rs, rs_with, vs, vs_on};
 use crate::{A, B};
 
-fn resumed(world: &World) -> Vec<Option<bool>> {
-    world.checks.values().map(|order| order.resumed).collect()
+fn resumed(harness: &Harness) -> Vec<Option<bool>> {
+    harness.checks.values().map(|order| order.resumed).collect()
 }
 
 #[test]
@@ -34,30 +34,30 @@ fn another_schedule_or_more_in_the_log_changes_no_server() {
         ("checker_log_all_failures\n", "", ""),
         ("", "virtualhost example.com", ""),
     ] {
-        let mut world = World::new(&text("", "", ""));
-        world.down(A, 0);
-        world.weigh(B, 0, Some(Weight::Set(0)));
-        let table = world.table();
+        let mut harness = Harness::new(&text("", "", ""));
+        harness.down(A, 0);
+        harness.weigh(B, 0, Some(Weight::Set(0)));
+        let table = harness.table();
         assert!(table.contains(&"-> 203.0.113.99:80 1".to_owned()), "{table:?}");
         assert!(table.contains(&format!("-> {B} 0")), "{table:?}");
-        world.told_all();
-        world.changed = 0;
-        world.reload(&text(global, more, schedule));
-        assert_eq!((world.table(), world.changed), (table, 0), "{global}{more}{schedule}");
-        assert_eq!(world.told_all(), [""; 0], "{global}{more}{schedule}");
-        world.up(A, 0);
-        assert!(world.table().contains(&format!("-> {A} 1")));
+        harness.told_all();
+        harness.changed = 0;
+        harness.reload(&text(global, more, schedule));
+        assert_eq!((harness.table(), harness.changed), (table, 0), "{global}{more}{schedule}");
+        assert_eq!(harness.told_all(), [""; 0], "{global}{more}{schedule}");
+        harness.up(A, 0);
+        assert!(harness.table().contains(&format!("-> {A} 1")));
     }
 }
 
 #[test]
 fn a_check_that_is_started_anew_is_told_what_is_known() {
     let text = |more: &str| vs(&format!("{more}\n{}{}{}", rs(11, ""), rs(12, ""), rs(13, "")));
-    let mut world = World::new(&text(""));
-    world.down(A, 0);
-    world.up(B, 0);
-    world.reload(&text("delay_loop 3"));
-    assert_eq!(resumed(&world), [Some(false), Some(true), None]);
+    let mut harness = Harness::new(&text(""));
+    harness.down(A, 0);
+    harness.up(B, 0);
+    harness.reload(&text("delay_loop 3"));
+    assert_eq!(resumed(&harness), [Some(false), Some(true), None]);
 }
 
 #[test]
@@ -70,12 +70,12 @@ fn who_asks_brings_no_dead_server_back() {
         (web, text("SSL {\n ca /ca.pem\n verify\n}", web)),
         (web, text("", &web.replace("url", "http_protocol 1.1\n url"))),
     ] {
-        let mut world = World::new(&text("", before));
-        world.down(A, 0);
-        world.told_all();
-        world.reload(&after);
-        assert_eq!((world.servers(), resumed(&world)), (vec![], vec![Some(false)]), "{after}");
-        assert_eq!(world.told_all(), [""; 0], "{after}");
+        let mut harness = Harness::new(&text("", before));
+        harness.down(A, 0);
+        harness.told_all();
+        harness.reload(&after);
+        assert_eq!((harness.servers(), resumed(&harness)), (vec![], vec![Some(false)]), "{after}");
+        assert_eq!(harness.told_all(), [""; 0], "{after}");
     }
 }
 
@@ -93,13 +93,13 @@ fn a_check_that_asks_nearly_the_same_keeps_its_result() {
         (text("", web), text("", &web.replace("path", "status_code 200-299\n path"))),
         (text("", "UDP_CHECK {\n }"), text("", "UDP_CHECK {\n payload 01\n }")),
     ] {
-        let mut world = World::new(&before);
-        world.down(A, 0);
-        world.up(B, 0);
+        let mut harness = Harness::new(&before);
+        harness.down(A, 0);
+        harness.up(B, 0);
         for next in [&after, &before] {
-            world.reload(next);
-            assert_eq!(world.servers(), [format!("{B} 1")], "{next}");
-            assert_eq!(resumed(&world), [Some(false), Some(true)], "{next}");
+            harness.reload(next);
+            assert_eq!(harness.servers(), [format!("{B} 1")], "{next}");
+            assert_eq!(resumed(&harness), [Some(false), Some(true)], "{next}");
         }
     }
 }
@@ -107,10 +107,10 @@ fn a_check_that_asks_nearly_the_same_keeps_its_result() {
 #[test]
 fn a_new_check_does_not_take_the_result_of_a_similar_one_that_stays() {
     let udp = |payload: &str| format!("UDP_CHECK {{\n payload {payload}\n }}\n");
-    let mut world = World::new(&vs(&rs_with(11, "", &udp("01"))));
-    world.down(A, 0);
-    world.reload(&vs(&rs_with(11, "", &[udp("02"), udp("01")].concat())));
-    assert_eq!((world.servers(), resumed(&world)), (vec![], vec![None, None]));
+    let mut harness = Harness::new(&vs(&rs_with(11, "", &udp("01"))));
+    harness.down(A, 0);
+    harness.reload(&vs(&rs_with(11, "", &[udp("02"), udp("01")].concat())));
+    assert_eq!((harness.servers(), resumed(&harness)), (vec![], vec![None, None]));
 }
 
 #[test]
@@ -123,10 +123,10 @@ fn a_check_that_asks_something_else_knows_nothing() {
         ("MISC_CHECK {\n misc_path \"/a b\"\n }", "MISC_CHECK {\n misc_path \"/a c\"\n }"),
         ("HTTP_GET {\n url {\n path /a\n }\n }", "HTTP_GET {\n url {\n path /b\n }\n }"),
     ] {
-        let mut world = World::new(&text(before));
-        world.down(A, 0);
-        world.reload(&text(after));
-        assert_eq!(resumed(&world), [None], "{after}");
+        let mut harness = Harness::new(&text(before));
+        harness.down(A, 0);
+        harness.reload(&text(after));
+        assert_eq!(resumed(&harness), [None], "{after}");
     }
 }
 
@@ -137,17 +137,17 @@ fn a_file_or_session_that_is_renamed_brings_no_dead_server_back() {
         ("bfd_instance NAME {\n neighbor_ip 203.0.113.2\n}\n", "BFD_CHECK {\n name NAME\n }"),
     ] {
         let text = block.to_owned() + &vs(&(rs_with(11, "", check) + &rs_with(12, "", check)));
-        let mut world = World::new(&text.replace("NAME", "old"));
-        world.down(A, 0);
-        world.up(B, 0);
-        world.told_all();
-        world.reload(&text.replace("NAME", "new"));
-        assert_eq!(world.servers(), [format!("{B} 1")], "{check}");
-        world.down(A, 0);
-        world.up(B, 0);
-        assert_eq!(world.told(), [""; 0], "{check}");
-        world.up(A, 0);
-        assert_eq!(world.servers().len(), 2, "{check}");
+        let mut harness = Harness::new(&text.replace("NAME", "old"));
+        harness.down(A, 0);
+        harness.up(B, 0);
+        harness.told_all();
+        harness.reload(&text.replace("NAME", "new"));
+        assert_eq!(harness.servers(), [format!("{B} 1")], "{check}");
+        harness.down(A, 0);
+        harness.up(B, 0);
+        assert_eq!(harness.told(), [""; 0], "{check}");
+        harness.up(A, 0);
+        assert_eq!(harness.servers().len(), 2, "{check}");
     }
 }
 
@@ -170,23 +170,23 @@ fn a_server_that_is_down_stays_so_wherever_it_moves() {
         group("G", 3, &format!("{a}{b}{c}")),
         format!("{}{}", first(&format!("alpha\n{b}")), group("G", 3, &format!("alpha\n{a}{c}"))),
     ] {
-        let mut world = World::new(&before);
-        world.down(A, 0);
-        world.up(B, 0);
-        world.up("203.0.113.13:80", 0);
-        world.told();
-        let saved = world.core.save();
-        let successor = World::resumed(&after, &saved, world.now);
-        world.reload(&after);
-        assert!(world.told().iter().any(
+        let mut harness = Harness::new(&before);
+        harness.down(A, 0);
+        harness.up(B, 0);
+        harness.up("203.0.113.13:80", 0);
+        harness.told();
+        let saved = harness.core.save();
+        let successor = Harness::resumed(&after, &saved, harness.now);
+        harness.reload(&after);
+        assert!(harness.told().iter().any(
             |line| line.starts_with("fifo RS [203.0.113.11]:tcp:80") && line.ends_with("DOWN")
         ));
-        for mut world in [world, successor] {
-            let mut servers = world.servers();
+        for mut harness in [harness, successor] {
+            let mut servers = harness.servers();
             servers.sort_unstable();
             assert_eq!(servers, [format!("{B} 1"), "203.0.113.13:80 1".to_owned()], "{after}");
-            world.up(A, 0);
-            assert_eq!(world.servers().len(), 3);
+            harness.up(A, 0);
+            assert_eq!(harness.servers().len(), 3);
         }
     }
 }
@@ -197,18 +197,18 @@ fn a_virtual_server_that_moves_stays_up_within_its_hysteresis() {
     let servers = format!("{}{}{}", rs_with(11, "", script), rs(12, ""), rs(13, ""));
     let body = format!("quorum 2\nhysteresis 1\nsorry_server 203.0.113.99 80\n{servers}");
     for fails in [true, false] {
-        let mut world = World::new(&vs(&body));
+        let mut harness = Harness::new(&vs(&body));
         if fails {
-            world.down(A, 0);
+            harness.down(A, 0);
         } else {
-            world.weigh(A, 0, Some(Weight::Set(0)));
+            harness.weigh(A, 0, Some(Weight::Set(0)));
         }
-        let serving = world.servers();
+        let serving = harness.servers();
         assert!(serving.contains(&format!("{B} 1")), "{serving:?}");
-        world.told();
-        world.reload(&vs_on("198.51.100.2 80", &body));
-        assert_eq!(world.servers(), serving);
-        assert!(world.told().iter().any(|line| line == "run quorum_up"));
+        harness.told();
+        harness.reload(&vs_on("198.51.100.2 80", &body));
+        assert_eq!(harness.servers(), serving);
+        assert!(harness.told().iter().any(|line| line == "run quorum_up"));
     }
 }
 
@@ -220,28 +220,28 @@ fn servers_that_move_to_a_virtual_server_that_is_down_bring_it_up_within_its_hys
         vs(&format!("quorum 2\nhysteresis 1\nsorry_server 203.0.113.99 80\n{servers}"))
     };
     let third = "203.0.113.13:80";
-    let mut world = World::new(&[text(&dead), vs_on("198.51.100.2 80", &pool)].concat());
+    let mut harness = Harness::new(&[text(&dead), vs_on("198.51.100.2 80", &pool)].concat());
     for server in [A, "203.0.113.21", "203.0.113.22", "203.0.113.23"] {
-        world.down(server, 0);
+        harness.down(server, 0);
     }
-    world.reload(&text(&pool));
-    assert_eq!(world.servers(), [format!("{B} 1"), format!("{third} 1")]);
+    harness.reload(&text(&pool));
+    assert_eq!(harness.servers(), [format!("{B} 1"), format!("{third} 1")]);
     // From now on the dead one does not count.
-    world.down(B, 0);
-    world.down(third, 0);
-    world.up(B, 0);
-    world.up(third, 0);
-    world.reload(&text(&format!("delay_loop 3\n{pool}")));
-    assert_eq!(world.servers(), ["203.0.113.99:80 1"]);
+    harness.down(B, 0);
+    harness.down(third, 0);
+    harness.up(B, 0);
+    harness.up(third, 0);
+    harness.reload(&text(&format!("delay_loop 3\n{pool}")));
+    assert_eq!(harness.servers(), ["203.0.113.99:80 1"]);
 }
 
 #[test]
 fn a_new_virtual_server_whose_servers_are_known_to_be_dead_is_told_down() {
-    let mut world = World::new(&vs(&rs(11, "")));
-    world.down(A, 0);
-    world.told();
-    world.reload(&vs_on("198.51.100.2 80", &rs(11, "")));
-    let mut told = world.told();
+    let mut harness = Harness::new(&vs(&rs(11, "")));
+    harness.down(A, 0);
+    harness.told();
+    harness.reload(&vs_on("198.51.100.2 80", &rs(11, "")));
+    let mut told = harness.told();
     told.retain(|line| line.starts_with("fifo VS"));
     assert_eq!(told, ["fifo VS [198.51.100.2]:tcp:80 DOWN"]);
 }
@@ -252,11 +252,11 @@ fn with_alpha_a_server_that_moves_is_told_down_and_then_up() {
         let at = |address, servers| vs_on(address, &format!("alpha\n{}{servers}", rs(12, "")));
         format!("{}{}", at("198.51.100.1 80", first), at("198.51.100.2 80", second))
     };
-    let mut world = World::new(&text("", &rs(11, "")));
-    world.up(A, 0);
-    world.told();
-    world.reload(&text(&rs(11, ""), ""));
-    let told = world.told();
+    let mut harness = Harness::new(&text("", &rs(11, "")));
+    harness.up(A, 0);
+    harness.told();
+    harness.reload(&text(&rs(11, ""), ""));
+    let told = harness.told();
     let about = told.iter().filter_map(|line| line.strip_prefix("fifo RS [203.0.113.11]:tcp:80 "));
     assert_eq!(
         about.collect::<Vec<_>>(),
@@ -266,56 +266,56 @@ fn with_alpha_a_server_that_moves_is_told_down_and_then_up() {
 
 #[test]
 fn a_server_that_is_down_stays_so_behind_a_name() {
-    let mut world = World::new(&vs(&format!("{}{}", rs(11, ""), rs(12, ""))));
-    world.down(A, 0);
-    world.reload(&vs(" real_server web.example.com 80 {\n TCP_CHECK {\n }\n }\n"));
-    world.resolve_to("web.example.com", &["203.0.113.11", "203.0.113.12"]);
-    assert_eq!(world.servers(), [format!("{B} 1")]);
+    let mut harness = Harness::new(&vs(&format!("{}{}", rs(11, ""), rs(12, ""))));
+    harness.down(A, 0);
+    harness.reload(&vs(" real_server web.example.com 80 {\n TCP_CHECK {\n }\n }\n"));
+    harness.resolve_to("web.example.com", &["203.0.113.11", "203.0.113.12"]);
+    assert_eq!(harness.servers(), [format!("{B} 1")]);
     // DNS may tell other addresses each time: nobody is told again, and no client is sent there.
-    world.told();
-    world.resolve_to("web.example.com", &["203.0.113.12"]);
-    world.resolve_to("web.example.com", &["203.0.113.11", "203.0.113.12"]);
-    assert_eq!(world.servers(), [format!("{B} 1")]);
-    let told = world.told();
+    harness.told();
+    harness.resolve_to("web.example.com", &["203.0.113.12"]);
+    harness.resolve_to("web.example.com", &["203.0.113.11", "203.0.113.12"]);
+    assert_eq!(harness.servers(), [format!("{B} 1")]);
+    let told = harness.told();
     assert!(told.iter().all(|line| !line.starts_with("fifo")), "{told:?}");
-    world.up(A, 0);
-    assert_eq!(world.servers(), [format!("{A} 1"), format!("{B} 1")]);
+    harness.up(A, 0);
+    assert_eq!(harness.servers(), [format!("{A} 1"), format!("{B} 1")]);
 }
 
 #[test]
 fn servers_that_a_name_replaces_serve_until_it_is_looked_up() {
-    let staying = |world: &World| -> Vec<String> {
-        let (_, entry) = world.core.desired().services().next().unwrap();
+    let staying = |harness: &Harness| -> Vec<String> {
+        let (_, entry) = harness.core.desired().services().next().unwrap();
         entry.undecided().iter().map(ToString::to_string).collect()
     };
     for is_found in [true, false] {
-        let mut world = World::new(&vs(&format!("{}{}", rs(11, ""), rs(12, ""))));
-        world.down(A, 0);
-        world.reload(&vs(" real_server web.example.com 80 {\n TCP_CHECK {\n }\n }\n"));
-        assert_eq!(staying(&world), [B]);
+        let mut harness = Harness::new(&vs(&format!("{}{}", rs(11, ""), rs(12, ""))));
+        harness.down(A, 0);
+        harness.reload(&vs(" real_server web.example.com 80 {\n TCP_CHECK {\n }\n }\n"));
+        assert_eq!(staying(&harness), [B]);
         if is_found {
-            world.resolve_to("web.example.com", &["203.0.113.13"]);
+            harness.resolve_to("web.example.com", &["203.0.113.13"]);
         } else {
-            world.fail_lookup("web.example.com");
+            harness.fail_lookup("web.example.com");
         }
-        assert!(staying(&world).is_empty());
+        assert!(staying(&harness).is_empty());
     }
 }
 
 #[test]
 fn with_alpha_a_server_that_is_back_in_an_answer_is_checked_first() {
     let name = " real_server web.example.com 80 {\n TCP_CHECK {\n }\n }\n";
-    let mut world = World::new(&vs(&format!("alpha\n{name}")));
+    let mut harness = Harness::new(&vs(&format!("alpha\n{name}")));
     let both = ["203.0.113.11", "203.0.113.12"];
-    world.resolve_to("web.example.com", &both);
-    world.up(A, 0);
-    world.up(B, 0);
-    world.resolve_to("web.example.com", &both[1..]);
+    harness.resolve_to("web.example.com", &both);
+    harness.up(A, 0);
+    harness.up(B, 0);
+    harness.resolve_to("web.example.com", &both[1..]);
     // Nobody knows what has become of it meanwhile.
-    world.resolve_to("web.example.com", &both);
-    assert_eq!(world.servers(), [format!("{B} 1")]);
-    world.up(A, 0);
-    assert_eq!(world.servers(), [format!("{A} 1"), format!("{B} 1")]);
+    harness.resolve_to("web.example.com", &both);
+    assert_eq!(harness.servers(), [format!("{B} 1")]);
+    harness.up(A, 0);
+    assert_eq!(harness.servers(), [format!("{A} 1"), format!("{B} 1")]);
 }
 
 #[test]
@@ -323,13 +323,13 @@ fn a_successor_knows_who_was_down_when_an_answer_left_it_out() {
     for alpha in ["", "alpha\n"] {
         let text =
             vs(&format!("{alpha} real_server web.example.com 80 {{\n TCP_CHECK {{\n }}\n }}\n"));
-        let mut world = World::new(&text);
+        let mut harness = Harness::new(&text);
         let both = ["203.0.113.11", "203.0.113.12"];
-        world.resolve_to("web.example.com", &both);
-        world.down(A, 0);
-        world.up(B, 0);
-        world.resolve_to("web.example.com", &both[1..]);
-        let mut successor = World::resumed(&text, &world.core.save(), world.now);
+        harness.resolve_to("web.example.com", &both);
+        harness.down(A, 0);
+        harness.up(B, 0);
+        harness.resolve_to("web.example.com", &both[1..]);
+        let mut successor = Harness::resumed(&text, &harness.core.save(), harness.now);
         successor.resolve_to("web.example.com", &both);
         assert_eq!(successor.servers(), [format!("{B} 1")], "{alpha}");
         successor.down(A, 0);
@@ -342,17 +342,18 @@ fn a_successor_knows_who_was_down_when_an_answer_left_it_out() {
 
 #[test]
 fn of_many_servers_that_answers_leave_out_the_last_ones_are_remembered() {
-    let mut world = World::new(&vs(" real_server web.example.com 80 {\n TCP_CHECK {\n }\n }\n"));
+    let mut harness =
+        Harness::new(&vs(" real_server web.example.com 80 {\n TCP_CHECK {\n }\n }\n"));
     let many: Vec<String> = (0..512).map(|n| format!("10.9.{}.{}", n / 256, n % 256)).collect();
     let many: Vec<&str> = many.iter().map(String::as_str).collect();
     let first = ["10.0.0.1", "203.0.113.12"];
-    world.resolve_to("web.example.com", &[&many[..], &first].concat());
-    world.resolve_to("web.example.com", &first);
+    harness.resolve_to("web.example.com", &[&many[..], &first].concat());
+    harness.resolve_to("web.example.com", &first);
     // Its address is lower than those of the others.
-    world.down("10.0.0.1:80", 0);
-    world.resolve_to("web.example.com", &first[1..]);
-    world.resolve_to("web.example.com", &first);
-    assert_eq!(world.servers(), [format!("{B} 1")]);
+    harness.down("10.0.0.1:80", 0);
+    harness.resolve_to("web.example.com", &first[1..]);
+    harness.resolve_to("web.example.com", &first);
+    assert_eq!(harness.servers(), [format!("{B} 1")]);
 }
 
 #[test]
@@ -360,26 +361,26 @@ fn a_successor_with_other_checks_keeps_who_is_up_and_who_is_down() {
     let text = |checks: &str| {
         vs(&format!("alpha\n{}{}", rs_with(11, "", checks), rs_with(12, "", checks)))
     };
-    let mut world = World::new(&text("TCP_CHECK {\n }\n PING_CHECK {\n }"));
-    world.all_up(A);
-    world.all_up(B);
-    world.down(A, 0);
-    let saved = world.core.save();
+    let mut harness = Harness::new(&text("TCP_CHECK {\n }\n PING_CHECK {\n }"));
+    harness.all_up(A);
+    harness.all_up(B);
+    harness.down(A, 0);
+    let saved = harness.core.save();
     let more = text("PING_CHECK {\n }\n SMTP_CHECK {\n }\n TCP_CHECK {\n retry 3\n }");
-    let mut successor = World::resumed(&more, &saved, world.now);
+    let mut successor = Harness::resumed(&more, &saved, harness.now);
     assert_eq!(successor.servers(), [format!("{B} 1")]);
     assert_eq!(successor.told(), [""; 0]);
     assert_eq!(resumed(&successor), [Some(true), None, Some(false), Some(true), None, Some(true)]);
     // The check that had failed is gone.
-    let successor = World::resumed(&text("PING_CHECK {\n }"), &saved, world.now);
+    let successor = Harness::resumed(&text("PING_CHECK {\n }"), &saved, harness.now);
     assert_eq!(successor.servers(), [format!("{A} 1"), format!("{B} 1")]);
 }
 
 #[test]
 fn a_successor_without_alpha_lets_servers_without_a_result_in() {
     let text = |more: &str| vs(&format!("{more}\n{}{}", rs(11, ""), rs(12, "")));
-    let mut world = World::new(&text("alpha"));
-    world.down(A, 0);
-    let successor = World::resumed(&text(""), &world.core.save(), world.now);
+    let mut harness = Harness::new(&text("alpha"));
+    harness.down(A, 0);
+    let successor = Harness::resumed(&text(""), &harness.core.save(), harness.now);
     assert_eq!(successor.servers(), [format!("{B} 1")]);
 }

@@ -1,16 +1,16 @@
 //! Scripts, FIFO lines, mail, events and the snapshot. The sequences named "as 2.2.7" were seen with
 //! Keepalived 2.2.7 on a kernel with IPVS.
 
-use standfast_balancer::core::{Input, Order, Refused};
+use standfast_balancer::core::{Input, OperatorCommand, Refused};
 use status::balancing::Health;
 
-use crate::world::{World, rs, rs_with, secs, vs};
+use crate::harness::{Harness, rs, rs_with, secs, vs};
 use crate::{A, B, VS, two};
 
 #[test]
 fn rs_init_notifies_tells_of_servers_that_start_up_as_2_2_7() {
-    let mut world = World::new(&format!("global_defs {{\n rs_init_notifies\n}}\n{}", two("")));
-    let fifo: Vec<_> = world.told().into_iter().filter(|line| line.starts_with("fifo")).collect();
+    let mut harness = Harness::new(&format!("global_defs {{\n rs_init_notifies\n}}\n{}", two("")));
+    let fifo: Vec<_> = harness.told().into_iter().filter(|line| line.starts_with("fifo")).collect();
     assert_eq!(
         fifo,
         [
@@ -23,30 +23,30 @@ fn rs_init_notifies_tells_of_servers_that_start_up_as_2_2_7() {
 
 #[test]
 fn a_stop_without_omega_tells_nobody_as_2_2_7() {
-    let mut world = World::new(&two("inhibit_on_failure"));
-    world.down(B, 0);
-    world.told();
-    world.stop();
+    let mut harness = Harness::new(&two("inhibit_on_failure"));
+    harness.down(B, 0);
+    harness.told();
+    harness.stop();
     assert_eq!(
-        world.told(),
+        harness.told(),
         [
             "Shutting down service [203.0.113.11]:tcp:80 from VS [198.51.100.1]:tcp:80",
             "Shutting down (inhibited) service [203.0.113.12]:tcp:80 from VS [198.51.100.1]:tcp:80",
         ]
     );
-    assert!(world.table().is_empty() && world.checks.is_empty());
-    world.input(Input::Address { ip: "198.51.100.1".parse().unwrap(), present: true });
-    assert_eq!(world.order(VS, A, Order::Disable), Err(Refused::Stopping));
+    assert!(harness.table().is_empty() && harness.checks.is_empty());
+    harness.input(Input::Address { ip: "198.51.100.1".parse().unwrap(), present: true });
+    assert_eq!(harness.order(VS, A, OperatorCommand::Disable), Err(Refused::Stopping));
 }
 
 #[test]
 fn a_stop_with_omega_tells_everybody_as_2_2_7() {
-    let mut world = World::new(&two("omega\nsmtp_alert"));
-    world.down(B, 0);
-    world.told();
-    world.stop();
+    let mut harness = Harness::new(&two("omega\nsmtp_alert"));
+    harness.down(B, 0);
+    harness.told();
+    harness.stop();
     assert_eq!(
-        world.told(),
+        harness.told(),
         [
             "Shutting down service [203.0.113.11]:tcp:80 from VS [198.51.100.1]:tcp:80",
             "run down 11",
@@ -62,81 +62,81 @@ fn a_stop_with_omega_tells_everybody_as_2_2_7() {
 
 #[test]
 fn a_stop_may_leave_the_table() {
-    let mut world = World::new(&two("omega"));
-    world.told();
-    world.input(Input::Stop { keep: true });
-    assert!(world.stopped && world.told().is_empty());
-    assert_eq!(world.servers().len(), 2);
-    assert!(world.checks.is_empty());
+    let mut harness = Harness::new(&two("omega"));
+    harness.told();
+    harness.input(Input::Stop { keep: true });
+    assert!(harness.stopped && harness.told().is_empty());
+    assert_eq!(harness.servers().len(), 2);
+    assert!(harness.checks.is_empty());
 }
 
 #[test]
 fn mail_goes_out_for_each_check_or_only_for_the_server() {
     let server = rs_with(11, "", "TCP_CHECK {\n }\n PING_CHECK {\n }");
     let text = vs(&server.replace("smtp_alert off", ""));
-    let mails = |world: &mut World| -> Vec<String> {
-        world.told_all().into_iter().filter(|line| line.starts_with("mail")).collect()
+    let mails = |harness: &mut Harness| -> Vec<String> {
+        harness.told_all().into_iter().filter(|line| line.starts_with("mail")).collect()
     };
-    let mut world = World::new(&text);
-    assert!(mails(&mut world).is_empty());
-    world.up(A, 0);
-    assert!(mails(&mut world).is_empty(), "it was up");
-    world.down(A, 0);
+    let mut harness = Harness::new(&text);
+    assert!(mails(&mut harness).is_empty());
+    harness.up(A, 0);
+    assert!(mails(&mut harness).is_empty(), "it was up");
+    harness.down(A, 0);
     let subject = "Realserver [203.0.113.11]:tcp:80 of virtual server [198.51.100.1]:tcp:80";
     assert_eq!(
-        mails(&mut world),
+        mails(&mut harness),
         [format!(
             "mail {subject} - DOWN: => TCP CHECK failed on service <=\nconnection refused by {A}"
         )]
     );
-    world.down(A, 1);
-    assert_eq!(mails(&mut world).len(), 1);
-    world.up(A, 0);
-    assert_eq!(mails(&mut world).len(), 1);
-    world.up(A, 1);
+    harness.down(A, 1);
+    assert_eq!(mails(&mut harness).len(), 1);
+    harness.up(A, 0);
+    assert_eq!(mails(&mut harness).len(), 1);
+    harness.up(A, 1);
     assert_eq!(
-        mails(&mut world),
+        mails(&mut harness),
         [format!("mail {subject} - UP: => ICMP CHECK succeed on service <=")]
     );
-    world.reload(&format!("global_defs {{\n no_checker_emails\n}}\n{text}"));
-    world.down(A, 0);
-    assert_eq!(mails(&mut world).len(), 1);
-    world.down(A, 1);
-    assert!(mails(&mut world).is_empty());
-    world.up(A, 1);
-    world.up(A, 0);
-    assert_eq!(mails(&mut world).len(), 1);
-    world.reload(&vs(&rs(12, "")));
-    assert_eq!(mails(&mut world), [format!("mail {subject} - DOWN: => Removing <=")]);
+    harness.reload(&format!("global_defs {{\n no_checker_emails\n}}\n{text}"));
+    harness.down(A, 0);
+    assert_eq!(mails(&mut harness).len(), 1);
+    harness.down(A, 1);
+    assert!(mails(&mut harness).is_empty());
+    harness.up(A, 1);
+    harness.up(A, 0);
+    assert_eq!(mails(&mut harness).len(), 1);
+    harness.reload(&vs(&rs(12, "")));
+    assert_eq!(mails(&mut harness), [format!("mail {subject} - DOWN: => Removing <=")]);
 }
 
 #[test]
 fn mail_about_the_quorum_has_keepalived_s_numbers() {
     let text = two("smtp_alert\nquorum 2\nhysteresis 1\nalpha");
-    let mails = |world: &mut World| -> Vec<String> {
-        world.told().into_iter().filter(|line| line.starts_with("mail")).collect()
+    let mails = |harness: &mut Harness| -> Vec<String> {
+        harness.told().into_iter().filter(|line| line.starts_with("mail")).collect()
     };
-    let mut world = World::new(&text.replace("hysteresis 1", ""));
-    world.all_up(A);
-    world.all_up(B);
+    let mut harness = Harness::new(&text.replace("hysteresis 1", ""));
+    harness.all_up(A);
+    harness.all_up(B);
     let subject = "mail Virtualserver [198.51.100.1]:tcp:80";
-    assert_eq!(mails(&mut world), [format!("{subject} - UP: => Gained quorum 2+0=2 <= 2 <=")]);
-    world.reload(&text);
-    world.down(A, 0);
-    assert!(mails(&mut world).is_empty());
-    world.down(B, 0);
-    assert_eq!(mails(&mut world), [format!("{subject} - DOWN: => Lost quorum 2+1=1 <= 0 <=")]);
+    assert_eq!(mails(&mut harness), [format!("{subject} - UP: => Gained quorum 2+0=2 <= 2 <=")]);
+    harness.reload(&text);
+    harness.down(A, 0);
+    assert!(mails(&mut harness).is_empty());
+    harness.down(B, 0);
+    assert_eq!(mails(&mut harness), [format!("{subject} - DOWN: => Lost quorum 2+1=1 <= 0 <=")]);
 }
 
 #[test]
 fn the_snapshot_says_what_is_and_why() {
-    let mut world = World::new(&two("quorum 2"));
-    world.up(A, 0);
-    world.down(B, 0);
-    let all = world.core.snapshot(&mut (), world.now);
+    let mut harness = Harness::new(&two("quorum 2"));
+    harness.up(A, 0);
+    harness.down(B, 0);
+    let all = harness.core.snapshot(&mut (), harness.now);
     let vs = &all[0];
     assert_eq!((vs.state, vs.weight, vs.quorum), (Health::Down, 1, 2));
-    assert_eq!(vs.cause, "the servers that serve weigh 1, needed 2");
+    assert_eq!(vs.cause, "total weight of active servers is 1, quorum needs 2");
     let [a, b] = &vs.real_servers[..] else { panic!("{vs:?}") };
     assert_eq!((a.state, a.weight.effective, a.set), (Health::Up, 1, true));
     assert_eq!((b.state, b.weight.effective, b.set), (Health::Down, 0, false));
@@ -146,8 +146,8 @@ fn the_snapshot_says_what_is_and_why() {
         [("notify_up".into(), "up".into()), ("notify_down".into(), "down".into())]
     );
     assert_eq!(b.checks[0].state, Health::Down);
-    world.order(VS, A, Order::Drain { deadline: Some(secs(20)) }).unwrap();
-    let all = world.core.snapshot(&mut (), world.now);
+    harness.order(VS, A, OperatorCommand::Drain { deadline: Some(secs(20)) }).unwrap();
+    let all = harness.core.snapshot(&mut (), harness.now);
     assert_eq!(
         all[0].real_servers[0].order,
         Some(status::balancing::Override::Drain { deadline_in: Some(20.0), finished: false })
@@ -156,26 +156,27 @@ fn the_snapshot_says_what_is_and_why() {
 
 #[test]
 fn the_state_is_unknown_until_something_is_known() {
-    let state = |world: &World| world.core.snapshot(&mut (), world.now)[0].real_servers[0].state;
+    let state =
+        |harness: &Harness| harness.core.snapshot(&mut (), harness.now)[0].real_servers[0].state;
     let checks = "TCP_CHECK {\n }\n PING_CHECK {\n }";
     for alpha in ["", "alpha"] {
-        let mut world = World::new(&vs(&rs_with(11, alpha, checks)));
-        assert_eq!(state(&world), Health::Unknown);
-        world.up(A, 0);
-        assert_eq!(state(&world), if alpha.is_empty() { Health::Up } else { Health::Unknown });
-        world.up(A, 1);
-        assert_eq!(state(&world), Health::Up);
-        world.down(A, 1);
-        assert_eq!(state(&world), Health::Down);
+        let mut harness = Harness::new(&vs(&rs_with(11, alpha, checks)));
+        assert_eq!(state(&harness), Health::Unknown);
+        harness.up(A, 0);
+        assert_eq!(state(&harness), if alpha.is_empty() { Health::Up } else { Health::Unknown });
+        harness.up(A, 1);
+        assert_eq!(state(&harness), Health::Up);
+        harness.down(A, 1);
+        assert_eq!(state(&harness), Health::Down);
     }
 }
 
 #[test]
 fn records_carry_cause_and_severity() {
-    let mut world = World::new(&vs(&rs(11, "")));
-    world.down(A, 0);
+    let mut harness = Harness::new(&vs(&rs(11, "")));
+    harness.down(A, 0);
     let records: Vec<_> =
-        world.events.iter().map(standfast_balancer::core::Event::record).collect();
+        harness.events.iter().map(standfast_balancer::core::Event::record).collect();
     let words: Vec<_> = records.iter().map(|record| record.kind.as_str()).collect();
     assert_eq!(words, ["quorum-gained", "check-down", "server-down", "quorum-lost"]);
     assert_eq!(
@@ -195,8 +196,9 @@ fn a_server_without_a_result_is_shown_as_the_alpha_of_its_check_says() {
     for (server, check, up) in
         [("", "", true), ("alpha", "", false), ("", "alpha", false), ("alpha", "alpha off", true)]
     {
-        let world = World::new(&vs(&rs_with(11, server, &format!("TCP_CHECK {{\n {check}\n }}"))));
-        let all = world.core.snapshot(&mut (), world.now);
+        let harness =
+            Harness::new(&vs(&rs_with(11, server, &format!("TCP_CHECK {{\n {check}\n }}"))));
+        let all = harness.core.snapshot(&mut (), harness.now);
         let shown = &all[0].real_servers[0];
         assert_eq!((shown.is_up(), shown.checks[0].is_up()), (up, up), "{server}, {check}");
     }

@@ -1,15 +1,15 @@
-//! Random configurations, check results, DNS answers, orders, reloads, stops and deaths of the
-//! process: what must hold after every step. The core's own invariants are checked by every step of
-//! [`World`]; here is what can be seen from outside.
+//! Property tests with random configurations, check results, DNS responses, commands, reloads,
+//! stops and crashes. Every step of [`Harness`] checks the core's internal invariants; these tests
+//! check the externally visible ones.
 
 use std::collections::HashMap;
 
 use proptest::prelude::*;
 use standfast_balancer::core::{
-    Answer, CheckId, CheckResult, Event, EventKind, Input, Order, VsKey, Weight,
+    Answer, CheckId, CheckResult, Event, EventKind, Input, OperatorCommand, VsKey, Weight,
 };
 
-use crate::world::{World, secs};
+use crate::harness::{Harness, secs};
 
 /// A `real_server` block.
 #[derive(Clone, Debug)]
@@ -135,7 +135,7 @@ enum Step {
     Down(usize),
     Resolve(usize, Vec<(u8, Option<u16>)>),
     FailLookup(usize),
-    Order(usize, usize, Order),
+    OperatorCommand(usize, usize, OperatorCommand),
     /// Connections of everything that drains.
     Connections(u64),
     Address(u8, bool),
@@ -149,12 +149,13 @@ fn adjustment() -> impl Strategy<Value = Weight> {
     prop_oneof![(0u32..5).prop_map(Weight::Set), (-4i64..5).prop_map(Weight::Add)]
 }
 
-fn order() -> impl Strategy<Value = Order> {
+fn order() -> impl Strategy<Value = OperatorCommand> {
     prop_oneof![
-        (0u32..5).prop_map(Order::Weight),
-        proptest::option::of(1u64..20).prop_map(|s| Order::Drain { deadline: s.map(secs) }),
-        Just(Order::Disable),
-        Just(Order::Enable),
+        (0u32..5).prop_map(OperatorCommand::Weight),
+        proptest::option::of(1u64..20)
+            .prop_map(|s| OperatorCommand::Drain { deadline: s.map(secs) }),
+        Just(OperatorCommand::Disable),
+        Just(OperatorCommand::Enable),
     ]
 }
 
@@ -166,7 +167,7 @@ fn step() -> impl Strategy<Value = Step> {
         8 => any::<usize>().prop_map(Step::Down),
         4 => (any::<usize>(), answers).prop_map(|(n, answers)| Step::Resolve(n, answers)),
         1 => any::<usize>().prop_map(Step::FailLookup),
-        4 => (any::<usize>(), any::<usize>(), order()).prop_map(|(v, s, o)| Step::Order(v, s, o)),
+        4 => (any::<usize>(), any::<usize>(), order()).prop_map(|(v, s, o)| Step::OperatorCommand(v, s, o)),
         2 => (0u64..2).prop_map(Step::Connections),
         1 => (0u8..3, any::<bool>()).prop_map(|(n, present)| Step::Address(n, present)),
         2 => (0u64..15).prop_map(Step::Pass),
@@ -189,22 +190,22 @@ struct Onlooker {
 }
 
 impl Onlooker {
-    fn check_drift(&mut self, world: &World) {
-        self.results.retain(|id, _| world.checks.contains_key(id));
+    fn check_drift(&mut self, harness: &Harness) {
+        self.results.retain(|id, _| harness.checks.contains_key(id));
         if self.blind {
             return;
         }
-        for event in &world.events[self.seen..] {
+        for event in &harness.events[self.seen..] {
             self.event(event);
         }
-        self.seen = world.events.len();
+        self.seen = harness.events.len();
         for (id, up) in &self.results {
-            let order = &world.checks[id];
+            let order = &harness.checks[id];
             let mine =
                 |vs: &&std::sync::Arc<standfast_balancer::core::VsPlan>| vs.name == order.service;
-            let plan = world.core.plans().find(mine).expect("its virtual server");
+            let plan = harness.core.plans().find(mine).expect("its virtual server");
             for (key, _) in &plan.services {
-                let there = world.kernel.destination(key, &order.server);
+                let there = harness.kernel.destination(key, &order.server);
                 assert!(
                     *up || there.is_none_or(|there| there.weight == 0),
                     "{} failed and weighs {there:?}",
@@ -212,18 +213,18 @@ impl Onlooker {
                 );
             }
         }
-        for plan in world.core.plans() {
+        for plan in harness.core.plans() {
             let up = self.told.get(&*plan.name);
             let Some(sorry) = &plan.sorry else { continue };
             for (key, _) in &plan.services {
-                let weight = world.kernel.destination(key, &sorry.address).map(|d| d.weight);
+                let weight = harness.kernel.destination(key, &sorry.address).map(|d| d.weight);
                 let expected = match (up, sorry.inhibit) {
                     (Some(false), _) => Some(1),
                     (_, true) => Some(0),
                     (_, false) => None,
                 };
                 assert_eq!(weight, expected, "sorry server of {}", plan.name);
-                let entry = world.kernel.get(key).expect("it is in the table");
+                let entry = harness.kernel.get(key).expect("it is in the table");
                 let others = entry.destinations().filter(|(address, _)| **address != sorry.address);
                 let weight: u64 = others.map(|(_, there)| u64::from(there.weight)).sum();
                 assert!(up != Some(&false) || weight == 0, "{} has a sorry server", plan.name);
@@ -262,122 +263,123 @@ fn nth<T: Clone>(list: impl Iterator<Item = T>, n: usize) -> Option<T> {
 
 fn play(first: &[Option<Service>], steps: Vec<Step>, overlap: bool) {
     let mut file = text(first, overlap);
-    let mut world = World::new(&file);
+    let mut harness = Harness::new(&file);
     let mut onlooker = Onlooker { blind: overlap, ..Onlooker::default() };
-    onlooker.check_drift(&world);
+    onlooker.check_drift(&harness);
     for step in steps {
         match step {
             Step::Up(n) => {
-                if let Some(id) = nth(world.checks.keys().copied(), n) {
+                if let Some(id) = nth(harness.checks.keys().copied(), n) {
                     onlooker.results.insert(id, true);
                     let result = CheckResult::Up { weight: None, detail: "fine".into() };
-                    world.input(Input::Check { id, result });
+                    harness.input(Input::Check { id, result });
                 }
             }
             Step::Weight(n, adjustment) => {
-                if let Some(id) = nth(world.checks.keys().copied(), n) {
+                if let Some(id) = nth(harness.checks.keys().copied(), n) {
                     onlooker.results.insert(id, true);
                     let weight = Some(adjustment);
-                    world.input(Input::Check {
+                    harness.input(Input::Check {
                         id,
                         result: CheckResult::Up { weight, detail: "fine".into() },
                     });
                 }
             }
             Step::Down(n) => {
-                if let Some(id) = nth(world.checks.keys().copied(), n) {
+                if let Some(id) = nth(harness.checks.keys().copied(), n) {
                     onlooker.results.insert(id, false);
                     let result =
                         CheckResult::Down { failure: "refused".into(), has_response: false };
-                    world.input(Input::Check { id, result });
+                    harness.input(Input::Check { id, result });
                 }
             }
             Step::Resolve(n, answers) => {
-                if let Some(lookup) = nth(world.lookups.iter().cloned(), n) {
+                if let Some(lookup) = nth(harness.lookups.iter().cloned(), n) {
                     let answer = |(host, weight)| Answer {
                         ip: std::net::Ipv4Addr::new(203, 0, 113, 11 + host).into(),
                         port: None,
                         weight,
                     };
                     let answers = answers.into_iter().map(answer).collect();
-                    world.input(Input::Resolved { lookup, answers });
+                    harness.input(Input::Resolved { lookup, answers });
                 }
             }
             Step::FailLookup(n) => {
-                if let Some(lookup) = nth(world.lookups.iter().cloned(), n) {
-                    world.input(Input::LookupFailed { lookup, reason: "refused".into() });
+                if let Some(lookup) = nth(harness.lookups.iter().cloned(), n) {
+                    harness.input(Input::LookupFailed { lookup, reason: "refused".into() });
                 }
             }
-            Step::Order(v, s, order) => {
-                let keys: Vec<VsKey> = world.core.plans().map(|plan| plan.key.clone()).collect();
-                let all = world.core.snapshot(&mut (), world.now);
+            Step::OperatorCommand(v, s, order) => {
+                let keys: Vec<VsKey> = harness.core.plans().map(|plan| plan.key.clone()).collect();
+                let all = harness.core.snapshot(&mut (), harness.now);
                 let Some(v) = nth(0..keys.len(), v) else { continue };
                 let servers = all[v].real_servers.iter().filter_map(|server| server.address);
                 if let Some(server) = nth(servers, s) {
-                    world.core.order(&keys[v], server, order, world.now).expect("they exist");
-                    world.settle();
+                    harness.core.order(&keys[v], server, order, harness.now).expect("they exist");
+                    harness.settle();
                 }
             }
             Step::Connections(active) => {
-                for draining in world.core.draining() {
+                for draining in harness.core.draining() {
                     let (service, server) = (draining.service, draining.server);
-                    world.input(Input::Connections { service, server, active, inactive: 0 });
+                    harness.input(Input::Connections { service, server, active, inactive: 0 });
                 }
             }
             Step::Address(n, present) => {
                 let ip = std::net::Ipv4Addr::new(198, 51, 100, n).into();
-                world.input(Input::Address { ip, present });
+                harness.input(Input::Address { ip, present });
             }
-            Step::Pass(seconds) => world.pass(secs(seconds)),
+            Step::Pass(seconds) => harness.pass(secs(seconds)),
             Step::Reload(next) => {
                 file = text(&next, overlap);
-                world.reload(&file);
+                harness.reload(&file);
             }
             Step::ReloadSame => {
-                let seen = world.events.len();
-                let running: Vec<_> = world.checks.keys().copied().collect();
-                world.changed = 0;
-                world.reload(&file);
-                assert_eq!(world.changed, 0);
-                assert_eq!(world.checks.keys().copied().collect::<Vec<_>>(), running);
-                for event in &world.events[seen..] {
+                let seen = harness.events.len();
+                let running: Vec<_> = harness.checks.keys().copied().collect();
+                harness.changed = 0;
+                harness.reload(&file);
+                assert_eq!(harness.changed, 0);
+                assert_eq!(harness.checks.keys().copied().collect::<Vec<_>>(), running);
+                for event in &harness.events[seen..] {
                     assert!(matches!(event.kind, EventKind::OverrideConflict { .. }), "{event}");
                 }
             }
             Step::Die => {
-                let saved = world.core.save();
-                let successor = World::resumed(&file, &saved, world.now);
-                assert_eq!(successor.kernel, world.kernel);
+                let saved = harness.core.save();
+                let successor = Harness::resumed(&file, &saved, harness.now);
+                assert_eq!(successor.kernel, harness.kernel);
                 assert_eq!(successor.core.save(), saved);
                 let told: Vec<_> = successor.events.iter().map(ToString::to_string).collect();
                 assert_eq!(told, Vec::<String>::new());
                 // The numbers of checks begin anew.
                 let results = std::mem::take(&mut onlooker.results);
-                let place =
-                    |world: &World, id: &CheckId| world.checks.keys().position(|other| other == id);
-                let same_order = world.checks.len() == successor.checks.len()
-                    && world.checks.values().zip(successor.checks.values()).all(|(a, b)| {
+                let place = |harness: &Harness, id: &CheckId| {
+                    harness.checks.keys().position(|other| other == id)
+                };
+                let same_order = harness.checks.len() == successor.checks.len()
+                    && harness.checks.values().zip(successor.checks.values()).all(|(a, b)| {
                         (a.server, &a.service, a.check.keyword())
                             == (b.server, &b.service, b.check.keyword())
                     });
                 if same_order {
                     for (id, up) in results {
-                        let n = place(&world, &id).expect("it runs");
+                        let n = place(&harness, &id).expect("it runs");
                         onlooker.results.insert(*successor.checks.keys().nth(n).unwrap(), up);
                     }
                 }
-                world = successor;
+                harness = successor;
                 onlooker.seen = 0;
             }
         }
-        onlooker.check_drift(&world);
+        onlooker.check_drift(&harness);
     }
-    world.stop();
-    assert!(world.kernel.is_empty() && world.checks.is_empty() && world.lookups.is_empty());
+    harness.stop();
+    assert!(harness.kernel.is_empty() && harness.checks.is_empty() && harness.lookups.is_empty());
     if overlap {
         return;
     }
-    for event in &world.events[onlooker.seen..] {
+    for event in &harness.events[onlooker.seen..] {
         onlooker.event(event);
     }
 }

@@ -3,7 +3,7 @@
 
 use standfast_balancer::core::Weight;
 
-use crate::world::{World, rs, rs_with, vs, vs_on};
+use crate::harness::{Harness, rs, rs_with, vs, vs_on};
 use crate::{A, B, C, two};
 
 fn three(body: &str) -> String {
@@ -12,65 +12,65 @@ fn three(body: &str) -> String {
 
 #[test]
 fn servers_start_as_up_and_only_the_quorum_is_told_as_2_2_7() {
-    let mut world = World::new(&three("quorum 2"));
+    let mut harness = Harness::new(&three("quorum 2"));
     assert_eq!(
-        world.told(),
+        harness.told(),
         [
             "Gained quorum 2+0=2 <= 3 for VS [198.51.100.1]:tcp:80",
             "run quorum_up",
             "fifo VS [198.51.100.1]:tcp:80 UP",
         ]
     );
-    assert_eq!(world.servers(), [format!("{A} 1"), format!("{B} 1"), format!("{C} 1")]);
-    world.all_up(A);
-    assert!(world.told().is_empty());
+    assert_eq!(harness.servers(), [format!("{A} 1"), format!("{B} 1"), format!("{C} 1")]);
+    harness.all_up(A);
+    assert!(harness.told().is_empty());
 }
 
 #[test]
 fn a_first_failure_takes_a_server_out_and_a_success_brings_it_back_as_2_2_7() {
-    let mut world = World::new(&two(""));
-    world.told();
-    world.down(A, 0);
+    let mut harness = Harness::new(&two(""));
+    harness.told();
+    harness.down(A, 0);
     assert_eq!(
-        world.told(),
+        harness.told(),
         [
             "Removing service [203.0.113.11]:tcp:80 from VS [198.51.100.1]:tcp:80",
             "run down 11",
             "fifo RS [203.0.113.11]:tcp:80 [198.51.100.1]:tcp:80 DOWN",
         ]
     );
-    assert_eq!(world.servers(), [format!("{B} 1")]);
-    world.up(A, 0);
+    assert_eq!(harness.servers(), [format!("{B} 1")]);
+    harness.up(A, 0);
     assert_eq!(
-        world.told(),
+        harness.told(),
         [
             "Adding service [203.0.113.11]:tcp:80 to VS [198.51.100.1]:tcp:80",
             "run up 11",
             "fifo RS [203.0.113.11]:tcp:80 [198.51.100.1]:tcp:80 UP",
         ]
     );
-    assert_eq!(world.servers(), [format!("{A} 1"), format!("{B} 1")]);
+    assert_eq!(harness.servers(), [format!("{A} 1"), format!("{B} 1")]);
 }
 
 #[test]
 fn one_result_changes_one_service() {
     let text = format!("{}{}", two(""), vs_on("198.51.100.2 80", &rs(13, "")));
-    let mut world = World::new(&text);
-    world.changed = 0;
-    world.down(A, 0);
-    assert_eq!(world.changed, 1);
-    world.down(A, 0);
-    assert_eq!(world.changed, 1, "a second failure changes nothing");
+    let mut harness = Harness::new(&text);
+    harness.changed = 0;
+    harness.down(A, 0);
+    assert_eq!(harness.changed, 1);
+    harness.down(A, 0);
+    assert_eq!(harness.changed, 1, "a second failure changes nothing");
 }
 
 #[test]
 fn the_quorum_is_lost_below_and_gained_at_it_as_2_2_7() {
-    let mut world = World::new(&three("quorum 2"));
-    world.down(A, 0);
-    world.told();
-    world.down(B, 0);
+    let mut harness = Harness::new(&three("quorum 2"));
+    harness.down(A, 0);
+    harness.told();
+    harness.down(B, 0);
     assert_eq!(
-        world.told(),
+        harness.told(),
         [
             "Removing service [203.0.113.12]:tcp:80 from VS [198.51.100.1]:tcp:80",
             "run down 12",
@@ -80,9 +80,9 @@ fn the_quorum_is_lost_below_and_gained_at_it_as_2_2_7() {
             "fifo VS [198.51.100.1]:tcp:80 DOWN",
         ]
     );
-    assert_eq!(world.servers(), [format!("{C} 1")], "without a sorry server the rest stays");
-    world.up(B, 0);
-    let told = world.told();
+    assert_eq!(harness.servers(), [format!("{C} 1")], "without a sorry server the rest stays");
+    harness.up(B, 0);
+    let told = harness.told();
     assert_eq!(told[0], "Adding service [203.0.113.12]:tcp:80 to VS [198.51.100.1]:tcp:80");
     assert_eq!(told[3], "Gained quorum 2+0=2 <= 2 for VS [198.51.100.1]:tcp:80");
     assert_eq!(told[5], "fifo VS [198.51.100.1]:tcp:80 UP");
@@ -90,15 +90,15 @@ fn the_quorum_is_lost_below_and_gained_at_it_as_2_2_7() {
 
 #[test]
 fn hysteresis_widens_both_ways_and_the_sorry_server_answers_meanwhile_as_2_2_7() {
-    let mut world = World::new(&three("quorum 2\nhysteresis 1\nsorry_server 203.0.113.99 80"));
-    assert_eq!(world.told()[0], "Gained quorum 2+1=3 <= 3 for VS [198.51.100.1]:tcp:80");
-    world.down(A, 0);
-    world.down(B, 0);
-    assert!(!world.told().iter().any(|line| line.contains("quorum")));
-    assert_eq!(world.servers(), [format!("{C} 1")]);
-    world.down(C, 0);
+    let mut harness = Harness::new(&three("quorum 2\nhysteresis 1\nsorry_server 203.0.113.99 80"));
+    assert_eq!(harness.told()[0], "Gained quorum 2+1=3 <= 3 for VS [198.51.100.1]:tcp:80");
+    harness.down(A, 0);
+    harness.down(B, 0);
+    assert!(!harness.told().iter().any(|line| line.contains("quorum")));
+    assert_eq!(harness.servers(), [format!("{C} 1")]);
+    harness.down(C, 0);
     assert_eq!(
-        world.told()[3..],
+        harness.told()[3..],
         [
             "Lost quorum 2-1=1 > 0 for VS [198.51.100.1]:tcp:80",
             "run quorum_down",
@@ -107,14 +107,14 @@ fn hysteresis_widens_both_ways_and_the_sorry_server_answers_meanwhile_as_2_2_7()
             "Removing alive servers from the pool for VS [198.51.100.1]:tcp:80",
         ]
     );
-    assert_eq!(world.servers(), ["203.0.113.99:80 1"]);
-    world.up(C, 0);
-    world.up(B, 0);
-    assert_eq!(world.servers(), ["203.0.113.99:80 1"], "what is up waits for the quorum");
-    world.told();
-    world.up(A, 0);
+    assert_eq!(harness.servers(), ["203.0.113.99:80 1"]);
+    harness.up(C, 0);
+    harness.up(B, 0);
+    assert_eq!(harness.servers(), ["203.0.113.99:80 1"], "what is up waits for the quorum");
+    harness.told();
+    harness.up(A, 0);
     assert_eq!(
-        world.told()[3..],
+        harness.told()[3..],
         [
             "Gained quorum 2+1=3 <= 3 for VS [198.51.100.1]:tcp:80",
             "run quorum_up",
@@ -123,53 +123,53 @@ fn hysteresis_widens_both_ways_and_the_sorry_server_answers_meanwhile_as_2_2_7()
             "Adding alive servers to the pool for VS [198.51.100.1]:tcp:80",
         ]
     );
-    assert_eq!(world.servers(), [format!("{A} 1"), format!("{B} 1"), format!("{C} 1")]);
+    assert_eq!(harness.servers(), [format!("{A} 1"), format!("{B} 1"), format!("{C} 1")]);
 }
 
 #[test]
 fn inhibited_servers_and_sorry_servers_stay_with_weight_zero_as_2_2_7() {
     let text =
         two("quorum 2\nsorry_server 203.0.113.99 80\nsorry_server_inhibit\ninhibit_on_failure");
-    let mut world = World::new(&text);
+    let mut harness = Harness::new(&text);
     let sorry = |weight| format!("203.0.113.99:80 {weight}");
-    assert_eq!(world.servers(), [format!("{A} 1"), format!("{B} 1"), sorry(0)]);
-    world.told();
-    world.down(A, 0);
-    let told = world.told();
+    assert_eq!(harness.servers(), [format!("{A} 1"), format!("{B} 1"), sorry(0)]);
+    harness.told();
+    harness.down(A, 0);
+    let told = harness.told();
     assert_eq!(told[0], "Disabling service [203.0.113.11]:tcp:80 of VS [198.51.100.1]:tcp:80");
     assert_eq!(told[6], "Enabling sorry server [203.0.113.99]:tcp:80 to VS [198.51.100.1]:tcp:80");
-    assert_eq!(world.servers(), [format!("{A} 0"), format!("{B} 0"), sorry(1)]);
-    world.down(B, 0);
-    world.up(B, 0);
-    assert_eq!(world.servers(), [format!("{A} 0"), format!("{B} 0"), sorry(1)]);
-    world.told();
-    world.up(A, 0);
-    let told = world.told();
+    assert_eq!(harness.servers(), [format!("{A} 0"), format!("{B} 0"), sorry(1)]);
+    harness.down(B, 0);
+    harness.up(B, 0);
+    assert_eq!(harness.servers(), [format!("{A} 0"), format!("{B} 0"), sorry(1)]);
+    harness.told();
+    harness.up(A, 0);
+    let told = harness.told();
     assert_eq!(told[0], "Enabling service [203.0.113.11]:tcp:80 of VS [198.51.100.1]:tcp:80");
     assert_eq!(
         told[6],
         "Disabling sorry server [203.0.113.99]:tcp:80 from VS [198.51.100.1]:tcp:80"
     );
-    assert_eq!(world.servers(), [format!("{A} 1"), format!("{B} 1"), sorry(0)]);
+    assert_eq!(harness.servers(), [format!("{A} 1"), format!("{B} 1"), sorry(0)]);
 }
 
 #[test]
 fn alpha_starts_with_nobody_and_tells_of_the_first_result_as_2_2_7() {
-    let mut world = World::new(&two("alpha"));
-    assert!(world.told().is_empty(), "no initial quorum_down without a sorry server");
-    assert!(world.servers().is_empty());
-    world.down(B, 0);
+    let mut harness = Harness::new(&two("alpha"));
+    assert!(harness.told().is_empty(), "no initial quorum_down without a sorry server");
+    assert!(harness.servers().is_empty());
+    harness.down(B, 0);
     assert_eq!(
-        world.told(),
+        harness.told(),
         [
             "Starting with service [203.0.113.12]:tcp:80 of VS [198.51.100.1]:tcp:80 down",
             "run down 12",
             "fifo RS [203.0.113.12]:tcp:80 [198.51.100.1]:tcp:80 DOWN",
         ]
     );
-    world.up(A, 0);
+    harness.up(A, 0);
     assert_eq!(
-        world.told(),
+        harness.told(),
         [
             "Adding service [203.0.113.11]:tcp:80 to VS [198.51.100.1]:tcp:80",
             "run up 11",
@@ -183,9 +183,9 @@ fn alpha_starts_with_nobody_and_tells_of_the_first_result_as_2_2_7() {
 
 #[test]
 fn alpha_with_a_sorry_server_tells_that_it_starts_down_as_2_2_7() {
-    let mut world = World::new(&two("alpha\nsorry_server 203.0.113.99 80"));
+    let mut harness = Harness::new(&two("alpha\nsorry_server 203.0.113.99 80"));
     assert_eq!(
-        world.told(),
+        harness.told(),
         [
             "Starting with quorum down 1-0=1 > 0 for VS [198.51.100.1]:tcp:80",
             "run quorum_down",
@@ -194,36 +194,39 @@ fn alpha_with_a_sorry_server_tells_that_it_starts_down_as_2_2_7() {
             "Removing alive servers from the pool for VS [198.51.100.1]:tcp:80",
         ]
     );
-    assert_eq!(world.servers(), ["203.0.113.99:80 1"]);
+    assert_eq!(harness.servers(), ["203.0.113.99:80 1"]);
 }
 
 #[test]
 fn alpha_with_inhibit_starts_in_the_table_with_weight_zero_as_2_2_7() {
-    let mut world = World::new(&two("alpha\ninhibit_on_failure"));
-    assert_eq!(world.servers(), [format!("{A} 0"), format!("{B} 0")]);
-    world.up(A, 0);
-    assert_eq!(world.servers(), [format!("{A} 1"), format!("{B} 0")]);
+    let mut harness = Harness::new(&two("alpha\ninhibit_on_failure"));
+    assert_eq!(harness.servers(), [format!("{A} 0"), format!("{B} 0")]);
+    harness.up(A, 0);
+    assert_eq!(harness.servers(), [format!("{A} 1"), format!("{B} 0")]);
 }
 
 #[test]
 fn a_server_without_weight_counts_for_nothing_as_2_2_7() {
     let text =
         vs(&format!("sorry_server 203.0.113.99 80\n{}{}", rs(11, "weight 0"), rs(12, "weight 1")));
-    let mut world = World::new(&text);
-    assert_eq!(world.servers(), [format!("{A} 0"), format!("{B} 1")]);
-    world.down(B, 0);
-    assert_eq!(world.servers(), ["203.0.113.99:80 1"]);
-    world.up(B, 0);
-    assert_eq!(world.servers(), [format!("{A} 0"), format!("{B} 1")]);
+    let mut harness = Harness::new(&text);
+    assert_eq!(harness.servers(), [format!("{A} 0"), format!("{B} 1")]);
+    harness.down(B, 0);
+    assert_eq!(harness.servers(), ["203.0.113.99:80 1"]);
+    harness.up(B, 0);
+    assert_eq!(harness.servers(), [format!("{A} 0"), format!("{B} 1")]);
 }
 
 /// Keepalived 2.2.7 reckons with a hysteresis of 4294967295 here.
 #[test]
 fn servers_that_all_weigh_nothing_leave_the_work_to_the_sorry_server() {
     let text = vs(&format!("sorry_server 203.0.113.99 80\n{}", rs(11, "weight 0")));
-    let mut world = World::new(&text);
-    assert_eq!(world.told()[0], "Starting with quorum down 1-0=1 > 0 for VS [198.51.100.1]:tcp:80");
-    assert_eq!(world.servers(), ["203.0.113.99:80 1"]);
+    let mut harness = Harness::new(&text);
+    assert_eq!(
+        harness.told()[0],
+        "Starting with quorum down 1-0=1 > 0 for VS [198.51.100.1]:tcp:80"
+    );
+    assert_eq!(harness.servers(), ["203.0.113.99:80 1"]);
 }
 
 const FILE: &str = "track_file load {\n file /run/load\n}\n";
@@ -234,48 +237,48 @@ fn the_quorum_waits_for_what_files_say_as_2_2_7() {
     let text =
         FILE.to_owned() + &vs(&format!("sorry_server 203.0.113.99 80\n{server}{}", rs(12, "")));
     // 2.2.7 knows the value before it begins: nobody hears of a quorum that lasts a moment.
-    let mut world = World::new(&text);
-    assert!(world.told().is_empty());
-    assert_eq!(world.servers(), [format!("{A} 0"), format!("{B} 1")]);
-    world.down(B, 0);
-    assert!(world.told().iter().all(|line| !line.contains("quorum")));
-    world.weigh(A, 0, Some(Weight::Add(3)));
-    let told = world.told();
+    let mut harness = Harness::new(&text);
+    assert!(harness.told().is_empty());
+    assert_eq!(harness.servers(), [format!("{A} 0"), format!("{B} 1")]);
+    harness.down(B, 0);
+    assert!(harness.told().iter().all(|line| !line.contains("quorum")));
+    harness.weigh(A, 0, Some(Weight::Add(3)));
+    let told = harness.told();
     assert!(told.iter().any(|line| line.starts_with("Gained quorum 1+0=1 <= 3")), "{told:?}");
-    assert_eq!(world.servers(), [format!("{A} 3")]);
+    assert_eq!(harness.servers(), [format!("{A} 3")]);
 }
 
 #[test]
 fn a_file_that_takes_the_quorum_away_at_the_start_is_told_once() {
     let server = rs_with(11, "", "FILE_CHECK {\n track_file load\n }");
     let text = FILE.to_owned() + &vs(&format!("sorry_server 203.0.113.99 80\n{server}"));
-    let mut world = World::new(&text);
-    world.down(A, 0);
-    let told = world.told();
+    let mut harness = Harness::new(&text);
+    harness.down(A, 0);
+    let told = harness.told();
     let quorum: Vec<&String> = told.iter().filter(|line| line.contains("fifo VS")).collect();
     assert_eq!(quorum, ["fifo VS [198.51.100.1]:tcp:80 DOWN"], "{told:?}");
-    assert_eq!(world.servers(), ["203.0.113.99:80 1"]);
+    assert_eq!(harness.servers(), ["203.0.113.99:80 1"]);
 }
 
 #[test]
 fn a_sorry_server_of_the_other_family_empties_no_service() {
     let sorry = "quorum 2\nsorry_server 2001:db8::99 80";
     let text = vs(&format!("{sorry}\n{}{}", rs(11, ""), rs(12, "")));
-    let mut world = World::new(&text);
-    world.down(A, 0);
-    assert_eq!(world.servers(), [format!("{B} 1")]);
-    assert!(!world.told().iter().any(|line| line.contains("sorry server")));
+    let mut harness = Harness::new(&text);
+    harness.down(A, 0);
+    assert_eq!(harness.servers(), [format!("{B} 1")]);
+    assert!(!harness.told().iter().any(|line| line.contains("sorry server")));
     let tunnel = text.replace("2001:db8::99 80", "2001:db8::99 80\nsorry_server_lvs_method TUN");
-    let mut world = World::new(&tunnel);
-    world.down(A, 0);
-    assert_eq!(world.servers(), ["[2001:db8::99]:80 1 TUN"]);
+    let mut harness = Harness::new(&tunnel);
+    harness.down(A, 0);
+    assert_eq!(harness.servers(), ["[2001:db8::99]:80 1 TUN"]);
     // In a group it stands in where it can.
     let group = "virtual_server_group G {\n 198.51.100.1 80\n fwmark 7 inet6\n}\n";
     let text = text.replace("198.51.100.1 80", "group G");
-    let mut world = World::new(&format!("{group}{text}"));
-    world.down(A, 0);
+    let mut harness = Harness::new(&format!("{group}{text}"));
+    harness.down(A, 0);
     assert_eq!(
-        world.table(),
+        harness.table(),
         [
             "TCP 198.51.100.1:80 rr".to_owned(),
             format!("-> {B} 1"),

@@ -1,9 +1,9 @@
 //! What a reload and a restart of the process do to virtual and real servers. The sequences named
 //! "as 2.2.7" were seen with Keepalived 2.2.7 on a kernel with IPVS.
 
-use standfast_balancer::core::{Input, Order, Weight};
+use standfast_balancer::core::{Input, OperatorCommand, Weight};
 
-use crate::world::{World, rs, rs_with, secs, vs, vs_on};
+use crate::harness::{Harness, rs, rs_with, secs, vs, vs_on};
 use crate::{A, B, C, VS, two};
 
 #[test]
@@ -13,26 +13,26 @@ fn a_reload_of_the_same_file_does_nothing() {
         two("quorum 2\nsorry_server 203.0.113.99 80\nha_suspend"),
         vs_on("198.51.100.2 80", " real_server web.example.com 80 {\n TCP_CHECK {\n }\n }\n")
     );
-    let mut world = World::new(&text);
-    world.resolve_to("web.example.com", &["203.0.113.21"]);
-    world.down(A, 0);
-    world.told_all();
-    world.changed = 0;
-    let checks: Vec<_> = world.checks.keys().copied().collect();
-    world.reload(&text);
-    assert!(world.told_all().is_empty());
-    assert_eq!(world.changed, 0);
-    assert_eq!(world.checks.keys().copied().collect::<Vec<_>>(), checks);
+    let mut harness = Harness::new(&text);
+    harness.resolve_to("web.example.com", &["203.0.113.21"]);
+    harness.down(A, 0);
+    harness.told_all();
+    harness.changed = 0;
+    let checks: Vec<_> = harness.checks.keys().copied().collect();
+    harness.reload(&text);
+    assert!(harness.told_all().is_empty());
+    assert_eq!(harness.changed, 0);
+    assert_eq!(harness.checks.keys().copied().collect::<Vec<_>>(), checks);
 }
 
 #[test]
 fn what_the_file_drops_goes_and_is_told_of_as_2_2_7() {
     let text = format!("{}{}", two(""), vs_on("198.51.100.2 80", &rs(14, "")));
-    let mut world = World::new(&text);
-    world.told();
-    world.reload(&vs(&rs(11, "")));
+    let mut harness = Harness::new(&text);
+    harness.told();
+    harness.reload(&vs(&rs(11, "")));
     assert_eq!(
-        world.told(),
+        harness.told(),
         [
             "Removing Virtual Server [198.51.100.2]:tcp:80",
             "Removing service [203.0.113.14]:tcp:80 from VS [198.51.100.2]:tcp:80",
@@ -46,71 +46,74 @@ fn what_the_file_drops_goes_and_is_told_of_as_2_2_7() {
             "fifo RS [203.0.113.12]:tcp:80 [198.51.100.1]:tcp:80 DOWN",
         ]
     );
-    assert_eq!(world.table(), ["TCP 198.51.100.1:80 rr", "-> 203.0.113.11:80 1"]);
-    assert_eq!(world.checks.len(), 1);
+    assert_eq!(harness.table(), ["TCP 198.51.100.1:80 rr", "-> 203.0.113.11:80 1"]);
+    assert_eq!(harness.checks.len(), 1);
 }
 
 #[test]
 fn who_was_down_goes_without_a_word_as_2_2_7() {
-    let mut world = World::new(&vs(&format!("{}{}", rs(11, ""), rs(12, "inhibit_on_failure"))));
-    world.down(B, 0);
-    world.told();
-    world.reload(&vs(&rs(11, "")));
+    let mut harness = Harness::new(&vs(&format!("{}{}", rs(11, ""), rs(12, "inhibit_on_failure"))));
+    harness.down(B, 0);
+    harness.told();
+    harness.reload(&vs(&rs(11, "")));
     assert_eq!(
-        world.told(),
+        harness.told(),
         ["Removing (inhibited) service [203.0.113.12]:tcp:80 from VS [198.51.100.1]:tcp:80"]
     );
-    assert_eq!(world.servers(), [format!("{A} 1")]);
+    assert_eq!(harness.servers(), [format!("{A} 1")]);
 }
 
 #[test]
 fn a_failed_server_stays_out_and_returns_with_its_new_weight_as_2_2_7() {
-    let mut world = World::new(&two(""));
-    world.down(B, 0);
-    world.told();
-    world.reload(&vs(&format!("{}{}", rs(11, "weight 5"), rs(12, "weight 7"))));
+    let mut harness = Harness::new(&two(""));
+    harness.down(B, 0);
+    harness.told();
+    harness.reload(&vs(&format!("{}{}", rs(11, "weight 5"), rs(12, "weight 7"))));
     let changed = |from, to, state: &str, n| {
         format!(
             "Changing weight from {from} to {to} for {state}active service [203.0.113.{n}]:tcp:80 of \
              VS [198.51.100.1]:tcp:80"
         )
     };
-    assert_eq!(world.told(), [changed(1, 5, "", 11), changed(1, 7, "in", 12)]);
-    assert_eq!(world.servers(), [format!("{A} 5")]);
-    world.up(B, 0);
-    assert_eq!(world.servers(), [format!("{A} 5"), format!("{B} 7")]);
+    assert_eq!(harness.told(), [changed(1, 5, "", 11), changed(1, 7, "in", 12)]);
+    assert_eq!(harness.servers(), [format!("{A} 5")]);
+    harness.up(B, 0);
+    assert_eq!(harness.servers(), [format!("{A} 5"), format!("{B} 7")]);
 }
 
 #[test]
 fn a_new_server_is_in_at_once_or_with_alpha_when_it_is_well_as_2_2_7() {
-    let mut world = World::new(&vs(&rs(11, "")));
-    world.told();
-    world.reload(&two(""));
-    assert_eq!(world.servers(), [format!("{A} 1"), format!("{B} 1")]);
-    assert_eq!(world.told(), ["service [203.0.113.12]:tcp:80 is new in VS [198.51.100.1]:tcp:80"]);
-    world.reload(&vs(&format!("alpha\n{}{}{}", rs(11, ""), rs(12, ""), rs(13, ""))));
-    assert_eq!(world.servers(), [format!("{A} 1"), format!("{B} 1")]);
-    world.told();
-    world.down(C, 0);
-    assert_eq!(world.told()[2], "fifo RS [203.0.113.13]:tcp:80 [198.51.100.1]:tcp:80 DOWN");
-    world.up(C, 0);
-    assert_eq!(world.servers().len(), 3);
+    let mut harness = Harness::new(&vs(&rs(11, "")));
+    harness.told();
+    harness.reload(&two(""));
+    assert_eq!(harness.servers(), [format!("{A} 1"), format!("{B} 1")]);
+    assert_eq!(
+        harness.told(),
+        ["service [203.0.113.12]:tcp:80 is new in VS [198.51.100.1]:tcp:80"]
+    );
+    harness.reload(&vs(&format!("alpha\n{}{}{}", rs(11, ""), rs(12, ""), rs(13, ""))));
+    assert_eq!(harness.servers(), [format!("{A} 1"), format!("{B} 1")]);
+    harness.told();
+    harness.down(C, 0);
+    assert_eq!(harness.told()[2], "fifo RS [203.0.113.13]:tcp:80 [198.51.100.1]:tcp:80 DOWN");
+    harness.up(C, 0);
+    assert_eq!(harness.servers().len(), 3);
 }
 
 #[test]
 fn a_changed_check_of_a_server_that_is_up_changes_nothing_yet_as_2_2_7() {
     for alpha in ["", "alpha\n"] {
         let text = |check: &str| vs(&format!("{alpha}{}", rs_with(11, "", check)));
-        let mut world = World::new(&text("TCP_CHECK {\n }"));
-        world.up(A, 0);
-        world.told();
-        let before = world.checks_of(A);
-        world.reload(&text("TCP_CHECK {\n connect_port 81\n }"));
-        assert!(world.told().is_empty(), "{alpha:?}");
-        assert_eq!(world.servers(), [format!("{A} 1")]);
-        assert_ne!(world.checks_of(A), before);
-        world.down(A, 0);
-        assert!(world.servers().is_empty());
+        let mut harness = Harness::new(&text("TCP_CHECK {\n }"));
+        harness.up(A, 0);
+        harness.told();
+        let before = harness.checks_of(A);
+        harness.reload(&text("TCP_CHECK {\n connect_port 81\n }"));
+        assert!(harness.told().is_empty(), "{alpha:?}");
+        assert_eq!(harness.servers(), [format!("{A} 1")]);
+        assert_ne!(harness.checks_of(A), before);
+        harness.down(A, 0);
+        assert!(harness.servers().is_empty());
     }
 }
 
@@ -118,12 +121,12 @@ fn a_changed_check_of_a_server_that_is_up_changes_nothing_yet_as_2_2_7() {
 fn a_changed_check_of_a_server_that_is_down_starts_over_as_2_2_7() {
     for (alpha, there) in [("", true), ("alpha\n", false)] {
         let text = |check: &str| vs(&format!("{alpha}{}", rs_with(11, "", check)));
-        let mut world = World::new(&text("TCP_CHECK {\n }"));
-        world.down(A, 0);
-        world.told();
-        world.reload(&text("TCP_CHECK {\n connect_port 81\n }"));
-        assert_eq!(world.servers() == [format!("{A} 1")], there, "{alpha:?}");
-        let told = world.told();
+        let mut harness = Harness::new(&text("TCP_CHECK {\n }"));
+        harness.down(A, 0);
+        harness.told();
+        harness.reload(&text("TCP_CHECK {\n connect_port 81\n }"));
+        assert_eq!(harness.servers() == [format!("{A} 1")], there, "{alpha:?}");
+        let told = harness.told();
         if there {
             assert_eq!(
                 told[..3],
@@ -135,8 +138,8 @@ fn a_changed_check_of_a_server_that_is_down_starts_over_as_2_2_7() {
             );
         } else {
             assert!(told.is_empty(), "{told:?}");
-            world.up(A, 0);
-            assert_eq!(world.servers(), [format!("{A} 1")]);
+            harness.up(A, 0);
+            assert_eq!(harness.servers(), [format!("{A} 1")]);
         }
     }
 }
@@ -145,70 +148,70 @@ fn a_changed_check_of_a_server_that_is_down_starts_over_as_2_2_7() {
 fn a_server_comes_back_when_its_failed_check_is_dropped_as_2_2_7() {
     for alpha in ["", "alpha\n"] {
         let text = |checks: &str| vs(&format!("{alpha}{}", rs_with(11, "", checks)));
-        let mut world = World::new(&text("TCP_CHECK {\n }\n PING_CHECK {\n }"));
-        world.up(A, 1);
-        world.down(A, 0);
-        world.told();
-        world.reload(&text("PING_CHECK {\n }"));
-        assert_eq!(world.servers(), [format!("{A} 1")], "{alpha:?}");
-        assert_eq!(world.told()[1], "run up 11");
+        let mut harness = Harness::new(&text("TCP_CHECK {\n }\n PING_CHECK {\n }"));
+        harness.up(A, 1);
+        harness.down(A, 0);
+        harness.told();
+        harness.reload(&text("PING_CHECK {\n }"));
+        assert_eq!(harness.servers(), [format!("{A} 1")], "{alpha:?}");
+        assert_eq!(harness.told()[1], "run up 11");
     }
 }
 
 #[test]
 fn alpha_that_comes_and_goes_restarts_no_check() {
-    let mut world = World::new(&two(""));
-    world.down(A, 0);
-    let before: Vec<_> = world.checks.keys().copied().collect();
-    world.reload(&two("alpha"));
-    world.reload(&two(""));
-    assert_eq!(world.checks.keys().copied().collect::<Vec<_>>(), before);
-    assert_eq!(world.servers(), [format!("{B} 1")]);
+    let mut harness = Harness::new(&two(""));
+    harness.down(A, 0);
+    let before: Vec<_> = harness.checks.keys().copied().collect();
+    harness.reload(&two("alpha"));
+    harness.reload(&two(""));
+    assert_eq!(harness.checks.keys().copied().collect::<Vec<_>>(), before);
+    assert_eq!(harness.servers(), [format!("{B} 1")]);
 }
 
 #[test]
 fn a_reload_that_removes_alpha_lets_servers_without_a_result_in_as_2_2_7() {
     for more in ["", "delay_loop 3"] {
-        let mut world = World::new(&two("ha_suspend\nalpha"));
-        assert!(world.servers().is_empty());
-        world.reload(&two(&format!("ha_suspend\n{more}")));
-        assert_eq!(world.servers(), [format!("{A} 1"), format!("{B} 1")], "{more}");
+        let mut harness = Harness::new(&two("ha_suspend\nalpha"));
+        assert!(harness.servers().is_empty());
+        harness.reload(&two(&format!("ha_suspend\n{more}")));
+        assert_eq!(harness.servers(), [format!("{A} 1"), format!("{B} 1")], "{more}");
     }
 }
 
 #[test]
 fn a_moved_check_keeps_its_state() {
     let text = |checks: &str| vs(&rs_with(11, "", checks));
-    let mut world = World::new(&text("TCP_CHECK {\n }\n PING_CHECK {\n }"));
-    world.down(A, 0);
-    let mut before = world.checks_of(A);
-    world.told();
-    world.reload(&text("PING_CHECK {\n }\n TCP_CHECK {\n }"));
+    let mut harness = Harness::new(&text("TCP_CHECK {\n }\n PING_CHECK {\n }"));
+    harness.down(A, 0);
+    let mut before = harness.checks_of(A);
+    harness.told();
+    harness.reload(&text("PING_CHECK {\n }\n TCP_CHECK {\n }"));
     before.sort_unstable();
-    let mut after = world.checks_of(A);
+    let mut after = harness.checks_of(A);
     after.sort_unstable();
     assert_eq!(before, after);
-    assert!(world.told().is_empty() && world.servers().is_empty());
+    assert!(harness.told().is_empty() && harness.servers().is_empty());
 }
 
 #[test]
 fn another_quorum_is_judged_at_once_as_2_2_7() {
     let text = |quorum: &str| vs(&format!("{quorum}\n{}{}{}", rs(11, ""), rs(12, ""), rs(13, "")));
-    let mut world = World::new(&text("quorum 3"));
-    world.down(A, 0);
-    world.told();
-    world.reload(&text("quorum 1"));
+    let mut harness = Harness::new(&text("quorum 3"));
+    harness.down(A, 0);
+    harness.told();
+    harness.reload(&text("quorum 1"));
     assert_eq!(
-        world.told(),
+        harness.told(),
         [
             "Gained quorum 1+0=1 <= 2 for VS [198.51.100.1]:tcp:80",
             "run quorum_up",
             "fifo VS [198.51.100.1]:tcp:80 UP",
         ]
     );
-    world.reload(&text("quorum 3"));
+    harness.reload(&text("quorum 3"));
     assert_eq!(
-        world.told(),
+        harness.told(),
         [
             "Starting with quorum down 3-0=3 > 2 for VS [198.51.100.1]:tcp:80",
             "run quorum_down",
@@ -220,12 +223,12 @@ fn another_quorum_is_judged_at_once_as_2_2_7() {
 #[test]
 fn a_sorry_server_may_come_change_and_go() {
     let text = |sorry: &str| two(&format!("quorum 2\n{sorry}"));
-    let mut world = World::new(&text(""));
-    world.down(A, 0);
-    world.told();
-    world.reload(&text("sorry_server 203.0.113.99 80"));
+    let mut harness = Harness::new(&text(""));
+    harness.down(A, 0);
+    harness.told();
+    harness.reload(&text("sorry_server 203.0.113.99 80"));
     assert_eq!(
-        world.told(),
+        harness.told(),
         [
             "Starting with quorum down 2-0=2 > 1 for VS [198.51.100.1]:tcp:80",
             "run quorum_down",
@@ -234,20 +237,20 @@ fn a_sorry_server_may_come_change_and_go() {
             "Removing alive servers from the pool for VS [198.51.100.1]:tcp:80",
         ]
     );
-    assert_eq!(world.servers(), ["203.0.113.99:80 1"]);
-    world.reload(&text("sorry_server 203.0.113.98 80"));
+    assert_eq!(harness.servers(), ["203.0.113.99:80 1"]);
+    harness.reload(&text("sorry_server 203.0.113.98 80"));
     assert_eq!(
-        world.told(),
+        harness.told(),
         [
             "Removing sorry server [203.0.113.99]:tcp:80 from VS [198.51.100.1]:tcp:80",
             "Adding sorry server [203.0.113.98]:tcp:80 to VS [198.51.100.1]:tcp:80",
         ]
     );
-    assert_eq!(world.servers(), ["203.0.113.98:80 1"]);
-    world.reload(&text(""));
-    assert_eq!(world.servers(), [format!("{B} 1")]);
+    assert_eq!(harness.servers(), ["203.0.113.98:80 1"]);
+    harness.reload(&text(""));
+    assert_eq!(harness.servers(), [format!("{B} 1")]);
     assert_eq!(
-        world.told()[0],
+        harness.told()[0],
         "Removing sorry server [203.0.113.98]:tcp:80 from VS [198.51.100.1]:tcp:80"
     );
 }
@@ -255,12 +258,12 @@ fn a_sorry_server_may_come_change_and_go() {
 /// Keepalived tells of a loss in between.
 #[test]
 fn other_servers_in_place_of_all_keep_the_quorum() {
-    let mut world = World::new(&vs(&rs(11, "")));
-    world.told();
-    world.reload(&vs(&rs(12, "")));
-    assert_eq!(world.servers(), [format!("{B} 1")]);
+    let mut harness = Harness::new(&vs(&rs(11, "")));
+    harness.told();
+    harness.reload(&vs(&rs(12, "")));
+    assert_eq!(harness.servers(), [format!("{B} 1")]);
     assert!(
-        !world
+        !harness
             .told()
             .iter()
             .any(|line| line.contains("VS [198.51.100.1]:tcp:80 DOWN")
@@ -274,13 +277,13 @@ fn a_member_that_leaves_a_group_leaves_the_kernel() {
     let group = |members: &str| {
         format!("virtual_server_group G {{\n {members}\n}}\n{}", vs_on("group G", &rs(11, "")))
     };
-    let mut world = World::new(&group("198.51.100.1-3 80"));
-    assert_eq!(world.table().len(), 6);
-    world.changed = 0;
-    world.reload(&group("198.51.100.1 80\n 198.51.100.3-4 80"));
-    assert_eq!(world.changed, 2);
+    let mut harness = Harness::new(&group("198.51.100.1-3 80"));
+    assert_eq!(harness.table().len(), 6);
+    harness.changed = 0;
+    harness.reload(&group("198.51.100.1 80\n 198.51.100.3-4 80"));
+    assert_eq!(harness.changed, 2);
     let services: Vec<_> =
-        world.table().into_iter().filter(|line| line.starts_with("TCP")).collect();
+        harness.table().into_iter().filter(|line| line.starts_with("TCP")).collect();
     assert_eq!(
         services,
         ["TCP 198.51.100.1:80 rr", "TCP 198.51.100.3:80 rr", "TCP 198.51.100.4:80 rr"]
@@ -292,23 +295,23 @@ fn a_group_without_members_is_none_as_in_2_2_7() {
     let group = |members: &str| format!("virtual_server_group G {{\n {members}\n}}\n");
     let (empty, full, server) =
         (group(""), group("198.51.100.1 80"), vs_on("group G", &rs(11, "")));
-    assert_eq!(World::new(&format!("{empty}{server}")).told(), [""; 0]);
-    let mut world = World::new(&format!("{empty}{full}{server}"));
-    assert_eq!(world.servers(), [format!("{A} 1")]);
-    world.told();
-    world.reload(&format!("{server}{empty}"));
-    assert!(world.told().contains(&"fifo VS [G]:0 DOWN".to_owned()));
-    assert!(world.table().is_empty() && world.checks.is_empty());
+    assert_eq!(Harness::new(&format!("{empty}{server}")).told(), [""; 0]);
+    let mut harness = Harness::new(&format!("{empty}{full}{server}"));
+    assert_eq!(harness.servers(), [format!("{A} 1")]);
+    harness.told();
+    harness.reload(&format!("{server}{empty}"));
+    assert!(harness.told().contains(&"fifo VS [G]:0 DOWN".to_owned()));
+    assert!(harness.table().is_empty() && harness.checks.is_empty());
 }
 
 /// Keepalived does not notice.
 #[test]
 fn other_thresholds_scheduler_and_method_are_applied() {
-    let mut world = World::new(&vs(&rs(11, "")));
+    let mut harness = Harness::new(&vs(&rs(11, "")));
     let text = vs(&rs(11, "uthreshold 20\n lthreshold 10\n lvs_method DR"));
-    world.reload(&text.replace("lb_algo rr", "lb_algo wlc\n persistence_timeout 60"));
-    assert_eq!(world.table(), ["TCP 198.51.100.1:80 wlc", "-> 203.0.113.11:80 1 DR"]);
-    let (_, entry) = world.kernel.services().next().unwrap();
+    harness.reload(&text.replace("lb_algo rr", "lb_algo wlc\n persistence_timeout 60"));
+    assert_eq!(harness.table(), ["TCP 198.51.100.1:80 wlc", "-> 203.0.113.11:80 1 DR"]);
+    let (_, entry) = harness.kernel.services().next().unwrap();
     let (_, destination) = entry.destinations().next().unwrap();
     assert_eq!((destination.upper, destination.lower), (20, 10));
     assert_eq!(entry.service.persistence.unwrap().timeout, 60);
@@ -321,90 +324,90 @@ fn inhibit_may_come_and_go_as_2_2_7() {
         let servers = [(11, on), (12, on), (13, !on), (14, !on)];
         vs(&servers.map(|(n, on)| inhibited(n, on)).concat())
     };
-    let mut world = World::new(&text(false));
-    world.down(B, 0);
-    world.down("203.0.113.14:80", 0);
+    let mut harness = Harness::new(&text(false));
+    harness.down(B, 0);
+    harness.down("203.0.113.14:80", 0);
     let server = |n: u8, weight: u8| format!("203.0.113.{n}:80 {weight}");
-    assert_eq!(world.servers(), [server(11, 1), server(13, 1), server(14, 0)]);
-    world.reload(&text(true));
-    assert_eq!(world.servers(), [server(11, 1), server(12, 0), server(13, 1)]);
+    assert_eq!(harness.servers(), [server(11, 1), server(13, 1), server(14, 0)]);
+    harness.reload(&text(true));
+    assert_eq!(harness.servers(), [server(11, 1), server(12, 0), server(13, 1)]);
 }
 
 #[test]
 fn ha_suspend_may_come_and_go() {
-    let mut world = World::new(&two(""));
-    world.reload(&two("ha_suspend"));
-    assert_eq!(world.suspended.len(), 2);
-    world.reload(&two(""));
-    assert!(world.suspended.is_empty());
+    let mut harness = Harness::new(&two(""));
+    harness.reload(&two("ha_suspend"));
+    assert_eq!(harness.suspended.len(), 2);
+    harness.reload(&two(""));
+    assert!(harness.suspended.is_empty());
 }
 
 #[test]
 fn a_name_in_place_of_addresses_keeps_the_quorum() {
     let text = |server: &str| vs(&format!("sorry_server 203.0.113.99 80\n{server}"));
-    let mut world = World::new(&text(&rs(11, "")));
-    world.told();
-    world.reload(&text(" real_server web.example.com 80 {\n TCP_CHECK {\n }\n }\n"));
-    world.resolve_to("web.example.com", &["203.0.113.11", "203.0.113.12"]);
-    assert_eq!(world.servers(), [format!("{A} 1"), format!("{B} 1")]);
-    assert!(!world.told().iter().any(|line| line.contains("quorum")));
-    world.reload(&text(" real_server other.example.com 80 {\n TCP_CHECK {\n }\n }\n"));
-    world.told();
-    world.fail_lookup("other.example.com");
-    assert_eq!(world.servers(), ["203.0.113.99:80 1"]);
+    let mut harness = Harness::new(&text(&rs(11, "")));
+    harness.told();
+    harness.reload(&text(" real_server web.example.com 80 {\n TCP_CHECK {\n }\n }\n"));
+    harness.resolve_to("web.example.com", &["203.0.113.11", "203.0.113.12"]);
+    assert_eq!(harness.servers(), [format!("{A} 1"), format!("{B} 1")]);
+    assert!(!harness.told().iter().any(|line| line.contains("quorum")));
+    harness.reload(&text(" real_server other.example.com 80 {\n TCP_CHECK {\n }\n }\n"));
+    harness.told();
+    harness.fail_lookup("other.example.com");
+    assert_eq!(harness.servers(), ["203.0.113.99:80 1"]);
 }
 
 #[test]
 fn names_that_nobody_uses_are_not_asked_any_more() {
     let name = |name: &str| format!(" real_server {name} 80 {{\n TCP_CHECK {{\n }}\n }}\n");
-    let mut world = World::new(&vs(&name("a.example.com")));
-    world.resolve_to("a.example.com", &["203.0.113.11"]);
-    world.reload(&vs(&format!("{}{}", name("a.example.com"), name("b.example.com"))));
-    assert_eq!(world.lookups.len(), 2);
-    assert_eq!(world.servers(), [format!("{A} 1")], "known addresses stay");
-    world.resolve_to("b.example.com", &["203.0.113.12"]);
-    world.reload(&vs(&name("b.example.com")));
-    assert_eq!(world.lookups.len(), 1);
-    assert_eq!(world.servers(), [format!("{B} 1")]);
+    let mut harness = Harness::new(&vs(&name("a.example.com")));
+    harness.resolve_to("a.example.com", &["203.0.113.11"]);
+    harness.reload(&vs(&format!("{}{}", name("a.example.com"), name("b.example.com"))));
+    assert_eq!(harness.lookups.len(), 2);
+    assert_eq!(harness.servers(), [format!("{A} 1")], "known addresses stay");
+    harness.resolve_to("b.example.com", &["203.0.113.12"]);
+    harness.reload(&vs(&name("b.example.com")));
+    assert_eq!(harness.lookups.len(), 1);
+    assert_eq!(harness.servers(), [format!("{B} 1")]);
 }
 
 #[test]
 fn orders_survive_a_reload_which_tells_where_the_file_disagrees() {
-    let mut world = World::new(&two(""));
-    world.order(VS, A, Order::Disable).unwrap();
-    world.order(VS, B, Order::Weight(5)).unwrap();
-    world.told();
-    world.reload(&vs(&format!("{}{}", rs(11, "weight 3"), rs(12, "weight 5"))));
-    assert_eq!(world.servers(), [format!("{B} 5")]);
+    let mut harness = Harness::new(&two(""));
+    harness.order(VS, A, OperatorCommand::Disable).unwrap();
+    harness.order(VS, B, OperatorCommand::Weight(5)).unwrap();
+    harness.told();
+    harness.reload(&vs(&format!("{}{}", rs(11, "weight 3"), rs(12, "weight 5"))));
+    assert_eq!(harness.servers(), [format!("{B} 5")]);
     assert_eq!(
-        world.told(),
-        ["service [203.0.113.11]:tcp:80 of VS [198.51.100.1]:tcp:80 stays as an operator ordered \
-          (disabled); the file says weight 3 now, 1 before"],
+        harness.told(),
+        ["service [203.0.113.11]:tcp:80 of VS [198.51.100.1]:tcp:80 keeps its operator override \
+         (disabled); the configured weight is now 3 (was 1)"],
         "about the other both agree"
     );
-    world.reload(&vs(&rs(12, "weight 5")));
+    harness.reload(&vs(&rs(12, "weight 5")));
     assert_eq!(
-        world.told()[0],
-        "service [203.0.113.11]:tcp:80 of VS [198.51.100.1]:tcp:80 is gone from the file, and with \
-         it what an operator ordered (disabled)"
+        harness.told()[0],
+        "service [203.0.113.11]:tcp:80 of VS [198.51.100.1]:tcp:80 was removed from the \
+         configuration, so its override was dropped (disabled)"
     );
-    world.reload(&vs(&format!("{}{}", rs(11, "weight 3"), rs(12, "weight 5"))));
-    assert_eq!(world.servers(), [format!("{A} 3"), format!("{B} 5")]);
+    harness.reload(&vs(&format!("{}{}", rs(11, "weight 3"), rs(12, "weight 5"))));
+    assert_eq!(harness.servers(), [format!("{A} 3"), format!("{B} 5")]);
 }
 
 #[test]
 fn orders_wait_for_an_address_that_its_name_forgot() {
     let name = " real_server web.example.com 80 {\n TCP_CHECK {\n }\n }\n";
-    let mut world = World::new(&vs(name));
-    world.resolve_to("web.example.com", &["203.0.113.11", "203.0.113.12"]);
-    world.order(VS, A, Order::Drain { deadline: Some(secs(60)) }).unwrap();
-    world.resolve_to("web.example.com", &["203.0.113.12"]);
-    world.connections(VS, A, 0, 0);
-    assert_eq!(world.core.poll_timeout(), None);
-    world.resolve_to("web.example.com", &["203.0.113.11", "203.0.113.12"]);
-    assert_eq!(world.servers(), [format!("{B} 1")]);
-    world.order(VS, A, Order::Enable).unwrap();
-    assert_eq!(world.servers(), [format!("{A} 1"), format!("{B} 1")]);
+    let mut harness = Harness::new(&vs(name));
+    harness.resolve_to("web.example.com", &["203.0.113.11", "203.0.113.12"]);
+    harness.order(VS, A, OperatorCommand::Drain { deadline: Some(secs(60)) }).unwrap();
+    harness.resolve_to("web.example.com", &["203.0.113.12"]);
+    harness.connections(VS, A, 0, 0);
+    assert_eq!(harness.core.poll_timeout(), None);
+    harness.resolve_to("web.example.com", &["203.0.113.11", "203.0.113.12"]);
+    assert_eq!(harness.servers(), [format!("{B} 1")]);
+    harness.order(VS, A, OperatorCommand::Enable).unwrap();
+    assert_eq!(harness.servers(), [format!("{A} 1"), format!("{B} 1")]);
 }
 
 #[test]
@@ -413,47 +416,49 @@ fn a_drain_goes_on_while_its_server_is_missing_in_an_answer() {
     let both = ["203.0.113.11", "203.0.113.12"];
     let (draining, drained) = ([format!("{A} 0"), format!("{B} 1")], [format!("{B} 1")]);
     let missing = |text: &str| {
-        let mut world = World::new(text);
-        world.resolve_to("web.example.com", &both);
-        world.order(VS, A, Order::Drain { deadline: Some(secs(60)) }).unwrap();
-        world.connections(VS, A, 3, 0);
-        world.resolve_to("web.example.com", &both[1..]);
-        world
+        let mut harness = Harness::new(text);
+        harness.resolve_to("web.example.com", &both);
+        harness.order(VS, A, OperatorCommand::Drain { deadline: Some(secs(60)) }).unwrap();
+        harness.connections(VS, A, 3, 0);
+        harness.resolve_to("web.example.com", &both[1..]);
+        harness
     };
     // `drain --wait` takes a server that is not shown for drained.
-    let shown = |world: &World| world.core.snapshot(&mut (), world.now)[0].real_servers.len();
+    let shown =
+        |harness: &Harness| harness.core.snapshot(&mut (), harness.now)[0].real_servers.len();
 
-    let mut world = missing(&text);
-    world.resolve_to("web.example.com", &both);
-    assert_eq!(world.servers(), draining, "back in an answer");
+    let mut harness = missing(&text);
+    harness.resolve_to("web.example.com", &both);
+    assert_eq!(harness.servers(), draining, "back in an answer");
 
     let persistent = text.replace(" real_server", " persistence_timeout 50\n real_server");
     for text in [&text, &persistent] {
-        let world = missing(text);
-        let successor = World::resumed(text, &world.core.save(), world.now);
-        for mut world in [world, successor] {
-            assert_eq!(world.servers(), draining, "{text}");
-            assert_eq!(shown(&world), 2);
-            world.pass(secs(60));
-            assert_eq!(world.servers(), drained, "the deadline: {text}");
-            assert_eq!(shown(&world), 1);
+        let harness = missing(text);
+        let successor = Harness::resumed(text, &harness.core.save(), harness.now);
+        for mut harness in [harness, successor] {
+            assert_eq!(harness.servers(), draining, "{text}");
+            assert_eq!(shown(&harness), 2);
+            harness.pass(secs(60));
+            assert_eq!(harness.servers(), drained, "the deadline: {text}");
+            assert_eq!(shown(&harness), 1);
         }
     }
 
-    let mut world = missing(&text);
-    world.order(VS, A, Order::Enable).unwrap();
-    assert_eq!(world.servers(), draining, "no new clients without a name");
-    world.connections(VS, A, 0, 0);
-    assert_eq!(world.servers(), drained);
+    let mut harness = missing(&text);
+    harness.order(VS, A, OperatorCommand::Enable).unwrap();
+    assert_eq!(harness.servers(), draining, "no new clients without a name");
+    harness.connections(VS, A, 0, 0);
+    assert_eq!(harness.servers(), drained);
 }
 
 #[test]
 fn deadlines_follow_their_server_over_a_reload() {
-    let mut world = World::new(&format!("{}{}", vs_on("198.51.100.2 80", &rs(14, "")), two("")));
-    world.order(VS, A, Order::Drain { deadline: Some(secs(30)) }).unwrap();
-    world.reload(&two(""));
-    world.pass(secs(30));
-    assert_eq!(world.servers(), [format!("{B} 1")]);
+    let mut harness =
+        Harness::new(&format!("{}{}", vs_on("198.51.100.2 80", &rs(14, "")), two("")));
+    harness.order(VS, A, OperatorCommand::Drain { deadline: Some(secs(30)) }).unwrap();
+    harness.reload(&two(""));
+    harness.pass(secs(30));
+    assert_eq!(harness.servers(), [format!("{B} 1")]);
 }
 
 #[test]
@@ -471,18 +476,18 @@ fn a_successor_goes_on_without_a_word() {
             " real_server web.example.com 80 {\n alpha\n TCP_CHECK {\n }\n }\n"
         )
     );
-    let mut world = World::new(&text);
-    world.resolve_to("web.example.com", &["203.0.113.21", "203.0.113.22"]);
-    world.up("203.0.113.21", 0);
-    world.down(B, 0);
-    world.weigh(A, 0, Some(Weight::Add(-3)));
-    world.order(VS, C, Order::Drain { deadline: Some(secs(30)) }).unwrap();
-    let saved = world.core.save();
+    let mut harness = Harness::new(&text);
+    harness.resolve_to("web.example.com", &["203.0.113.21", "203.0.113.22"]);
+    harness.up("203.0.113.21", 0);
+    harness.down(B, 0);
+    harness.weigh(A, 0, Some(Weight::Add(-3)));
+    harness.order(VS, C, OperatorCommand::Drain { deadline: Some(secs(30)) }).unwrap();
+    let saved = harness.core.save();
     let bytes = postcard::to_stdvec(&saved).unwrap();
     let saved: Vec<_> = postcard::from_bytes(&bytes).unwrap();
-    let mut successor = World::resumed(&text, &saved, world.now);
+    let mut successor = Harness::resumed(&text, &saved, harness.now);
     assert_eq!(successor.told_all(), Vec::<String>::new());
-    assert_eq!(successor.table(), world.table());
+    assert_eq!(successor.table(), harness.table());
     assert_eq!(successor.core.save(), saved);
     let resumed: Vec<_> =
         successor.checks.values().map(|order| (order.server.to_string(), order.resumed)).collect();
@@ -507,12 +512,12 @@ fn a_successor_goes_on_without_a_word() {
 
 #[test]
 fn a_successor_with_another_file_takes_what_fits() {
-    let mut world = World::new(&two(""));
-    world.down(A, 0);
-    world.down(B, 0);
-    let saved = world.core.save();
+    let mut harness = Harness::new(&two(""));
+    harness.down(A, 0);
+    harness.down(B, 0);
+    let saved = harness.core.save();
     let mut successor =
-        World::resumed(&vs(&format!("{}{}", rs(11, ""), rs(13, ""))), &saved, world.now);
+        Harness::resumed(&vs(&format!("{}{}", rs(11, ""), rs(13, ""))), &saved, harness.now);
     assert_eq!(successor.servers(), [format!("{C} 1")]);
     assert_eq!(
         successor.told()[0],
@@ -523,10 +528,10 @@ fn a_successor_with_another_file_takes_what_fits() {
 
 #[test]
 fn orders_survive_a_death_after_which_the_checks_are_others() {
-    let mut world = World::new(&two(""));
-    world.order(VS, A, Order::Disable).unwrap();
+    let mut harness = Harness::new(&two(""));
+    harness.order(VS, A, OperatorCommand::Disable).unwrap();
     let other = vs(&format!("{}{}", rs_with(11, "", "PING_CHECK {\n }"), rs(12, "")));
-    let successor = World::resumed(&other, &world.core.save(), world.now);
+    let successor = Harness::resumed(&other, &harness.core.save(), harness.now);
     assert_eq!(successor.servers(), [format!("{B} 1")]);
 }
 
@@ -535,37 +540,37 @@ fn ports_that_do_not_count_make_two_servers_one() {
     let text = "virtual_server fwmark 5 {\n lb_algo rr\n lb_kind DR\n \
                 real_server 203.0.113.11 80 {\n TCP_CHECK {\n }\n }\n \
                 real_server 203.0.113.11 81 {\n TCP_CHECK {\n }\n }\n}\n";
-    let mut world = World::new(text);
-    assert_eq!(world.checks.len(), 2, "one server, with the checks of both");
-    world.told();
-    world.reload(text);
-    assert!(world.told_all().is_empty());
+    let mut harness = Harness::new(text);
+    assert_eq!(harness.checks.len(), 2, "one server, with the checks of both");
+    harness.told();
+    harness.reload(text);
+    assert!(harness.told_all().is_empty());
 }
 
 #[test]
 fn only_what_changed_is_to_be_saved() {
     let text = format!("{}{}", two(""), vs_on("198.51.100.2 80", &rs(14, "")));
-    let mut world = World::new(&text);
-    let places = |world: &mut World| -> Vec<usize> {
-        world.core.take_unsaved().map(|(place, _)| place).collect()
+    let mut harness = Harness::new(&text);
+    let places = |harness: &mut Harness| -> Vec<usize> {
+        harness.core.take_unsaved().map(|(place, _)| place).collect()
     };
-    assert_eq!(places(&mut world), [0, 1]);
-    assert!(places(&mut world).is_empty());
-    world.down("203.0.113.14:80", 0);
-    assert_eq!(places(&mut world), [1]);
-    world.order(VS, A, Order::Weight(3)).unwrap();
-    assert_eq!(places(&mut world), [0]);
-    world.input(Input::Address { ip: "198.51.100.1".parse().unwrap(), present: true });
-    assert!(places(&mut world).is_empty());
+    assert_eq!(places(&mut harness), [0, 1]);
+    assert!(places(&mut harness).is_empty());
+    harness.down("203.0.113.14:80", 0);
+    assert_eq!(places(&mut harness), [1]);
+    harness.order(VS, A, OperatorCommand::Weight(3)).unwrap();
+    assert_eq!(places(&mut harness), [0]);
+    harness.input(Input::Address { ip: "198.51.100.1".parse().unwrap(), present: true });
+    assert!(places(&mut harness).is_empty());
 }
 
 #[test]
 fn a_virtual_server_is_not_down_when_its_repetition_goes_as_2_2_7() {
     let first = vs(&rs(11, ""));
-    let mut world = World::new(&format!("{first}{}", vs(&rs(12, ""))));
-    world.told();
-    world.reload(&first);
-    let told = world.told();
+    let mut harness = Harness::new(&format!("{first}{}", vs(&rs(12, ""))));
+    harness.told();
+    harness.reload(&first);
+    let told = harness.told();
     assert!(told.iter().any(|line| line.starts_with("fifo RS [203.0.113.12]")), "{told:?}");
     assert!(!told.iter().any(|line| line.starts_with("fifo VS")), "{told:?}");
 }

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use standfast_balancer::core::{CheckResult, Input};
 
-use crate::world::World;
+use crate::harness::Harness;
 
 fn large(services: usize) -> String {
     let mut text = String::new();
@@ -29,27 +29,27 @@ fn large(services: usize) -> String {
 #[test]
 fn one_result_among_forty_thousand_servers_touches_one_service() {
     let text = large(4000);
-    let mut world = World::new(&text);
-    assert_eq!(world.kernel.len(), 4000);
-    assert_eq!(world.checks.len(), 40_000);
-    world.changed = 0;
+    let mut harness = Harness::new(&text);
+    assert_eq!(harness.kernel.len(), 4000);
+    assert_eq!(harness.checks.len(), 40_000);
+    harness.changed = 0;
     let results = 200;
     for n in 0..results {
-        let id = *world.checks.keys().nth(n * 200).expect("there are enough");
-        world.core.handle(
+        let id = *harness.checks.keys().nth(n * 200).expect("there are enough");
+        harness.core.handle(
             Input::Check {
                 id,
                 result: CheckResult::Down { failure: "refused".into(), has_response: false },
             },
-            world.now,
+            harness.now,
         );
-        assert_eq!(world.core.take_changes().len(), 1);
-        assert_eq!(world.core.take_unsaved().len(), if n == 0 { 4000 } else { 1 });
+        assert_eq!(harness.core.take_changes().len(), 1);
+        assert_eq!(harness.core.take_unsaved().len(), if n == 0 { 4000 } else { 1 });
     }
-    let before = world.core.desired().clone();
-    let plan = world.scripts.plan(&text);
-    while world.core.poll_output().is_some() {}
-    world.core.handle(Input::Reload(Box::new(plan)), world.now);
-    assert!(world.core.poll_output().is_none(), "a reload of the same file does nothing");
-    assert_eq!(*world.core.desired(), before);
+    let before = harness.core.desired().clone();
+    let plan = harness.scripts.plan(&text);
+    while harness.core.poll_output().is_some() {}
+    harness.core.handle(Input::Reload(Box::new(plan)), harness.now);
+    assert!(harness.core.poll_output().is_none(), "a reload of the same file does nothing");
+    assert_eq!(*harness.core.desired(), before);
 }

@@ -1,9 +1,9 @@
 //! Groups, firewall marks, blocks for the same service, and servers behind DNS names. The sequences named
 //! "as 2.2.7" were seen with Keepalived 2.2.7 on a kernel with IPVS.
 
-use standfast_balancer::core::{Answer, Input, Order, VsKey};
+use standfast_balancer::core::{Answer, Input, OperatorCommand, VsKey};
 
-use crate::world::{World, address, rs, secs, vs, vs_on};
+use crate::harness::{Harness, address, rs, secs, vs, vs_on};
 use crate::{A, B, C, VS, two};
 
 #[test]
@@ -16,9 +16,9 @@ fn groups_stand_for_several_services_and_only_nat_changes_ports_as_2_2_7() {
              real_server 203.0.113.11 8080 {{\n TCP_CHECK {{\n }}\n }}\n}}\n"
         )
     };
-    let world = World::new(&format!("{group}{}", server("NAT")));
+    let harness = Harness::new(&format!("{group}{}", server("NAT")));
     assert_eq!(
-        world.table(),
+        harness.table(),
         [
             "TCP 198.51.100.101:80 rr",
             "-> 203.0.113.11:8080 1",
@@ -30,9 +30,9 @@ fn groups_stand_for_several_services_and_only_nat_changes_ports_as_2_2_7() {
             "-> 203.0.113.11:8080 1",
         ]
     );
-    assert_eq!(world.checks.len(), 1, "a server is checked once");
-    let world = World::new(&format!("{group}{}", server("DR")));
-    let table = world.table();
+    assert_eq!(harness.checks.len(), 1, "a server is checked once");
+    let harness = Harness::new(&format!("{group}{}", server("DR")));
+    let table = harness.table();
     assert_eq!(table[1], "-> 203.0.113.11:80 1 DR");
     assert_eq!(table[3], "-> 203.0.113.11:81 1 DR");
     assert_eq!(table[7], "-> 203.0.113.11:0 1 DR");
@@ -41,67 +41,68 @@ fn groups_stand_for_several_services_and_only_nat_changes_ports_as_2_2_7() {
 /// What a daemon that was killed left in the kernel's table must not stay there as somebody else's.
 #[test]
 fn who_must_not_get_clients_is_excluded() {
-    let excluded = |world: &World| {
-        let (_, entry) = world.kernel.services().next().unwrap();
+    let excluded = |harness: &Harness| {
+        let (_, entry) = harness.kernel.services().next().unwrap();
         [A, B, "203.0.113.99:80"].map(|server| entry.excludes(&address(server)))
     };
-    let mut world = World::new(&two("alpha\n sorry_server 203.0.113.99 80"));
-    assert_eq!(excluded(&world), [false, false, false], "nothing is known of them yet");
-    world.down(A, 0);
-    assert_eq!(excluded(&world), [true, false, false]);
-    world.up(B, 0);
-    assert_eq!(excluded(&world), [true, false, true]);
-    world.up(A, 0);
-    assert_eq!(excluded(&world), [false, false, true]);
+    let mut harness = Harness::new(&two("alpha\n sorry_server 203.0.113.99 80"));
+    assert_eq!(excluded(&harness), [false, false, false], "nothing is known of them yet");
+    harness.down(A, 0);
+    assert_eq!(excluded(&harness), [true, false, false]);
+    harness.up(B, 0);
+    assert_eq!(excluded(&harness), [true, false, true]);
+    harness.up(A, 0);
+    assert_eq!(excluded(&harness), [false, false, true]);
 }
 
 #[test]
 fn who_is_missing_in_an_answer_keeps_its_connections() {
     let text = vs(" real_server web.example.com 80 {\n TCP_CHECK {\n }\n }\n");
-    let mut world = World::new(&text);
+    let mut harness = Harness::new(&text);
     let answers = |hosts: &[&str]| -> Vec<_> {
         hosts.iter().map(|ip| Answer::address(ip.parse().unwrap())).collect()
     };
     let (both, second) = (["203.0.113.11", "203.0.113.12"], ["203.0.113.12"]);
-    world.resolve_busy("web.example.com", &answers(&both));
-    world.resolve_busy("web.example.com", &answers(&second));
-    assert_eq!(world.servers(), [format!("{A} 0"), format!("{B} 1")]);
-    assert_eq!(world.core.draining().len(), 1);
+    harness.resolve_busy("web.example.com", &answers(&both));
+    harness.resolve_busy("web.example.com", &answers(&second));
+    assert_eq!(harness.servers(), [format!("{A} 0"), format!("{B} 1")]);
+    assert_eq!(harness.core.draining().len(), 1);
     // It comes back, and leaves again.
-    world.resolve_busy("web.example.com", &answers(&both));
-    assert_eq!(world.servers(), [format!("{A} 1"), format!("{B} 1")]);
-    assert!(world.core.draining().is_empty());
-    world.resolve_busy("web.example.com", &answers(&second));
-    let saved = world.core.save();
-    let mut world = World::resumed(&text, &saved, world.now);
-    world.connections(VS, A, 1, 3);
-    world.pass(secs(60));
-    world.connections(VS, A, 0, 3);
-    world.pass(secs(9));
-    world.connections(VS, A, 0, 3);
-    assert_eq!(world.servers(), [format!("{A} 0"), format!("{B} 1")]);
-    world.pass(secs(1));
-    world.connections(VS, A, 0, 3);
-    assert_eq!(world.servers(), [format!("{B} 1")]);
+    harness.resolve_busy("web.example.com", &answers(&both));
+    assert_eq!(harness.servers(), [format!("{A} 1"), format!("{B} 1")]);
+    assert!(harness.core.draining().is_empty());
+    harness.resolve_busy("web.example.com", &answers(&second));
+    let saved = harness.core.save();
+    let mut harness = Harness::resumed(&text, &saved, harness.now);
+    harness.connections(VS, A, 1, 3);
+    harness.pass(secs(60));
+    harness.connections(VS, A, 0, 3);
+    harness.pass(secs(9));
+    harness.connections(VS, A, 0, 3);
+    assert_eq!(harness.servers(), [format!("{A} 0"), format!("{B} 1")]);
+    harness.pass(secs(1));
+    harness.connections(VS, A, 0, 3);
+    assert_eq!(harness.servers(), [format!("{B} 1")]);
     // Where weight 0 does not keep all new connections away, it is out at once.
     let persistent = text.replace(" real_server", " persistence_timeout 50\n real_server");
     for text in [text.replace("lb_algo rr", "lb_algo dh"), persistent] {
-        let mut world = World::new(&text);
-        world.resolve_busy("web.example.com", &answers(&both));
-        world.resolve_busy("web.example.com", &answers(&second));
-        assert_eq!(world.servers(), [format!("{B} 1")], "{text}");
+        let mut harness = Harness::new(&text);
+        harness.resolve_busy("web.example.com", &answers(&both));
+        harness.resolve_busy("web.example.com", &answers(&second));
+        assert_eq!(harness.servers(), [format!("{B} 1")], "{text}");
     }
 }
 
 #[test]
 fn who_is_back_in_an_answer_is_told_as_up() {
-    let mut world = World::new(&vs(" real_server web.example.com 80 {\n TCP_CHECK {\n }\n }\n"));
+    let mut harness =
+        Harness::new(&vs(" real_server web.example.com 80 {\n TCP_CHECK {\n }\n }\n"));
     let both = ["203.0.113.11", "203.0.113.12"];
-    world.resolve_to("web.example.com", &both);
-    world.told();
-    world.resolve_to("web.example.com", &both[1..]);
-    world.resolve_to("web.example.com", &both);
-    let fifo: Vec<_> = world.told().into_iter().filter(|line| line.starts_with("fifo")).collect();
+    harness.resolve_to("web.example.com", &both);
+    harness.told();
+    harness.resolve_to("web.example.com", &both[1..]);
+    harness.resolve_to("web.example.com", &both);
+    let fifo: Vec<_> = harness.told().into_iter().filter(|line| line.starts_with("fifo")).collect();
     assert!(fifo.len() == 2 && fifo[0].ends_with("DOWN") && fifo[1].ends_with("UP"), "{fifo:?}");
 }
 
@@ -120,13 +121,13 @@ fn groups_and_marks_have_their_names_as_2_2_7() {
         server("group G", "protocol UDP"),
         server("fwmark 9", "")
     );
-    let mut world = World::new(&text);
-    for id in world.checks_of("203.0.113.11") {
+    let mut harness = Harness::new(&text);
+    for id in harness.checks_of("203.0.113.11") {
         let result =
             standfast_balancer::core::CheckResult::Up { weight: None, detail: "echo".into() };
-        world.input(Input::Check { id, result });
+        harness.input(Input::Check { id, result });
     }
-    let fifo: Vec<_> = world.told().into_iter().filter(|line| line.starts_with("fifo")).collect();
+    let fifo: Vec<_> = harness.told().into_iter().filter(|line| line.starts_with("fifo")).collect();
     assert_eq!(
         fifo,
         [
@@ -144,129 +145,127 @@ fn groups_and_marks_have_their_names_as_2_2_7() {
 fn two_blocks_for_one_service_join_their_servers_as_2_2_7() {
     let first = vs(&rs(11, ""));
     let second = vs(&rs(12, "")).replace("lb_algo rr", "lb_algo wlc");
-    let mut world = World::new(&format!("{first}{second}"));
+    let mut harness = Harness::new(&format!("{first}{second}"));
     assert_eq!(
-        world.table(),
+        harness.table(),
         ["TCP 198.51.100.1:80 rr", "-> 203.0.113.11:80 1", "-> 203.0.113.12:80 1"]
     );
-    world.down(A, 0);
-    assert_eq!(world.table(), ["TCP 198.51.100.1:80 rr", "-> 203.0.113.12:80 1"]);
+    harness.down(A, 0);
+    assert_eq!(harness.table(), ["TCP 198.51.100.1:80 rr", "-> 203.0.113.12:80 1"]);
     // Keepalived loses the whole service here.
-    world.reload(&second);
-    assert_eq!(world.servers(), [format!("{B} 1")]);
+    harness.reload(&second);
+    assert_eq!(harness.servers(), [format!("{B} 1")]);
 }
 
 #[test]
 fn a_sorry_server_may_be_a_real_server_too_as_2_2_7() {
-    let mut world = World::new(&two("quorum 2\nsorry_server 203.0.113.11 80"));
-    world.down(B, 0);
-    assert_eq!(world.servers(), [format!("{A} 1")]);
-    world.down(A, 0);
-    assert_eq!(world.servers(), [format!("{A} 1")]);
-    world.up(B, 0);
-    world.up(A, 0);
-    assert_eq!(world.servers(), [format!("{A} 1"), format!("{B} 1")]);
+    let mut harness = Harness::new(&two("quorum 2\nsorry_server 203.0.113.11 80"));
+    harness.down(B, 0);
+    assert_eq!(harness.servers(), [format!("{A} 1")]);
+    harness.down(A, 0);
+    assert_eq!(harness.servers(), [format!("{A} 1")]);
+    harness.up(B, 0);
+    harness.up(A, 0);
+    assert_eq!(harness.servers(), [format!("{A} 1"), format!("{B} 1")]);
 }
 
 #[test]
 fn a_name_stands_for_a_server_with_each_address() {
     let name = " real_server web.example.com 80 {\n weight 3\n TCP_CHECK {\n }\n }\n";
-    let mut world = World::new(&vs(&format!("quorum 3\n{name}{}", rs(11, ""))));
-    assert_eq!(world.servers(), [format!("{A} 1")]);
-    assert!(world.told().is_empty(), "the quorum is not judged before the name is known");
-    world.resolve_to("web.example.com", &["203.0.113.22", "203.0.113.21", "2001:db8::1"]);
+    let mut harness = Harness::new(&vs(&format!("quorum 3\n{name}{}", rs(11, ""))));
+    assert_eq!(harness.servers(), [format!("{A} 1")]);
+    assert!(harness.told().is_empty(), "the quorum is not judged before the name is known");
+    harness.resolve_to("web.example.com", &["203.0.113.22", "203.0.113.21", "2001:db8::1"]);
     assert_eq!(
-        world.servers(),
+        harness.servers(),
         [format!("{A} 1"), "203.0.113.21:80 3".into(), "203.0.113.22:80 3".into()]
     );
     assert_eq!(
-        world.told()[..2],
+        harness.told()[..2],
         [
             "web.example.com of VS [198.51.100.1]:tcp:80 changed: +203.0.113.21:80 \
              +203.0.113.22:80",
             "Gained quorum 3+0=3 <= 7 for VS [198.51.100.1]:tcp:80",
         ]
     );
-    let checked = world.checks_of("203.0.113.21");
-    world.resolve_to("web.example.com", &["203.0.113.21", "203.0.113.23"]);
+    let checked = harness.checks_of("203.0.113.21");
+    harness.resolve_to("web.example.com", &["203.0.113.21", "203.0.113.23"]);
     assert_eq!(
-        world.servers(),
+        harness.servers(),
         [format!("{A} 1"), "203.0.113.21:80 3".into(), "203.0.113.23:80 3".into()]
     );
     assert_eq!(
-        world.told(),
+        harness.told(),
         [
             "web.example.com of VS [198.51.100.1]:tcp:80 changed: +203.0.113.23:80 \
              -203.0.113.22:80",
             "Removing service [203.0.113.22]:tcp:80 from VS [198.51.100.1]:tcp:80",
             "fifo RS [203.0.113.22]:tcp:80 [198.51.100.1]:tcp:80 DOWN",
-            "mail Realserver [203.0.113.22]:tcp:80 of virtual server [198.51.100.1]:tcp:80 - DOWN: => \
-             web.example.com does not stand for it any more <=",
+            "mail Realserver [203.0.113.22]:tcp:80 of virtual server [198.51.100.1]:tcp:80 - \
+             DOWN: => web.example.com no longer resolves to this address <=",
         ]
     );
-    assert_eq!(world.checks_of("203.0.113.21"), checked, "what stays is not touched");
-    assert!(world.checks_of("203.0.113.22").is_empty());
+    assert_eq!(harness.checks_of("203.0.113.21"), checked, "what stays is not touched");
+    assert!(harness.checks_of("203.0.113.22").is_empty());
 }
 
 #[test]
 fn a_failed_look_up_keeps_the_last_good_answer() {
     let name = " real_server web.example.com 80 {\n TCP_CHECK {\n }\n }\n";
-    let mut world = World::new(&vs(&format!("sorry_server 203.0.113.99 80\n{name}")));
-    world.fail_lookup("web.example.com");
-    assert_eq!(world.servers(), ["203.0.113.99:80 1"], "now nothing is known for certain");
-    world.resolve_to("web.example.com", &["203.0.113.21"]);
-    assert_eq!(world.servers(), ["203.0.113.21:80 1"]);
-    world.told();
-    world.fail_lookup("web.example.com");
-    world.fail_lookup("web.example.com");
-    world.resolve_to("web.example.com", &[]);
+    let mut harness = Harness::new(&vs(&format!("sorry_server 203.0.113.99 80\n{name}")));
+    harness.fail_lookup("web.example.com");
+    assert_eq!(harness.servers(), ["203.0.113.99:80 1"], "now nothing is known for certain");
+    harness.resolve_to("web.example.com", &["203.0.113.21"]);
+    assert_eq!(harness.servers(), ["203.0.113.21:80 1"]);
+    harness.told();
+    harness.fail_lookup("web.example.com");
+    harness.fail_lookup("web.example.com");
+    harness.resolve_to("web.example.com", &[]);
     assert_eq!(
-        world.told(),
-        [
-            "No address for web.example.com of VS [198.51.100.1]:tcp:80: no such name; the one known \
-          is kept"
-        ],
+        harness.told(),
+        ["No address for web.example.com of VS [198.51.100.1]:tcp:80: no such name; keeping \
+             the last known address"],
         "told once"
     );
-    assert_eq!(world.servers(), ["203.0.113.21:80 1"]);
-    world.resolve_to("web.example.com", &["203.0.113.21"]);
-    assert_eq!(world.told(), ["web.example.com of VS [198.51.100.1]:tcp:80 has addresses again"]);
+    assert_eq!(harness.servers(), ["203.0.113.21:80 1"]);
+    harness.resolve_to("web.example.com", &["203.0.113.21"]);
+    assert_eq!(harness.told(), ["web.example.com of VS [198.51.100.1]:tcp:80 resolves again"]);
 }
 
 #[test]
 fn an_address_that_is_in_the_file_and_behind_a_name_is_one_server() {
     let name = " real_server web.example.com 80 {\n weight 5\n TCP_CHECK {\n }\n }\n";
-    let mut world = World::new(&vs(&format!("{name}{}", rs(11, ""))));
-    world.resolve_to("web.example.com", &["203.0.113.11", "203.0.113.12"]);
-    assert_eq!(world.servers(), [format!("{A} 1"), format!("{B} 5")]);
-    world.reload(&vs(name));
-    assert_eq!(world.servers(), [format!("{A} 5"), format!("{B} 5")]);
+    let mut harness = Harness::new(&vs(&format!("{name}{}", rs(11, ""))));
+    harness.resolve_to("web.example.com", &["203.0.113.11", "203.0.113.12"]);
+    assert_eq!(harness.servers(), [format!("{A} 1"), format!("{B} 5")]);
+    harness.reload(&vs(name));
+    assert_eq!(harness.servers(), [format!("{A} 5"), format!("{B} 5")]);
 }
 
 #[test]
 fn srv_records_give_ports_and_weights_where_the_file_gives_none() {
     let name = " real_server _http._tcp.example.com {\n TCP_CHECK {\n }\n }\n";
-    let mut world = World::new(&vs(name));
-    assert!(world.lookups[0].is_srv());
+    let mut harness = Harness::new(&vs(name));
+    assert!(harness.lookups[0].is_srv());
     let answer = |ip: &str, port, weight| Answer {
         ip: ip.parse().unwrap(),
         port: Some(port),
         weight: Some(weight),
     };
     let answers = [answer("203.0.113.21", 8080, 7), answer("203.0.113.22", 8081, 0)];
-    world.resolve("_http._tcp.example.com", &answers);
-    assert_eq!(world.servers(), ["203.0.113.21:8080 7", "203.0.113.22:8081 1"]);
-    world.told();
-    world.resolve(
+    harness.resolve("_http._tcp.example.com", &answers);
+    assert_eq!(harness.servers(), ["203.0.113.21:8080 7", "203.0.113.22:8081 1"]);
+    harness.told();
+    harness.resolve(
         "_http._tcp.example.com",
         &[answer("203.0.113.21", 8080, 9), answer("203.0.113.22", 8081, 0)],
     );
     assert_eq!(
-        world.told(),
+        harness.told(),
         ["Changing weight from 7 to 9 for active service [203.0.113.21]:tcp:8080 of VS \
           [198.51.100.1]:tcp:80"]
     );
-    assert_eq!(world.servers()[0], "203.0.113.21:8080 9");
+    assert_eq!(harness.servers()[0], "203.0.113.21:8080 9");
 }
 
 #[test]
@@ -276,8 +275,8 @@ fn a_group_with_a_member_without_a_port_is_persistent() {
         format!("virtual_server_group G {{\n {members}\n}}\n{server}")
     };
     let timeouts = |text: &str| -> Vec<Option<u32>> {
-        let world = World::new(text);
-        let services = world.kernel.services();
+        let harness = Harness::new(text);
+        let services = harness.kernel.services();
         services.map(|(_, entry)| entry.service.persistence.map(|it| it.timeout)).collect()
     };
     assert_eq!(timeouts(&text("198.51.100.1 80\n 198.51.100.2", "")), [Some(360); 2]);
@@ -290,8 +289,8 @@ fn a_group_with_a_member_without_a_port_is_persistent() {
 fn schedulers_that_choose_by_place_get_their_servers_in_the_order_of_the_file() {
     let servers = [12, 13, 11].map(|host| rs(host, "")).concat();
     for scheduler in ["sh", "fo", "ovf"] {
-        let world = World::new(&vs(&format!("lb_algo {scheduler}\n{servers}")));
-        let (_, service) = world.core.desired().services().next().unwrap();
+        let harness = Harness::new(&vs(&format!("lb_algo {scheduler}\n{servers}")));
+        let (_, service) = harness.core.desired().services().next().unwrap();
         let order: Vec<_> = service.in_order().map(|(address, _)| address.to_string()).collect();
         assert_eq!(order, [B, C, A], "{scheduler}");
     }
@@ -300,12 +299,12 @@ fn schedulers_that_choose_by_place_get_their_servers_in_the_order_of_the_file() 
 #[test]
 fn a_mask_is_not_for_the_ipv6_members_of_a_group() {
     use netlink::ipvs::Granularity;
-    let world = World::new(
+    let harness = Harness::new(
         "virtual_server_group G {\n 198.51.100.101 80\n 2001:db8::1 80\n}\n\
          virtual_server group G {\n lb_kind TUN\n protocol TCP\n \
          persistence_granularity 255.255.255.0\n real_server 203.0.113.11 80 {\n }\n}\n",
     );
-    let services = world.kernel.services();
+    let services = harness.kernel.services();
     let found: Vec<_> =
         services.map(|(_, it)| it.service.persistence.as_ref().unwrap().granularity).collect();
     assert_eq!(found, [Granularity::Mask([255, 255, 255, 0].into()), Granularity::Host]);
@@ -317,28 +316,28 @@ fn a_server_that_a_group_has_for_each_port_leaves_the_port_that_has_failed() {
         virtual_server group G {\n lb_algo rr\n lb_kind DR\n protocol TCP\n \
         real_server 203.0.113.11 80 {\n TCP_CHECK {\n }\n }\n \
         real_server 203.0.113.11 443 {\n TCP_CHECK {\n }\n }\n}\n";
-    let mut world = World::new(text);
-    let all = world.table();
-    world.down("203.0.113.11:443", 0);
-    assert_eq!(world.table(), all[..3]);
-    world.up("203.0.113.11:443", 0);
-    assert_eq!(world.table(), all);
+    let mut harness = Harness::new(text);
+    let all = harness.table();
+    harness.down("203.0.113.11:443", 0);
+    assert_eq!(harness.table(), all[..3]);
+    harness.up("203.0.113.11:443", 0);
+    assert_eq!(harness.table(), all);
     // By a mark the ports cannot be told apart.
-    let mut world = World::new(&format!("global_defs {{\n nftables_ipvs\n}}\n{text}"));
-    world.down("203.0.113.11:443", 0);
-    assert_eq!(world.table(), ["FWM 1000 rr"]);
+    let mut harness = Harness::new(&format!("global_defs {{\n nftables_ipvs\n}}\n{text}"));
+    harness.down("203.0.113.11:443", 0);
+    assert_eq!(harness.table(), ["FWM 1000 rr"]);
 }
 
 #[test]
 fn a_server_that_a_mark_has_for_each_port_needs_all_its_checks_as_2_2_7() {
-    let mut world = World::new(
+    let mut harness = Harness::new(
         "virtual_server fwmark 3 {\n lb_algo rr\n lb_kind DR\n \
          real_server 203.0.113.11 80 {\n TCP_CHECK {\n }\n }\n \
          real_server 203.0.113.11 443 {\n TCP_CHECK {\n }\n }\n}\n",
     );
-    assert_eq!((world.table().len(), world.checks.len()), (2, 2));
-    world.down("203.0.113.11", 1);
-    assert_eq!(world.table(), ["FWM 3 rr"]);
+    assert_eq!((harness.table().len(), harness.checks.len()), (2, 2));
+    harness.down("203.0.113.11", 1);
+    assert_eq!(harness.table(), ["FWM 3 rr"]);
 }
 
 #[test]
@@ -346,12 +345,12 @@ fn a_server_that_is_there_for_each_port_has_the_weight_of_its_first_block() {
     let server =
         |port| format!("real_server 203.0.113.11 {port} {{\n weight 10\n TCP_CHECK {{\n }}\n }}\n");
     let (first, second) = (server(80), server(443));
-    let mut world =
-        World::new(&format!("virtual_server fwmark 3 {{\n lb_kind DR\n{first}{second}}}\n"));
+    let mut harness =
+        Harness::new(&format!("virtual_server fwmark 3 {{\n lb_kind DR\n{first}{second}}}\n"));
     for weight in [probe::Weight::Set(4), probe::Weight::Add(-6)] {
-        world.weigh("203.0.113.11", 0, Some(weight));
-        world.weigh("203.0.113.11", 1, Some(weight));
-        assert_eq!(world.table()[1..], ["-> 203.0.113.11:0 4 DR"]);
+        harness.weigh("203.0.113.11", 0, Some(weight));
+        harness.weigh("203.0.113.11", 1, Some(weight));
+        assert_eq!(harness.table()[1..], ["-> 203.0.113.11:0 4 DR"]);
     }
 }
 
@@ -371,10 +370,14 @@ fn the_ports_that_are_written_tell_whether_a_block_is_a_repetition_as_2_2_7() {
             )
         };
         let servers: String = ports.iter().map(server).collect();
-        let world = World::new(&format!(
+        let harness = Harness::new(&format!(
             "virtual_server {service} {{\n lb_kind DR\n protocol TCP\n{servers}}}\n"
         ));
-        assert_eq!((world.table().len(), world.checks.len()), (2, checks), "{service} {ports:?}");
+        assert_eq!(
+            (harness.table().len(), harness.checks.len()),
+            (2, checks),
+            "{service} {ports:?}"
+        );
     }
 }
 
@@ -393,20 +396,23 @@ fn a_server_that_is_there_for_each_port_counts_for_the_quorum_with_each_block_as
     };
     let (sorry, two) =
         (["-> 203.0.113.99:0 1 DR"], ["-> 203.0.113.11:0 1 DR", "-> 203.0.113.12:0 1 DR"]);
-    let mut world = World::new(&text(4, 1));
-    world.down("203.0.113.13", 0);
-    assert_eq!(world.table()[1..], two);
-    world.reload(&text(5, 1));
-    assert_eq!(world.table()[1..], sorry);
-    world.reload(&text(6, 2));
-    assert_eq!(world.table()[1..], two);
-    world.weigh("203.0.113.12", 1, Some(probe::Weight::Set(1)));
-    assert_eq!(world.table()[1..], sorry);
-    world.up("203.0.113.12", 1);
+    let mut harness = Harness::new(&text(4, 1));
+    harness.down("203.0.113.13", 0);
+    assert_eq!(harness.table()[1..], two);
+    harness.reload(&text(5, 1));
+    assert_eq!(harness.table()[1..], sorry);
+    harness.reload(&text(6, 2));
+    assert_eq!(harness.table()[1..], two);
+    harness.weigh("203.0.113.12", 1, Some(probe::Weight::Set(1)));
+    assert_eq!(harness.table()[1..], sorry);
+    harness.up("203.0.113.12", 1);
     let mark = VsKey::FwMark { ipv6: false, mark: 3 };
-    world.core.order(&mark, address("203.0.113.12:0"), Order::Disable, world.now).unwrap();
-    world.settle();
-    assert_eq!(world.table()[1..], sorry);
+    harness
+        .core
+        .order(&mark, address("203.0.113.12:0"), OperatorCommand::Disable, harness.now)
+        .unwrap();
+    harness.settle();
+    assert_eq!(harness.table()[1..], sorry);
 }
 
 #[test]
@@ -414,13 +420,13 @@ fn the_check_of_a_further_port_changes_the_weight_as_2_2_7() {
     let server =
         |port| format!("real_server 203.0.113.11 {port} {{\n weight 10\n TCP_CHECK {{\n }}\n }}\n");
     let (first, second) = (server(80), server(443));
-    let mut world =
-        World::new(&format!("virtual_server fwmark 3 {{\n lb_kind DR\n{first}{second}}}\n"));
+    let mut harness =
+        Harness::new(&format!("virtual_server fwmark 3 {{\n lb_kind DR\n{first}{second}}}\n"));
     for (check, found, weight) in
         [(1, Some(14), 14), (0, Some(4), 4), (1, Some(0), 0), (1, None, 4)]
     {
-        world.weigh("203.0.113.11", check, found.map(probe::Weight::Set));
-        assert_eq!(world.table()[1..], [format!("-> 203.0.113.11:0 {weight} DR")]);
+        harness.weigh("203.0.113.11", check, found.map(probe::Weight::Set));
+        assert_eq!(harness.table()[1..], [format!("-> 203.0.113.11:0 {weight} DR")]);
     }
 }
 
@@ -429,30 +435,30 @@ fn an_order_takes_a_server_that_a_group_has_for_each_port_out_of_that_port() {
     let text = "virtual_server_group G {\n 198.51.100.101 80\n 198.51.100.101 443\n}\n\
         virtual_server group G {\n lb_algo rr\n lb_kind DR\n protocol TCP\n \
         real_server 203.0.113.11 80 {\n }\n real_server 203.0.113.11 443 {\n }\n}\n";
-    let order = |world: &mut World, order| {
-        let group = world.core.plans().next().unwrap().key.clone();
-        world.core.order(&group, address("203.0.113.11:443"), order, world.now).unwrap();
-        world.settle();
+    let order = |harness: &mut Harness, order| {
+        let group = harness.core.plans().next().unwrap().key.clone();
+        harness.core.order(&group, address("203.0.113.11:443"), order, harness.now).unwrap();
+        harness.settle();
     };
-    let mut world = World::new(text);
-    let all = world.table();
-    order(&mut world, Order::Drain { deadline: None });
-    assert_eq!(world.table()[..3], all[..3]);
-    assert_eq!(world.table()[3..], ["-> 203.0.113.11:443 0 DR"]);
+    let mut harness = Harness::new(text);
+    let all = harness.table();
+    order(&mut harness, OperatorCommand::Drain { deadline: None });
+    assert_eq!(harness.table()[..3], all[..3]);
+    assert_eq!(harness.table()[3..], ["-> 203.0.113.11:443 0 DR"]);
     // The clients of the other port go on to come: nobody waits for their end.
-    let counted = world.core.draining().remove(0).destinations;
+    let counted = harness.core.draining().remove(0).destinations;
     assert_eq!(counted.iter().map(|(_, server)| server.port()).collect::<Vec<_>>(), [443]);
-    order(&mut world, Order::Disable);
-    assert_eq!(world.table(), all[..3]);
-    order(&mut world, Order::Enable);
-    assert_eq!(world.table(), all);
+    order(&mut harness, OperatorCommand::Disable);
+    assert_eq!(harness.table(), all[..3]);
+    order(&mut harness, OperatorCommand::Enable);
+    assert_eq!(harness.table(), all);
     // By a mark the ports cannot be told apart.
-    let mut world = World::new(&format!("global_defs {{\n nftables_ipvs\n}}\n{text}"));
-    order(&mut world, Order::Drain { deadline: None });
-    assert_eq!(world.table(), ["FWM 1000 rr", "-> 203.0.113.11:0 0 DR"]);
-    assert_eq!(world.core.draining()[0].destinations.len(), 1);
-    order(&mut world, Order::Disable);
-    assert_eq!(world.table(), ["FWM 1000 rr"]);
+    let mut harness = Harness::new(&format!("global_defs {{\n nftables_ipvs\n}}\n{text}"));
+    order(&mut harness, OperatorCommand::Drain { deadline: None });
+    assert_eq!(harness.table(), ["FWM 1000 rr", "-> 203.0.113.11:0 0 DR"]);
+    assert_eq!(harness.core.draining()[0].destinations.len(), 1);
+    order(&mut harness, OperatorCommand::Disable);
+    assert_eq!(harness.table(), ["FWM 1000 rr"]);
 }
 
 #[test]
@@ -465,34 +471,34 @@ fn the_weight_of_a_server_that_a_group_has_for_each_port_can_be_lowered_for_one(
         block(80),
         block(443)
     );
-    let order = |world: &mut World, port, order| {
-        let group = world.core.plans().next().unwrap().key.clone();
+    let order = |harness: &mut Harness, port, order| {
+        let group = harness.core.plans().next().unwrap().key.clone();
         let server = address(&format!("203.0.113.11:{port}"));
-        world.core.order(&group, server, order, world.now).unwrap();
-        world.settle();
+        harness.core.order(&group, server, order, harness.now).unwrap();
+        harness.settle();
     };
-    let mut world = World::new(&text);
-    let all = world.table();
+    let mut harness = Harness::new(&text);
+    let all = harness.table();
     for weight in [3, 0] {
-        world.weigh("203.0.113.11", 0, Some(probe::Weight::Set(weight)));
-        assert_eq!(world.table()[1], format!("-> 203.0.113.11:80 {weight} DR"));
-        assert_eq!(world.table()[2..], all[2..]);
+        harness.weigh("203.0.113.11", 0, Some(probe::Weight::Set(weight)));
+        assert_eq!(harness.table()[1], format!("-> 203.0.113.11:80 {weight} DR"));
+        assert_eq!(harness.table()[2..], all[2..]);
     }
-    world.weigh("203.0.113.11", 0, None);
-    order(&mut world, 443, Order::Weight(2));
-    assert_eq!(world.table()[..3], all[..3]);
-    assert_eq!(world.table()[3..], ["-> 203.0.113.11:443 2 DR"]);
+    harness.weigh("203.0.113.11", 0, None);
+    order(&mut harness, 443, OperatorCommand::Weight(2));
+    assert_eq!(harness.table()[..3], all[..3]);
+    assert_eq!(harness.table()[3..], ["-> 203.0.113.11:443 2 DR"]);
     // With weight 0 it would keep its persistent clients.
-    order(&mut world, 80, Order::Disable);
-    order(&mut world, 443, Order::Drain { deadline: None });
-    assert_eq!(world.table(), [&*all[0], &*all[2], "-> 203.0.113.11:443 0 DR"]);
-    order(&mut world, 80, Order::Enable);
-    order(&mut world, 443, Order::Enable);
-    assert_eq!(world.table(), all);
+    order(&mut harness, 80, OperatorCommand::Disable);
+    order(&mut harness, 443, OperatorCommand::Drain { deadline: None });
+    assert_eq!(harness.table(), [&*all[0], &*all[2], "-> 203.0.113.11:443 0 DR"]);
+    order(&mut harness, 80, OperatorCommand::Enable);
+    order(&mut harness, 443, OperatorCommand::Enable);
+    assert_eq!(harness.table(), all);
 
-    let mut world = World::new(&format!("global_defs {{\n nftables_ipvs\n}}\n{text}"));
-    order(&mut world, 443, Order::Weight(2));
-    assert_eq!(world.table(), ["FWM 1000 wrr", "-> 203.0.113.11:0 2 DR"]);
+    let mut harness = Harness::new(&format!("global_defs {{\n nftables_ipvs\n}}\n{text}"));
+    order(&mut harness, 443, OperatorCommand::Weight(2));
+    assert_eq!(harness.table(), ["FWM 1000 wrr", "-> 203.0.113.11:0 2 DR"]);
 }
 
 /// A group with DR that has one server for each of its two ports, with these weights.
@@ -507,30 +513,36 @@ fn twins(settings: &str, weights: [u32; 2]) -> String {
     )
 }
 
-fn destinations(world: &World) -> Vec<String> {
-    world.table().into_iter().filter(|line| line.starts_with("->")).collect()
+fn destinations(harness: &Harness) -> Vec<String> {
+    harness.table().into_iter().filter(|line| line.starts_with("->")).collect()
 }
 
 #[test]
 fn each_port_of_a_group_has_the_weight_of_its_own_block() {
-    let mut world = World::new(&twins("", [0, 5]));
-    assert_eq!(destinations(&world), ["-> 203.0.113.11:80 0 DR", "-> 203.0.113.11:443 5 DR"]);
-    world.reload(&twins("", [5, 0]));
-    assert_eq!(destinations(&world), ["-> 203.0.113.11:80 5 DR", "-> 203.0.113.11:443 0 DR"]);
-    let group = world.core.plans().next().unwrap().key.clone();
-    world.core.order(&group, address("203.0.113.11:443"), Order::Weight(50), world.now).unwrap();
-    world.settle();
-    assert_eq!(destinations(&world), ["-> 203.0.113.11:80 5 DR", "-> 203.0.113.11:443 50 DR"]);
+    let mut harness = Harness::new(&twins("", [0, 5]));
+    assert_eq!(destinations(&harness), ["-> 203.0.113.11:80 0 DR", "-> 203.0.113.11:443 5 DR"]);
+    harness.reload(&twins("", [5, 0]));
+    assert_eq!(destinations(&harness), ["-> 203.0.113.11:80 5 DR", "-> 203.0.113.11:443 0 DR"]);
+    let group = harness.core.plans().next().unwrap().key.clone();
+    harness
+        .core
+        .order(&group, address("203.0.113.11:443"), OperatorCommand::Weight(50), harness.now)
+        .unwrap();
+    harness.settle();
+    assert_eq!(destinations(&harness), ["-> 203.0.113.11:80 5 DR", "-> 203.0.113.11:443 50 DR"]);
 }
 
 #[test]
 fn a_disabled_port_does_not_get_its_persistent_clients_back_when_another_port_fails() {
-    let mut world = World::new(&twins("persistence_timeout 60\n inhibit_on_failure\n", [1, 1]));
-    let group = world.core.plans().next().unwrap().key.clone();
-    world.core.order(&group, address("203.0.113.11:443"), Order::Disable, world.now).unwrap();
-    world.settle();
-    world.down("203.0.113.11:80", 0);
-    assert_eq!(destinations(&world), ["-> 203.0.113.11:80 0 DR"]);
+    let mut harness = Harness::new(&twins("persistence_timeout 60\n inhibit_on_failure\n", [1, 1]));
+    let group = harness.core.plans().next().unwrap().key.clone();
+    harness
+        .core
+        .order(&group, address("203.0.113.11:443"), OperatorCommand::Disable, harness.now)
+        .unwrap();
+    harness.settle();
+    harness.down("203.0.113.11:80", 0);
+    assert_eq!(destinations(&harness), ["-> 203.0.113.11:80 0 DR"]);
 }
 
 #[test]
@@ -545,15 +557,15 @@ fn a_reload_adds_and_removes_the_block_of_a_port() {
              real_server 203.0.113.12 80 {{\n TCP_CHECK {{\n }}\n }}\n}}\n"
         )
     };
-    let mut world = World::new(&text(&[80]));
-    world.down("203.0.113.12", 0);
-    assert_eq!(world.table()[1..], ["-> 203.0.113.99:0 1 DR"]);
-    world.reload(&text(&[80, 443]));
-    assert_eq!(world.table()[1..], ["-> 203.0.113.11:0 2 DR"]);
+    let mut harness = Harness::new(&text(&[80]));
+    harness.down("203.0.113.12", 0);
+    assert_eq!(harness.table()[1..], ["-> 203.0.113.99:0 1 DR"]);
+    harness.reload(&text(&[80, 443]));
+    assert_eq!(harness.table()[1..], ["-> 203.0.113.11:0 2 DR"]);
     // What the check has found goes along when its block becomes the first.
-    world.weigh("203.0.113.11", 1, Some(probe::Weight::Set(7)));
-    world.reload(&text(&[443]));
-    assert_eq!(world.table()[1..], ["-> 203.0.113.11:0 7 DR"]);
-    world.reload(&text(&[80]));
-    assert_eq!(world.table()[1..], ["-> 203.0.113.99:0 1 DR"]);
+    harness.weigh("203.0.113.11", 1, Some(probe::Weight::Set(7)));
+    harness.reload(&text(&[443]));
+    assert_eq!(harness.table()[1..], ["-> 203.0.113.11:0 7 DR"]);
+    harness.reload(&text(&[80]));
+    assert_eq!(harness.table()[1..], ["-> 203.0.113.99:0 1 DR"]);
 }

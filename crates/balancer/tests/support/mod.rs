@@ -1,4 +1,4 @@
-//! A balancer role in a thread of this process, on a kernel in memory that the test sees too.
+//! Runs a balancer role in a thread, on an in-memory kernel that the test can inspect.
 #![allow(dead_code, reason = "each test program uses its part")]
 
 use std::fs::{File, OpenOptions};
@@ -23,7 +23,7 @@ use status::control::{FromRole, Launch, Options, ToRole};
 use sys::channel::{Channel, Incoming};
 
 /// A test that takes longer has failed.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A kernel that role and test share.
 #[derive(Clone, Default)]
@@ -186,7 +186,7 @@ pub(crate) fn eventually<T>(what: &str, mut check_drift: impl FnMut() -> Option<
         if let Some(found) = check_drift() {
             return found;
         }
-        assert!(begun.elapsed() < PATIENCE, "not in time: {what}");
+        assert!(begun.elapsed() < TEST_TIMEOUT, "not in time: {what}");
         std::thread::sleep(Duration::from_millis(2));
     }
 }
@@ -225,7 +225,7 @@ impl Stage {
         let client = serde_json::to_vec(&ToRole::Client).unwrap();
         self.channel.as_ref().unwrap().send(&client, &[theirs.as_fd()]).unwrap();
         drop(theirs);
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         let mut line = serde_json::to_string(request).unwrap();
         line.push('\n');
         stream.write_all(line.as_bytes()).unwrap();
@@ -274,7 +274,7 @@ impl Stage {
         let begun = Instant::now();
         while self.table(service).as_ref() != Some(&wanted) {
             assert!(
-                begun.elapsed() < PATIENCE,
+                begun.elapsed() < TEST_TIMEOUT,
                 "{service}: wanted {wanted:?}, there is {:?}\n{:#?}",
                 self.table(service),
                 self.status().virtual_servers

@@ -1,5 +1,5 @@
-//! Any orders in any sequence: the queue holds who waits and nobody else, and nobody is heard of
-//! who was stopped. In virtual time; looks are at a port of this machine that refuses at once.
+//! Property test in virtual time: after any sequence of commands, the queue holds exactly the
+//! waiting checks, and stopped checks report nothing. Probes go to a closed local port.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use super::*;
 
 #[derive(Clone, Copy, Debug)]
-enum Order {
+enum Step {
     Start { id: u64, file: bool, retry: u32, resumed: Option<bool> },
     Stop(u64),
     Suspend(u64),
@@ -23,16 +23,16 @@ enum Order {
     Wait(u64),
 }
 
-fn any_order() -> impl Strategy<Value = Order> {
+fn any_order() -> impl Strategy<Value = Step> {
     let id = || 0..5_u64;
     prop_oneof![
         3 => (id(), any::<bool>(), 0..3_u32, any::<Option<bool>>())
-            .prop_map(|(id, file, retry, resumed)| Order::Start { id, file, retry, resumed }),
-        1 => id().prop_map(Order::Stop),
-        2 => id().prop_map(Order::Suspend),
-        2 => id().prop_map(Order::Resume),
-        1 => (-2..3_i64).prop_map(Order::Value),
-        5 => (0..3_000_u64).prop_map(Order::Wait),
+            .prop_map(|(id, file, retry, resumed)| Step::Start { id, file, retry, resumed }),
+        1 => id().prop_map(Step::Stop),
+        2 => id().prop_map(Step::Suspend),
+        2 => id().prop_map(Step::Resume),
+        1 => (-2..3_i64).prop_map(Step::Value),
+        5 => (0..3_000_u64).prop_map(Step::Wait),
     ]
 }
 
@@ -92,28 +92,28 @@ fn check_events(events: &mut UnboundedReceiver<Event>, known: &mut HashMap<Check
     }
 }
 
-async fn obey(orders: Vec<Order>) {
+async fn obey(orders: Vec<Step>) {
     let (sender, mut events) = unbounded_channel();
     let checkers = Checkers::new(sender, Environment { seed: Some(5) });
     let mut known: HashMap<CheckId, Option<bool>> = HashMap::new();
     let mut looks = HashMap::new();
     for order in orders {
         match order {
-            Order::Start { id, file, retry, resumed } => {
+            Step::Start { id, file, retry, resumed } => {
                 check_events(&mut events, &mut known);
                 checkers.start(spec(id, file, retry, resumed));
                 known.insert(CheckId(id), resumed);
                 looks.remove(&CheckId(id));
             }
-            Order::Stop(id) => {
+            Step::Stop(id) => {
                 check_events(&mut events, &mut known);
                 checkers.stop(CheckId(id));
                 known.remove(&CheckId(id));
             }
-            Order::Suspend(id) => checkers.suspend(CheckId(id)),
-            Order::Resume(id) => checkers.resume(CheckId(id)),
-            Order::Value(value) => checkers.file_value("f", value),
-            Order::Wait(millis) => sleep(Duration::from_millis(millis)).await,
+            Step::Suspend(id) => checkers.suspend(CheckId(id)),
+            Step::Resume(id) => checkers.resume(CheckId(id)),
+            Step::Value(value) => checkers.file_value("f", value),
+            Step::Wait(millis) => sleep(Duration::from_millis(millis)).await,
         }
         checkers.inner.borrow().check_invariants();
         check_events(&mut events, &mut known);

@@ -1,8 +1,7 @@
-//! Checks of real sockets that fail in each way they can, each test in a network namespace of its
-//! own.
+//! Tests of each failure mode with real sockets, each in its own network namespace.
 //!
-//! Each test also has a process of its own: some use up all descriptors, and a process may only enter a user
-//! namespace (to need no root) while it has one thread.
+//! Each test also has its own process: some exhaust the file descriptors, and only a
+//! single-threaded process can enter a user namespace (which avoids the need for root).
 
 mod ping;
 mod runner;
@@ -26,7 +25,7 @@ use tokio::task::LocalSet;
 use tokio::time::timeout;
 
 /// So long a test waits for what must come.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Names the test that a child process runs.
 const CASE: &str = "STANDFAST_TEST_CASE";
@@ -112,7 +111,7 @@ impl Watched {
 
     /// The next thing that happens.
     async fn change(&mut self) -> Change {
-        let event = timeout(PATIENCE, self.events.recv()).await.expect("an event in time");
+        let event = timeout(TEST_TIMEOUT, self.events.recv()).await.expect("an event in time");
         let event = event.expect("the checks go on");
         assert_eq!(event.id, ID);
         event.change
@@ -146,7 +145,7 @@ impl Watched {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        timeout(PATIENCE, wait).await.expect("looks in time");
+        timeout(TEST_TIMEOUT, wait).await.expect("looks in time");
     }
 }
 

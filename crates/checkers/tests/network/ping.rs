@@ -31,7 +31,7 @@ fn echoes_come() {
         assert!(success.to_string().starts_with("echo after "), "{success}");
         nft("table inet t { chain c { type filter hook input priority 0; \
              icmp type echo-request meta length 156 drop; }; }");
-        assert_eq!(check.down().await, "no answer from 127.0.0.1:80 within 0.2 s");
+        assert_eq!(check.down().await, "no response from 127.0.0.1:80 within 0.2 s");
         nft("flush ruleset");
         check.up().await;
     });
@@ -43,7 +43,7 @@ fn v6_works_alike() {
         check.up().await;
         nft("table inet t { chain c { type filter hook input priority 0; \
              icmpv6 type echo-reply drop; }; }");
-        assert_eq!(check.down().await, "no answer from [::1]:80 within 0.2 s");
+        assert_eq!(check.down().await, "no response from [::1]:80 within 0.2 s");
     });
 }
 

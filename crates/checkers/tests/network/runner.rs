@@ -1,4 +1,4 @@
-//! What `Checkers` promises, whatever the check.
+//! Guarantees of `Checkers` that hold for every type of check.
 
 use std::net::TcpListener;
 use std::rc::Rc;
@@ -50,7 +50,7 @@ fn files() {
         assert_eq!(success.weight, Some(Weight::Add(-400)));
         check.checkers.file_value("f", i64::MIN);
         let text = check.down().await;
-        assert_eq!(text, "value -9223372036854775808 with weight 2 demands it");
+        assert_eq!(text, "value -9223372036854775808 with weight 2 forces a failure");
         check.checkers.file_value("f", 0);
         assert_eq!(check.up().await.weight, None);
         assert_eq!(check.checkers.status(ID).unwrap().next, None);
@@ -61,7 +61,7 @@ fn files_before() {
     run(async {
         let mut check = Watched::new(file(0, true), often());
         check.checkers.file_value("f", 0);
-        assert_eq!(check.down().await, "value 0, wanted not 0");
+        assert_eq!(check.down().await, "value 0, expected not 0");
         let again = Rc::new(Checker {
             kind: file(0, false),
             schedule: often(),
@@ -85,7 +85,7 @@ fn files_suspended() {
         check.checkers.file_value("f", 0);
         check.up().await;
         check.checkers.file_value("f", 1);
-        assert_eq!(check.down().await, "value 1, wanted 0");
+        assert_eq!(check.down().await, "value 1, expected 0");
         check.checkers.resume(ID);
         assert!(check.events.try_recv().is_err());
     });
@@ -190,7 +190,7 @@ fn soon_and_late() {
         let soon =
             Rc::new(Checker { kind: tcp(), schedule: often(), log_all_failures: false, block: 0 });
         check.checkers.start(CheckSpec { id: CheckId(8), check: soon, start: Start::Fresh });
-        let event = tokio::time::timeout(crate::PATIENCE, check.events.recv()).await.unwrap();
+        let event = tokio::time::timeout(crate::TEST_TIMEOUT, check.events.recv()).await.unwrap();
         assert_eq!(event.unwrap().id, CheckId(8));
     });
 }
@@ -206,7 +206,7 @@ fn no_descriptors() {
             hoard.push(file);
         }
         let Change::LocalFailure(failure) = check.change().await else { panic!("not hindered") };
-        assert!(failure.to_string().starts_with("cannot make a socket: "), "{failure}");
+        assert!(failure.to_string().starts_with("cannot create a socket: "), "{failure}");
         let status = check.checkers.status(ID).unwrap();
         assert_eq!((status.state, status.failed), (State::Up, 0));
         drop(hoard);
@@ -231,7 +231,7 @@ fn many() {
         let mut up = std::collections::BTreeSet::new();
         let mut first = None;
         while up.len() < CHECKS as usize {
-            let event = tokio::time::timeout(crate::PATIENCE, events.recv()).await.unwrap();
+            let event = tokio::time::timeout(crate::TEST_TIMEOUT, events.recv()).await.unwrap();
             let event = event.unwrap();
             assert!(matches!(event.change, Change::Up(_)), "{event:?}");
             assert!(up.insert(event.id));

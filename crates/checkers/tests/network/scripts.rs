@@ -15,7 +15,7 @@ use sys::script::ScriptCommand;
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 
-use crate::{ID, PATIENCE, Test, Watched, often, run};
+use crate::{ID, TEST_TIMEOUT, Test, Watched, often, run};
 
 pub(crate) const TESTS: &[Test] = &[
     ("misc_exit_statuses_count", exit_statuses),
@@ -81,7 +81,7 @@ async fn lines(path: &Path, count: usize) -> Vec<String> {
             sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(PATIENCE, wait).await.expect("the script writes in time")
+    timeout(TEST_TIMEOUT, wait).await.expect("the script writes in time")
 }
 
 /// Waits until no process of that number is left, not even as a zombie.
@@ -92,7 +92,7 @@ async fn gone(pid: &str) {
             sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(PATIENCE, wait).await.unwrap_or_else(|_| panic!("process {pid} is still there"));
+    timeout(TEST_TIMEOUT, wait).await.unwrap_or_else(|_| panic!("process {pid} is still there"));
 }
 
 fn exit_statuses() {
@@ -101,11 +101,11 @@ fn exit_statuses() {
         let mut check = Watched::new(script.kind(false), often());
         assert_eq!(check.up().await.weight, None);
         script.says("exit 1");
-        assert_eq!(check.down().await, "exit status 1, wanted 0");
+        assert_eq!(check.down().await, "exit status 1, expected 0");
         script.says("exit 0");
         check.up().await;
         script.says("exit 7");
-        assert_eq!(check.down().await, "exit status 7, wanted 0");
+        assert_eq!(check.down().await, "exit status 7, expected 0");
     });
 }
 
@@ -124,7 +124,7 @@ fn weights() {
             }
         }
         script.says("exit 1");
-        assert_eq!(check.down().await, "exit status 1, wanted 0 or 2-255");
+        assert_eq!(check.down().await, "exit status 1, expected 0 or 2-255");
         script.says("exit 12");
         assert_eq!(check.up().await.weight, Some(Weight::Set(10)));
     });
@@ -141,7 +141,7 @@ fn no_leak() {
         for _ in 0..2 {
             assert_eq!(check.up().await.weight, Some(Weight::Set(5)));
             script.says("exec sleep 60");
-            assert_eq!(check.down().await, "did not end within 1 s");
+            assert_eq!(check.down().await, "timed out after 1 s");
             script.says("exit 7");
         }
         assert_eq!(check.up().await.weight, Some(Weight::Set(5)));
@@ -168,7 +168,7 @@ fn late_script() {
     let script = Script::new("sleep 60 & echo $$ $! >> $1/pids; wait");
     run(async {
         let mut check = Watched::new(script.kind(false), often());
-        assert_eq!(check.down().await, "did not end within 3 s");
+        assert_eq!(check.down().await, "timed out after 3 s");
         let pids = lines(&script.file("pids"), 1).await;
         for pid in pids[0].split(' ') {
             gone(pid).await;
@@ -180,7 +180,7 @@ fn stubborn_script() {
     let script = Script::new("trap '' TERM; echo $$ >> $1/pids; while :; do sleep 1; done");
     run(async {
         let mut check = Watched::new(script.kind(false), often());
-        assert_eq!(check.down().await, "did not end within 3 s");
+        assert_eq!(check.down().await, "timed out after 3 s");
         gone(&lines(&script.file("pids"), 1).await[0]).await;
     });
 }
@@ -202,7 +202,7 @@ fn nothing_is_left() {
     run(async {
         let check = Watched::new(stubborn.kind(false), often());
         let pid = lines(&stubborn.file("pids"), 1).await.remove(0);
-        timeout(PATIENCE, check.checkers.end()).await.unwrap();
+        timeout(TEST_TIMEOUT, check.checkers.end()).await.unwrap();
         assert!(!Path::new("/proc").join(&pid).exists());
     });
     // and whoever does not.
@@ -243,7 +243,7 @@ fn away_for_good() {
         assert!(matches!(check.change().await, Change::LocalFailure(_)));
         assert!(check.down().await.starts_with("not started: "));
         script.says("exit 1");
-        assert_eq!(check.down().await, "exit status 1, wanted 0");
+        assert_eq!(check.down().await, "exit status 1, expected 0");
     });
 }
 
@@ -268,7 +268,7 @@ fn no_descriptors() {
 fn signal() {
     let script = Script::new("kill -SEGV $$");
     run(async {
-        assert_eq!(Watched::new(script.kind(false), often()).down().await, "ended by signal 11");
+        assert_eq!(Watched::new(script.kind(false), often()).down().await, "killed by signal 11");
     });
 }
 

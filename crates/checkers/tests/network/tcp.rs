@@ -67,7 +67,7 @@ fn nobody_answers() {
         nft(
             "table inet t { chain c { type filter hook input priority 0; tcp dport 8000 drop; }; }",
         );
-        assert_eq!(check.down().await, "no answer from 127.0.0.1:8000 within 0.2 s");
+        assert_eq!(check.down().await, "no response from 127.0.0.1:8000 within 0.2 s");
         nft("flush ruleset");
         check.up().await;
     });
@@ -82,7 +82,7 @@ fn backlog_is_full() {
     run(async {
         let mut check =
             Watched::started(CheckerKind::Tcp(target()), often(), Start::Resumed { up: true });
-        assert_eq!(check.down().await, "no answer from 127.0.0.1:8000 within 0.2 s");
+        assert_eq!(check.down().await, "no response from 127.0.0.1:8000 within 0.2 s");
         socket.accept().unwrap();
         check.up().await;
     });
@@ -154,9 +154,9 @@ fn foreign_address() {
         let Change::LocalFailure(failure) = check.change().await else { panic!("not hindered") };
         assert_eq!(
             failure.to_string(),
-            "cannot bind to our address: Cannot assign requested address for 127.0.0.1:8000"
+            "cannot bind to the local address: Cannot assign requested address for 127.0.0.1:8000"
         );
-        assert!(check.down().await.starts_with("cannot bind to our address"));
+        assert!(check.down().await.starts_with("cannot bind to the local address"));
         ip("address add 198.51.100.1/32 dev lo");
         check.up().await;
     });

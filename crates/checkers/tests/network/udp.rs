@@ -10,7 +10,7 @@ use probe::Target;
 use probe::udp::{Reply, Udp};
 use standfast_checkers::Start;
 
-use crate::{PATIENCE, Test, Watched, address, ip, nft, often, run};
+use crate::{TEST_TIMEOUT, Test, Watched, address, ip, nft, often, run};
 
 pub(crate) const TESTS: &[Test] = &[
     ("udp_without_reply_is_up_unless_refused", up_unless_refused),
@@ -36,7 +36,7 @@ fn udp(payload: Option<&[u8]>, reply: Option<Reply>) -> CheckerKind {
 
 /// Waits as long as a test does: for replies of a server that may be late on a busy machine.
 fn patient(reply: Option<Reply>) -> CheckerKind {
-    within(PATIENCE, None, reply)
+    within(TEST_TIMEOUT, None, reply)
 }
 
 fn within(timeout: Duration, payload: Option<&[u8]>, reply: Option<Reply>) -> CheckerKind {
@@ -102,14 +102,14 @@ fn wants_its_reply() {
         assert_eq!(check.up().await.detail, "reply of 3 bytes");
         assert_eq!(
             check.down().await,
-            "reply of at least 6 bytes, wanted 3-5, from 127.0.0.1:8000"
+            "reply of at least 6 bytes, expected 3-5, from 127.0.0.1:8000"
         );
         check.up().await;
-        assert_eq!(check.down().await, "reply of 2 bytes, wanted 3-5, from 127.0.0.1:8000");
+        assert_eq!(check.down().await, "reply of 2 bytes, expected 3-5, from 127.0.0.1:8000");
         check.up().await;
-        assert_eq!(check.down().await, "reply with 64 at byte 2, wanted 63, from 127.0.0.1:8000");
+        assert_eq!(check.down().await, "reply with 64 at byte 2, expected 63, from 127.0.0.1:8000");
         check.up().await;
-        assert_eq!(check.down().await, "reply of 0 bytes, wanted 3-5, from 127.0.0.1:8000");
+        assert_eq!(check.down().await, "reply of 0 bytes, expected 3-5, from 127.0.0.1:8000");
     });
 }
 
@@ -131,9 +131,9 @@ fn short_replies() {
         let reply = Reply { min_length: 0, ..abc().unwrap() };
         let mut check = Watched::new(patient(Some(reply)), often());
         assert_eq!(check.up().await.detail, "reply of 1 bytes");
-        assert_eq!(check.down().await, "reply with 62 at byte 0, wanted 61, from 127.0.0.1:8000");
+        assert_eq!(check.down().await, "reply with 62 at byte 0, expected 61, from 127.0.0.1:8000");
         check.up().await;
-        let empty = "reply of 0 bytes, wanted 3 bytes that match, from 127.0.0.1:8000";
+        let empty = "reply of 0 bytes, expected 3 matching bytes, from 127.0.0.1:8000";
         assert_eq!(check.down().await, empty);
     });
 }
@@ -142,7 +142,7 @@ fn nobody_replies() {
     server(&[]);
     run(async {
         let mut check = Watched::new(udp(None, abc()), often());
-        assert_eq!(check.down().await, "no answer from 127.0.0.1:8000 within 0.2 s");
+        assert_eq!(check.down().await, "no response from 127.0.0.1:8000 within 0.2 s");
     });
 }
 
@@ -193,7 +193,7 @@ fn not_fooled() {
     });
     run(async {
         let mut check = Watched::started(udp(None, abc()), often(), Start::Resumed { up: true });
-        assert_eq!(check.down().await, "no answer from 127.0.0.1:8000 within 0.2 s");
+        assert_eq!(check.down().await, "no response from 127.0.0.1:8000 within 0.2 s");
         nft("table inet t { chain c { type filter hook input priority 0; \
              udp dport 8000 reject with icmp admin-prohibited; }; }");
         let mut check = Watched::new(udp(None, abc()), often());

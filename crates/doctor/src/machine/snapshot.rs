@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use keepalived_conf::adverts::Barrier;
 use keepalived_conf::model::Network;
-use netlink::nftables::Place;
+use netlink::nftables::RuleLocation;
 
 /// Kernel settings that [`HostSnapshot::settings`] should have, as paths below `/proc/sys`.
 pub const SETTINGS: [&str; 9] = [
@@ -60,11 +60,11 @@ pub struct HostSnapshot {
     /// Firewall rules that drop adverts.
     pub barriers: Vec<Barrier>,
     /// Ports of the proxy at virtual IPs that the firewall closes to everybody.
-    pub closed: Vec<(SocketAddr, Place)>,
+    pub closed: Vec<(SocketAddr, RuleLocation)>,
     /// Ports of a `bfd_instance` that it closes to everybody.
-    pub closed_bfd: BTreeMap<u16, Place>,
+    pub closed_bfd: BTreeMap<u16, RuleLocation>,
     /// The port of the fast takeover, if it closes that.
-    pub closed_takeover: Option<(u16, Place)>,
+    pub closed_takeover: Option<(u16, RuleLocation)>,
     /// What FRR says of announced addresses, if it answers.
     pub routing: Option<Routing>,
     /// IPVS.

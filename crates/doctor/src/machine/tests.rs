@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use haproxy_cfg::model::Config;
 use keepalived_conf::adverts::Barrier;
 use keepalived_conf::model::{Model, Network};
-use netlink::nftables::Place;
+use netlink::nftables::RuleLocation;
 
 use super::snapshot::{
     AddressProbe, Bond, Certificate, HostSnapshot, Interface, Modules, Program, Routing,
@@ -82,7 +82,8 @@ fn a_healthy_machine_is_fine_everywhere() {
 
 #[test]
 fn a_firewall_that_drops_adverts_comes_first() {
-    let place = Place { family: "inet", table: "filter".into(), chain: "input".into(), rule: None };
+    let place =
+        RuleLocation { family: "inet", table: "filter".into(), chain: "input".into(), rule: None };
     let barrier = Barrier {
         instances: vec!["WEB".into()],
         interface: "eth0".into(),

@@ -1,5 +1,5 @@
-//! kill -9 of the process that holds the table: traffic flows, the successor takes it over as it
-//! is and tells nobody.
+//! After `kill -9` of the balancer process, traffic continues, and the new process adopts the table
+//! without changes or notifications.
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;

@@ -1,5 +1,5 @@
-//! Configurations whose tables are compared: each a name and one text, or several that follow
-//! one another by reload.
+//! Configurations whose tables are compared. Each has a name and one text, or several that are
+//! applied by reload.
 
 use std::fmt::Write as _;
 use std::path::Path;

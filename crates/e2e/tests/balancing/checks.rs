@@ -527,7 +527,7 @@ fn explained(play: &mut Play) {
     watched.returns(play, "200");
     server.becomes(Manner::Answers(http("503 Busy", "")));
     watched.fails(play, "503");
-    play.log("HTTP 503, wanted 200-299, from 203.0.113.11:80 after ");
+    play.log("HTTP 503, expected 200-299, from 203.0.113.11:80 after ");
     drop(server);
     play.until("the new reason is told", || {
         play.try_command("server list --json").filter(|list| list.contains("refused"))

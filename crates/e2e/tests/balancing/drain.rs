@@ -1,4 +1,4 @@
-//! An operator's orders: drain, weight, disable, enable; they survive a crash and a reload.
+//! Operator overrides (drain, weight, disable, enable) work, and survive a crash and a reload.
 
 use crate::Scenario;
 use crate::cases::{real, server};

@@ -2,14 +2,14 @@
 //! Keepalived and with Standfast, on a kernel that has IPVS.
 //!
 //! The program runs itself again in a virtual machine (`tools/vm`), or on this machine when its
-//! kernel has IPVS and we are root; the inner run plays the scenarios, the outer one judges them.
-//! What a scenario notes must equal Keepalived's notes, which are recorded in `expected/`.
-//! `cargo test -p standfast-e2e --test balancing -- checks::` plays a family.
+//! kernel has IPVS and we are root; the inner run executes the scenarios and the outer one checks them.
+//! A scenario's notes must equal Keepalived's notes, which are recorded in `expected/`.
+//! `cargo test -p standfast-e2e --test balancing -- checks::` runs one family.
 //!
 //! | variable | effect |
 //! |---|---|
-//! | `STANDFAST_COMPARE=1` | Keepalived plays, and is compared with `expected/` |
-//! | `STANDFAST_COMPARE=record` | Keepalived plays, and `expected/` is rewritten |
+//! | `STANDFAST_COMPARE=1` | runs Keepalived and compares it with `expected/` |
+//! | `STANDFAST_COMPARE=record` | runs Keepalived and rewrites `expected/` |
 //! | `STANDFAST_CONFIGS` | a directory of further configurations, whose tables are compared with a running Keepalived's |
 //! | `STANDFAST_NOTES=1` | prints the inner run's output, with the notes and duration of each scenario |
 //! | `STANDFAST_VM=always` | uses the virtual machine although this kernel has IPVS |

@@ -1,4 +1,4 @@
-//! `nftables_ipvs`: a group of many addresses is one service of the kernel, and nftables marks the packets
+//! `nftables_ipvs`: a group with many addresses is one IPVS service, and nftables marks the packets
 //! to them.
 
 use std::net::TcpStream;
@@ -93,7 +93,7 @@ fn failures(play: &mut Play) {
         group("B", "TCP", &format!("{VIP} 80\n  198.51.100.90-110 80"), &["203.0.113.11 80"])
             + &group("C", "TCP", "198.51.100.100-120 80", &["203.0.113.12 80"]);
     play.start(&format!("{GLOBAL}{all_ports}{overlapping}"));
-    play.log("[C]:0 has addresses of a virtual server further up");
+    play.log("[C]:0 shares addresses with an earlier virtual server");
     // The table is there before the rules that lead to it.
     play.log("Startup complete");
     let targets = ["198.51.100.151:80", "198.51.100.100:80"];

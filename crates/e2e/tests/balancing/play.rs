@@ -1,4 +1,4 @@
-//! One program on one farm, and the sentences that a scenario is written in.
+//! Runs one program on one farm, and provides the steps and assertions that scenarios use.
 
 use std::thread;
 use std::time::{Duration, Instant};

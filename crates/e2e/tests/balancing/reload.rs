@@ -1,5 +1,5 @@
-//! Reload: what changed is changed, what did not is not touched, no connection is reset; what
-//! removed and added servers are told.
+//! A reload applies only the differences and resets no connection. Also covers notifications for
+//! added and removed servers.
 
 use std::net::TcpStream;
 use std::sync::Arc;

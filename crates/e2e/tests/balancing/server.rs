@@ -1,5 +1,5 @@
-//! Real servers: listeners of this process in a machine's namespace, which behave as told and may
-//! be told otherwise at any time.
+//! Mock real servers: listeners in a machine's namespace, whose behaviour a test can change at any
+//! time.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket};

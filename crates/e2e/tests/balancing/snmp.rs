@@ -1,4 +1,4 @@
-//! Virtual and real servers in SNMP: what managers see of them, are told, and may set.
+//! Virtual and real servers in SNMP: readable objects, traps and writable objects.
 
 use crate::Scenario;
 use crate::cases::{real, server};

@@ -1,4 +1,4 @@
-//! What is left at the end, and what a start takes away.
+//! What remains in the kernel after a stop, and what a start cleans up.
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;

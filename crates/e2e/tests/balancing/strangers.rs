@@ -1,4 +1,4 @@
-//! Services of others, and servers of others in our services.
+//! Services that other programs added, and servers that they added to our services.
 
 use crate::Scenario;
 use crate::cases::{real, server};
@@ -67,7 +67,7 @@ fn existing(play: &mut Play) {
 }
 
 fn put_right(play: &Play) -> usize {
-    play.log_of(&["put right"]).len()
+    play.log_of(&["; reverted"]).len()
 }
 
 fn repaired(play: &mut Play) {

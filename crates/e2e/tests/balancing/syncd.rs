@@ -1,7 +1,7 @@
 //! The kernel's synchronisation daemons.
 //!
 //! No scenario may have a daemon stopped right after its start. If its thread has not run yet, the kernel's result is
-//! `EINTR`, for which netlink sends no answer, and Keepalived waits for one forever.
+//! `EINTR`, for which netlink sends no response, and Keepalived waits for one forever.
 
 use std::net::Ipv4Addr;
 

@@ -1,4 +1,4 @@
-//! Who answers: schedulers and forwarding methods with connections of a client.
+//! Schedulers and forwarding methods, tested with real client connections.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};

@@ -1,6 +1,5 @@
-//! What a master puts into the kernel: addresses with their options, routes and rules. Both
-//! machines are cut off from each other and become master with the same configuration; then their
-//! kernels must hold the same.
+//! Addresses with their options, routes and rules. Both machines are isolated and become master
+//! with the same configuration; their kernel state must then match.
 
 use std::net::Ipv4Addr;
 

@@ -1,4 +1,4 @@
-//! D-Bus: what programs see on a machine's system bus, and what they may do there.
+//! D-Bus: the objects on the system bus, and who may call their methods.
 
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -278,12 +278,12 @@ fn restarts(stage: &mut Stage) {
     let conf = conf();
     let started = stage.start(1, &conf);
     let held = stage.gets(1, VIP, started, conf.down());
-    stage.log(1, "D-Bus: org.keepalived.Vrrp1 is not served yet", started, s(5.0));
+    stage.log(1, "D-Bus: cannot register org.keepalived.Vrrp1 yet", started, s(5.0));
 
     let mut bus = Bus::start(stage);
     bus.hears(stage, "Vrrp VrrpStarted");
     bus.hears(stage, "Instance/eth0/51/IPv4 VrrpStatusChange 2");
-    assert_eq!(lines(stage, "is not served yet"), 1);
+    assert_eq!(lines(stage, "cannot register"), 1);
 
     let owner = "call org.freedesktop.DBus / org.freedesktop.DBus GetConnectionUnixProcessID s";
     let owner = told(stage, &format!("{owner} {NAME}"));
@@ -309,7 +309,7 @@ fn restarts(stage: &mut Stage) {
     assert!(refusal.expect_err("a broken file").contains("vrrp_instance A cannot be used"));
 
     drop(bus);
-    stage.log(1, "D-Bus: the bus has gone", held, s(5.0));
+    stage.log(1, "D-Bus: lost the connection to the bus", held, s(5.0));
     let mut bus = Bus::start(stage);
     bus.hears(stage, "Instance/eth0/51/IPv4 VrrpStatusChange 2");
 
@@ -318,7 +318,7 @@ fn restarts(stage: &mut Stage) {
     stage.lab.write(1, "/run/keepalived.conf", &renamed.to_string()).expect("a file");
     let since = stage.lab.now();
     told(stage, &format!("call {NAME} {DAEMON} {OF_DAEMON} ReloadConfig"));
-    stage.log(1, "D-Bus: org.example.Routers is not served yet: ", since, s(5.0));
-    assert_eq!(lines(stage, "has to allow it"), 1);
+    stage.log(1, "D-Bus: cannot register org.example.Routers yet: ", since, s(5.0));
+    assert_eq!(lines(stage, "must allow it"), 1);
     stage.quiet(1, VIP, held + Duration::from_nanos(1));
 }

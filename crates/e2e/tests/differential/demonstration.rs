@@ -1,4 +1,4 @@
-//! The demonstration itself: it must end, fit a terminal, and tell what happened.
+//! The demo must finish, fit a terminal and describe each event.
 
 use std::time::Instant;
 

@@ -1,5 +1,5 @@
-//! Where Standfast is meant to differ from Keepalived, as data. `docs/compatibility.md` tells the
-//! reader about each; a scenario asks [`shows`] which behaviour it must expect.
+//! Intended differences from Keepalived, as data. `docs/differences-keepalived.md` documents each
+//! one. A scenario calls [`shows`] to find out which behaviour to expect.
 
 use lab::subject::Subject;
 

@@ -1,4 +1,4 @@
-//! Who becomes master, when, and who gives way: versions, families, multicast and unicast,
+//! Master election and its timing: versions, address families, multicast and unicast,
 //! authentication, preemption.
 
 use std::time::Duration;

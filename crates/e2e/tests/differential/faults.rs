@@ -1,4 +1,5 @@
-//! What breaks: cables, silent networks, processes, addresses that somebody else removes.
+//! Faults: pulled cables, silent packet loss, killed processes and addresses that another program
+//! removes.
 
 use lab::journal::{wait_slowly, wait_until};
 use nix::sys::signal::{Signal, kill};

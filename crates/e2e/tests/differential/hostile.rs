@@ -1,4 +1,4 @@
-//! Packets that are wrong, or not meant for us, change nothing.
+//! Invalid packets, and packets for other routers, change nothing.
 
 use lab::voice::Call;
 

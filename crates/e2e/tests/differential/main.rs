@@ -2,7 +2,7 @@
 //! and with Standfast on either side.
 //!
 //! Every scenario is written once and runs with every pair of programs. The mixed pairs show that the
-//! two understand each other. Keepalived on both sides shows that the scenario is right; that pair
+//! two interoperate. Keepalived on both sides shows that the scenario is right; that pair
 //! runs with `STANDFAST_COMPARE=1`. `cargo test -p standfast-e2e --test differential -- election`
 //! runs a family.
 

@@ -1,4 +1,5 @@
-//! What `standfast status --check` says beside a Keepalived that rejects our adverts, takes the address and falls silent.
+//! The output of `standfast status --check` when a Keepalived peer rejects our adverts, takes the
+//! address and then stops sending.
 
 use lab::journal::wait_slowly;
 use lab::packet::Packet;
@@ -45,7 +46,7 @@ fn says(stage: &Stage, wanted: &str) {
 fn silent_master(stage: &mut Stage, ours: &Conf, theirs: &Conf) {
     const CRITICAL: &str = "CRITICAL: A: 198.51.100.2 is MASTER as well";
     split(stage, ours, theirs);
-    let found = format!("198.51.100.2 answers for {VIP} too");
+    let found = format!("198.51.100.2 also replies to ARP for {VIP}");
     assert!(stage.lab.daemon(1).wait_line(&found, s(0.0), s(20.0)).is_some(), "not `{found}`");
     says(stage, CRITICAL);
 

@@ -1,4 +1,4 @@
-//! What scripts and FIFOs are told: arguments, lines, order.
+//! Notifications to scripts and FIFOs: arguments, lines and order.
 
 use std::time::Duration;
 

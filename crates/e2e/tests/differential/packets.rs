@@ -1,6 +1,5 @@
-//! What goes out on the wire, compared packet for packet: both machines are cut off from each
-//! other, so that both become master with the same configuration, and what they send must be the
-//! same but for their own addresses.
+//! Compares the packets on the wire. Both machines are isolated and become master with the same
+//! configuration; their packets must match except for their own addresses.
 
 use std::net::IpAddr;
 use std::time::Duration;

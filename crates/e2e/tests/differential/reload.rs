@@ -1,4 +1,4 @@
-//! SIGHUP: what changed is changed, what did not is not touched.
+//! SIGHUP applies the changes and leaves everything else untouched.
 
 use std::time::Duration;
 

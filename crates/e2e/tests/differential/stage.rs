@@ -1,5 +1,4 @@
-//! The stage of a scenario: a laboratory, which program plays which machine, and sentences to
-//! say what must happen.
+//! The environment of a scenario: a lab, the program on each machine, and assertions.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Mutex, PoisonError};

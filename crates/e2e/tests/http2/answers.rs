@@ -1,5 +1,5 @@
-//! What a client must make of answers: each rule that a server can break. The request is a GET on stream
-//! 1; the words after `|` are what the one who has sent it gets.
+//! Client-side conformance: each rule that a server's response can violate. The request is a GET on
+//! stream 1; the words after `|` are what its sender receives.
 
 use crate::wire::{
     CONTINUATION, DATA, END_HEADERS, END_STREAM, Field, GOAWAY, HEADERS, PADDED, PING,

@@ -1,4 +1,4 @@
-//! A test of this program, and under which conditions it runs.
+//! A test case and the conditions under which it runs.
 
 use e2e::Test;
 

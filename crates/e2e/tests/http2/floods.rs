@@ -1,5 +1,5 @@
-//! Clients that make work without end: the proxy's memory and time have limits, and others are served
-//! meanwhile.
+//! Flooding clients: the proxy's memory and CPU use stay bounded, and other clients are still
+//! served.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;

@@ -1,5 +1,5 @@
-//! What gRPC needs of a proxy: messages go on at once and in both directions at the same time, the status
-//! comes in trailers, and who gives a call up is heard on the other side.
+//! gRPC: messages are forwarded immediately in both directions, the status arrives in trailers, and
+//! cancellation reaches the other side.
 
 use std::net::TcpListener;
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
-//! The same over QUIC: the rules of RFC 9114 and 9204 that a client can break, somebody else's client of HTTP/3 with
-//! somebody else's server of HTTP/2 behind the proxy, floods, and the end of the process.
+//! HTTP/3: client violations of RFC 9114 and 9204, a third-party HTTP/3 client with a third-party
+//! HTTP/2 server behind the proxy, floods and shutdown.
 
 pub(crate) mod admission;
 pub(crate) mod flow;

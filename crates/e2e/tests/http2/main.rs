@@ -1,6 +1,5 @@
-//! The proxy among others who speak HTTP/2: each rule of RFC 9113 and 7541 that they can break, what
-//! gRPC needs, and floods; and HTTP/3 (`http3.rs`). The cases are tables; each says what we answer and, where that differs, what
-//! HAProxy 2.6.12 does.
+//! HTTP/2 conformance (RFC 9113 and 7541), gRPC, floods and HTTP/3 (`http3.rs`). The cases are tables:
+//! each gives our response and, where it differs, that of HAProxy 2.6.12.
 //!
 //! ```text
 //! cargo build -p standfast && cargo test -p standfast-e2e --test http2

@@ -1,5 +1,5 @@
-//! What a server must make of requests: each rule of RFC 9113 for messages, and of RFC 7541, that a client
-//! can break.
+//! Server-side conformance: each message rule of RFC 9113 and each rule of RFC 7541 that a client
+//! can violate.
 
 use crate::Row;
 use crate::requests::{GET, POST, post};

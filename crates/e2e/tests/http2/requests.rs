@@ -1,5 +1,5 @@
-//! What a server must answer: each rule of RFC 9113 for frames that a client can break, and what it may do
-//! although it looks odd. What is in the frames: see `messages.rs`.
+//! Server-side conformance: each frame rule of RFC 9113 that a client can violate, and unusual but
+//! valid behaviour. `messages.rs` covers the contents of frames.
 
 use crate::wire::{
     ACK, CONTINUATION, DATA, END_HEADERS, END_STREAM, Field, GOAWAY, HEADERS, PADDED, PING,

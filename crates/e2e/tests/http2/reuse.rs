@@ -1,5 +1,5 @@
-//! Which connections of HTTP/2 to a server carry the requests of which clients: as `http-reuse` and the
-//! server's settings say.
+//! Reuse of HTTP/2 server connections between clients, according to `http-reuse` and the server's
+//! settings.
 
 use std::collections::HashMap;
 use std::io::{Read as _, Write as _};

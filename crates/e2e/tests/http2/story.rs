@@ -1,8 +1,8 @@
-//! What came of a conversation, in a few words that a table of cases can hold:
+//! Summarises an exchange in a few words, for tables of test cases:
 //!
 //! | words | meaning |
 //! |---|---|
-//! | `1:200` | stream 1 had this status, and its end |
+//! | `1:200` | stream 1 had this status and ended |
 //! | `1:200…` | the status, but no end |
 //! | `1:CANCEL` | it was reset, for this reason |
 //! | `alive` | a PING was answered |

@@ -1,6 +1,6 @@
-//! Somebody else's client and server with the proxy between them: many streams at once, of all sizes and
-//! windows, with trailers, interim answers and resets. Each side knows from a stream's number what both do
-//! with it, so it knows what must come.
+//! A third-party client and server with the proxy between them: many concurrent streams with varied
+//! sizes and windows, trailers, interim responses and resets. The stream number determines the
+//! behaviour, so each side knows what to expect.
 
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex};

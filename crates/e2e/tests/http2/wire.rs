@@ -1,4 +1,4 @@
-//! Frames of HTTP/2 as bytes: a peer that writes them as it likes, also where that is wrong.
+//! A test peer that writes raw HTTP/2 frames, including invalid ones.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};

@@ -1,5 +1,5 @@
-//! Chromium without a window, told by its debugging protocol what to do: JSON, with a zero byte after each
-//! message, over two pipes.
+//! Controls headless Chromium through its debugging protocol: NUL-terminated JSON messages over two
+//! pipes.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Child, ChildStdin, Command, Stdio};

@@ -1,13 +1,13 @@
-//! Endurance of the proxy: visitors ask without a pause while it is reloaded, its servers die, its
-//! worker is killed, operators give orders and clients break off.
+//! Proxy soak test: clients send requests continuously while it is reloaded, its servers die, its
+//! worker is killed, operators issue commands and clients abort.
 //!
-//! Every answer must be the one to its question, whole and from the right place. A request may fail only
-//! for a moment after something that costs requests with any proxy: a server or the worker died, or
-//! sessions were ended on order. A reload costs none. In the end no descriptor and no memory is lost.
+//! Every response must match its request, be complete and come from the right server. Requests may fail
+//! only briefly after a server or the worker died, or after a command closed sessions. A reload must lose
+//! none. No descriptors or memory may leak.
 //!
 //! ```text
 //! cargo test -p standfast-e2e --test proxy_soak                    15 s with seed 1
-//! cargo test -p standfast-e2e --test proxy_soak -- --seconds 600   ten minutes, a seed by chance
+//! cargo test -p standfast-e2e --test proxy_soak -- --seconds 600   ten minutes, a random seed
 //! STANDFAST_COMPARE=1 cargo test …                                 the same with HAProxy
 //! ```
 

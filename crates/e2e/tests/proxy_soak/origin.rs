@@ -1,7 +1,7 @@
-//! A web server whose answers tell what they answer, and which can die.
+//! A web server that can be killed, and whose responses identify their request.
 //!
-//! `GET /7/300` is answered with 300 bytes that belong to number 7. The sum over a request's body goes
-//! back in `x-sum`.
+//! `GET /7/300` returns 300 bytes derived from the number 7. The checksum of the request body is
+//! returned in `x-sum`.
 
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};

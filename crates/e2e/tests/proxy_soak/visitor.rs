@@ -1,4 +1,4 @@
-//! Clients that ask without a pause and look closely at what they get.
+//! Clients that send requests continuously and verify each response.
 
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;

@@ -1,4 +1,4 @@
-//! Three nodes, what each of them suffers from, and what must be true of their addresses.
+//! Three nodes, their current faults, and the invariants on their addresses.
 
 use std::fmt::Write as _;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! What can happen to a node, and how it is done.
+//! The faults that a node can have, and how they are injected.
 
 use std::fmt;
 use std::fs;

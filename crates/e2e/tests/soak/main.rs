@@ -1,4 +1,4 @@
-//! Endurance: random faults against three nodes, two with Standfast and one with Keepalived.
+//! Soak test: random faults against three nodes, two with Standfast and one with Keepalived.
 //!
 //! After every step, once the protocol's time has passed, each virtual address is held by exactly
 //! one of the nodes that can hold it, and stays there. In the end nothing is left over: no address,
@@ -6,11 +6,11 @@
 //!
 //! ```text
 //! cargo test -p standfast-e2e --test soak                       40 s with seed 1
-//! cargo test -p standfast-e2e --test soak -- --seconds 600      ten minutes, a seed by chance
+//! cargo test -p standfast-e2e --test soak -- --seconds 600      ten minutes, a random seed
 //! cargo test -p standfast-e2e --test soak -- --seed 7 --steps 9 the first nine steps of seed 7
 //! ```
 //!
-//! The same seed gives the same steps. What the daemons make of them depends on timing as well, so
+//! The same seed gives the same steps. The daemons' behaviour also depends on timing, so
 //! a failure may need a few runs to show again.
 
 mod cluster;

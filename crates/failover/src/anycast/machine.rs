@@ -1,15 +1,15 @@
-//! When addresses of `announce_instance` are announced to the routers. Decisions only: no I/O, no clock.
+//! Decides when the addresses of an `announce_instance` are announced to the routers. No I/O, no clock.
 //!
 //! ```text
-//!               all that it depends on works
+//!               all dependencies are up
 //!  WITHDRAWN ────────────────────────────────► ANNOUNCED
 //!      ▲  ▲                                     │    │
 //!      │  └───── something fails ───────────────┘    │ the node stops, its proxy stops,
-//!      └──── drain_time is over ──── DRAINING ◄──────┘ or an operator wants it
+//!      └──── drain_time is over ──── DRAINING ◄──────┘ or an operator withdraws it
 //! ```
 //!
-//! While DRAINING the routers know already, and the node serves what is still on its way. If the reason ends
-//! meanwhile, it is ANNOUNCED again at once.
+//! While DRAINING, the route is already withdrawn and the node serves the remaining traffic. If the cause ends
+//! during that time, the instance is ANNOUNCED again immediately.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -42,8 +42,8 @@ impl Halt {
     const fn cause(self) -> &'static str {
         match self {
             Self::Operator => "an operator withdrew it",
-            Self::Proxy => "the proxy is told to stop",
-            Self::Stop => "this node stops",
+            Self::Proxy => "the proxy is stopping",
+            Self::Stop => "this node is stopping",
         }
     }
 }
@@ -77,7 +77,7 @@ struct Instance {
 }
 
 /// The state of a tracked object.
-pub(crate) type Look<'a> = &'a dyn Fn(&Track) -> TrackerState;
+pub(crate) type TrackerLookup<'a> = &'a dyn Fn(&Track) -> TrackerState;
 
 /// All instances.
 #[derive(Debug, Default)]
@@ -135,7 +135,7 @@ impl Machine {
     }
 
     /// Looks at everything that counts and changes states.
-    pub(crate) fn update(&mut self, look: Look<'_>, now: Now) -> Vec<Change> {
+    pub(crate) fn update(&mut self, look: TrackerLookup<'_>, now: Now) -> Vec<Change> {
         let is_delayed = self.is_delayed;
         let all = self.instances.iter_mut();
         let free = all.filter(|it| !is_delayed || it.standing.state != Reach::Withdrawn);
@@ -179,7 +179,10 @@ impl Machine {
     }
 
     /// Each instance with what stops it now, and what it waits for.
-    pub(crate) fn explain(&self, look: Look<'_>) -> Vec<(&Standing, Vec<String>, Vec<String>)> {
+    pub(crate) fn explain(
+        &self,
+        look: TrackerLookup<'_>,
+    ) -> Vec<(&Standing, Vec<String>, Vec<String>)> {
         let each = self.instances.iter().map(|it| {
             let mut awaited = it.awaited(look);
             if self.is_delayed {
@@ -197,7 +200,7 @@ impl Machine {
 }
 
 impl Instance {
-    fn update(&mut self, look: Look<'_>, now: Now) -> Option<Change> {
+    fn update(&mut self, look: TrackerLookup<'_>, now: Now) -> Option<Change> {
         let (to, cause) = self.next(look, now)?;
         self.until = (to == Reach::Draining).then(|| now.mono + self.settings.drain_time);
         let standing = &mut self.standing;
@@ -207,11 +210,11 @@ impl Instance {
     }
 
     /// The state that it changes to, and why.
-    fn next(&mut self, look: Look<'_>, now: Now) -> Option<(Reach, String)> {
+    fn next(&mut self, look: TrackerLookup<'_>, now: Now) -> Option<(Reach, String)> {
         let halt = self.standing.halt.map(|halt| halt.cause().to_owned());
         match (self.standing.state, halt) {
             (Reach::Draining | Reach::Withdrawn, None) if self.works(look) => {
-                Some((Reach::Announced, "all that it depends on works".to_owned()))
+                Some((Reach::Announced, "all its dependencies are up".to_owned()))
             }
             (Reach::Draining, _) => {
                 // An earlier process did not tell when it began, and a stop may have less time.
@@ -229,11 +232,11 @@ impl Instance {
         }
     }
 
-    fn works(&self, look: Look<'_>) -> bool {
+    fn works(&self, look: TrackerLookup<'_>) -> bool {
         self.faults(look).is_empty() && self.awaited(look).is_empty()
     }
 
-    fn faults(&self, look: Look<'_>) -> Vec<String> {
+    fn faults(&self, look: TrackerLookup<'_>) -> Vec<String> {
         let fails = self.settings.needs.iter().filter_map(|track| {
             let state = look(track);
             let (kind, name) = (track.kind, track.name.clone());
@@ -243,7 +246,7 @@ impl Instance {
     }
 
     /// Tracked objects that nothing is known of yet.
-    fn awaited(&self, look: Look<'_>) -> Vec<String> {
+    fn awaited(&self, look: TrackerLookup<'_>) -> Vec<String> {
         let unknown = |track: &&Track| look(track) == TrackerState::Unknown;
         let unknown = self.settings.needs.iter().filter(unknown);
         unknown.map(|track| format!("{} {}", track.kind, track.name)).collect()

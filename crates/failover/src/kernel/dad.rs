@@ -1,6 +1,6 @@
-//! Repairs IPv6 addresses of a MASTER that have failed duplicate address detection. The network configuration of an
-//! owner sets its address while the other node holds it. The kernel then keeps that address and never uses it, and only a
-//! removal clears the mark.
+//! Repairs IPv6 addresses of a MASTER that failed duplicate address detection. This happens when an owner's network
+//! configuration adds its address while the other node holds it. The kernel keeps the address but never uses it,
+//! and only removing it clears the flag.
 
 use netlink::{AddMode, Address, AddressFlags, Request};
 use vrrp::Time;

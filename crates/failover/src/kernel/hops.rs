@@ -1,5 +1,5 @@
-//! Routes with several hops. The kernel refuses the whole route if it cannot use one of them, so it gets those that it
-//! can use, and the route is replaced when these change.
+//! Multipath routes. The kernel rejects the whole route if one next hop is unusable, so only the usable hops are
+//! installed, and the route is replaced when they change.
 
 use std::collections::HashMap;
 use std::net::IpAddr;

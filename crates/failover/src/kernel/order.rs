@@ -1,5 +1,6 @@
-//! The order of the IPv4 addresses in a subnet: the kernel speaks from the first one, and removes the others with
-//! it. The machine's own address has to stand before ours, or the next failover takes it along.
+//! Orders the IPv4 addresses of a subnet. The kernel uses the primary address as the source, and removes the
+//! secondary ones along with it. The machine's own address must come before the virtual ones, or the next failover
+//! would remove it.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -34,7 +34,7 @@ const TELL_EVERY: u32 = 60;
 const NOTIFICATION_DELAY: Duration = Duration::from_secs(5);
 
 /// The interface that the kernel has chosen for each hop, by the [name](Form::name) of the route.
-pub(crate) type Ways = BTreeMap<String, Vec<Option<u32>>>;
+pub(crate) type HopInterfaces = BTreeMap<String, Vec<Option<u32>>>;
 
 /// Token bucket for repairs.
 #[derive(Clone, Copy, Debug)]
@@ -297,13 +297,13 @@ impl KernelState {
     }
 
     /// Takes over what an earlier process has noted, for the routes that are held from the start.
-    pub(crate) fn inherit_ways(&mut self, ways: Ways) {
+    pub(crate) fn inherit_ways(&mut self, ways: HopInterfaces) {
         self.ways_changed = !ways.is_empty();
         self.inherited_ways = ways;
     }
 
     /// What the next process has to know of [`Self::note_interfaces`], if there is news since the last call.
-    pub(crate) fn ways(&mut self) -> Option<Ways> {
+    pub(crate) fn ways(&mut self) -> Option<HopInterfaces> {
         if !std::mem::take(&mut self.ways_changed) {
             return None;
         }

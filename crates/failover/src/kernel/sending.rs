@@ -1,4 +1,4 @@
-//! Sends queued requests to the kernel and evaluates the answers.
+//! Sends queued requests to the kernel and evaluates the responses.
 
 use std::collections::HashSet;
 

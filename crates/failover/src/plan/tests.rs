@@ -1,4 +1,4 @@
-//! What configurations come to.
+//! The plans that configurations produce.
 
 use std::path::PathBuf;
 
@@ -297,7 +297,7 @@ fn a_router_without_interface_speaks_in_its_vrf() {
     assert_eq!(plan.routers[0].transmit.as_deref(), Some("blue"));
     assert_eq!(plan.engine.routers[0].interface, None);
     assert!(tracks(&plan).contains(&(TrackKind::Interface, "blue", None, false)));
-    assert_eq!(plan.notices, ["eth0 is no VRF: the routes in its table cannot be set"]);
+    assert_eq!(plan.notices, ["eth0 is not a VRF: the routes in its table cannot be set"]);
 }
 
 #[test]

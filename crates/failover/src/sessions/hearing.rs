@@ -1,6 +1,6 @@
-//! Whether this machine's packet filter lets anything in. While ufw or a script loads a firewall, the policy is to drop
-//! and no rule is there yet: a master seems dead, and its answers are lost too. So it is after this machine stood still:
-//! one that a hypervisor has moved runs before its network does.
+//! Detects periods in which this machine cannot receive packets, so that a BFD failure says nothing about the
+//! master. While ufw or a script loads a firewall, the policy is drop and no rule exists yet. Likewise, a migrated
+//! virtual machine resumes before its network does.
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
@@ -53,9 +53,9 @@ impl Hearing {
     /// Why the silence of this neighbour says nothing about it, for the log.
     pub(crate) fn excuse(&mut self, neighbour: IpAddr, now: Time) -> Option<&'static str> {
         if self.woke_at.is_some_and(|at| now.since(at) < AFTER_STILL) {
-            return Some("after this node stood still");
+            return Some("after this node stalled");
         }
-        self.is_lost(neighbour, now).then_some("while the packet filter here lets nothing in")
+        self.is_lost(neighbour, now).then_some("while the local firewall drops all input")
     }
 
     /// Whether the filter has closed since, so that this neighbour cannot be heard.

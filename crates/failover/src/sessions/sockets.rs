@@ -64,7 +64,9 @@ impl Sockets {
                 Hops::Private => "`fast_takeover on` has no effect",
                 Hops::Single | Hops::Multiple => "its BFD sessions stay down",
             };
-            format!("another program has UDP port {port} (`ss -ulpn sport = {port}`): {effect}")
+            format!(
+                "another program is using UDP port {port} (`ss -ulpn sport = {port}`): {effect}"
+            )
         });
         // Once for both families.
         notices.collect::<BTreeSet<_>>().into_iter().collect()
@@ -99,10 +101,8 @@ impl Sockets {
                 Err(error) => {
                     self.retry_at = Some(now + RETRY);
                     if self.refused.insert(token, error.kind()).is_none() {
-                        complaints.push(format!(
-                            "no BFD session works: UDP port {}: {error}",
-                            hops.port()
-                        ));
+                        complaints
+                            .push(format!("BFD is unavailable: UDP port {}: {error}", hops.port()));
                     }
                 }
             }
@@ -177,7 +177,7 @@ impl Sockets {
                 (None, slot) => match Sender::open(family) {
                     Ok(sender) => slot.insert(sender).send(&list),
                     Err(error) => {
-                        log::error!("no BFD packet can be sent: {error}");
+                        log::error!("cannot send BFD packets: {error}");
                         continue;
                     }
                 },
@@ -203,7 +203,7 @@ fn open(token: u64, family: Family, hops: Hops, events: &EventLoop) -> io::Resul
     if hops == Hops::Private
         && let Err(error) = receiver.allow_any_source(family)
     {
-        log::debug!("BFD packets need their source address: {error}");
+        log::debug!("cannot set the source address of BFD packets: {error}");
     }
     events.register(&receiver, Token(token), Interest::Readable)?;
     Ok(receiver)

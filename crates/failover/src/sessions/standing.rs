@@ -1,6 +1,5 @@
-//! What a session says of its path to those who follow it. A session that is not up is no failure while
-//! nobody can know: before its neighbour could answer, and after that has ended it on purpose. Decisions
-//! only.
+//! Derives the path state that trackers see from a session's state. A session that is not up is not a failure
+//! before the neighbour has had time to respond, or after an administrative shutdown. No I/O.
 
 use std::time::Duration;
 
@@ -60,10 +59,12 @@ impl Standing {
             return None;
         }
         Some(if session.neighbor_ended() {
-            format!("{neighbor} ended the session on purpose, which is no failure of the path")
+            format!(
+                "{neighbor} shut the session down administratively, which is not a path failure"
+            )
         } else {
             format!(
-                "waits for {neighbor}, up to {:?}; nothing changes until then",
+                "waiting up to {:?} for {neighbor}; the state is unchanged until then",
                 patience(session)
             )
         })

@@ -105,7 +105,7 @@ fn what_is_not_tied_to_an_instance_is_the_balancer_s() {
 #[test]
 fn it_sends_as_master_and_receives_otherwise() {
     let kernel = Shared::default();
-    let mut keeper = Keeper::new(|| Ok(kernel.clone()));
+    let mut keeper = Reconciler::new(|| Ok(kernel.clone()));
     for role in [SyncRole::Backup, SyncRole::Master, SyncRole::Backup] {
         assert_eq!(keeper.establish(Some(&daemon(role))), Some(CHECK_INTERVAL));
         assert_eq!(kernel.roles(), [role]);
@@ -122,7 +122,7 @@ fn what_an_earlier_life_left_is_taken_over() {
     let kernel = Shared::default();
     let left = [SyncRole::Master, SyncRole::Backup].map(|role| Request::StartDaemon(daemon(role)));
     kernel.clone().apply(&left);
-    let mut keeper = Keeper::new(|| Ok(kernel.clone()));
+    let mut keeper = Reconciler::new(|| Ok(kernel.clone()));
     keeper.establish(Some(&daemon(SyncRole::Master)));
     assert_eq!(kernel.roles(), [SyncRole::Master]);
     assert_eq!(kernel.0.borrow().counts().requests, 3, "the master was not touched");
@@ -135,7 +135,7 @@ fn what_an_earlier_life_left_is_taken_over() {
 #[test]
 fn what_somebody_stopped_is_started_at_the_next_look() {
     let kernel = Shared::default();
-    let mut keeper = Keeper::new(|| Ok(kernel.clone()));
+    let mut keeper = Reconciler::new(|| Ok(kernel.clone()));
     let wanted = daemon(SyncRole::Backup);
     assert_eq!(keeper.establish(Some(&wanted)), Some(CHECK_INTERVAL));
     kernel.clone().apply(&[Request::StopDaemon(SyncRole::Backup)]);
@@ -146,7 +146,7 @@ fn what_somebody_stopped_is_started_at_the_next_look() {
 #[test]
 fn it_is_started_anew_with_its_interface() {
     let kernel = Shared::default();
-    let mut keeper = Keeper::new(|| Ok(kernel.clone()));
+    let mut keeper = Reconciler::new(|| Ok(kernel.clone()));
     let mut requests_with = |interfaces: &[&str]| {
         kernel.0.borrow_mut().with_interfaces(interfaces.iter().copied());
         let before = kernel.0.borrow().counts().requests;
@@ -163,7 +163,7 @@ fn it_is_started_anew_with_its_interface() {
 fn a_refusal_is_told_once_and_tried_again() {
     let kernel = Shared::default();
     kernel.0.borrow_mut().with_interfaces([]);
-    let mut keeper = Keeper::new(|| Ok(kernel.clone()));
+    let mut keeper = Reconciler::new(|| Ok(kernel.clone()));
     assert_eq!(keeper.establish(Some(&daemon(SyncRole::Master))), Some(RETRY));
     let complaint = keeper.complaint.clone().unwrap();
     let expected = "start master sync daemon on eth0, id 51: No such device\n  \
@@ -178,14 +178,14 @@ fn a_refusal_is_told_once_and_tried_again() {
 #[test]
 fn a_refusal_is_shown_while_it_lasts() {
     let kernel = Shared::default();
-    let mut keeper = Keeper::new(|| Ok(kernel.clone()));
+    let mut keeper = Reconciler::new(|| Ok(kernel.clone()));
     let daemons = SyncDaemons {
         settings: settings(&model(&global("eth0 VI_1"))),
         trouble: Arc::clone(&keeper.trouble),
         ..SyncDaemons::default()
     };
     let refused =
-        "lvs_sync_daemon does not run: start master sync daemon on eth0, id 51: No such device";
+        "lvs_sync_daemon is not running: start master sync daemon on eth0, id 51: No such device";
     for (interface, notice) in [("eth1", Some(refused)), ("eth0", None)] {
         kernel.0.borrow_mut().with_interfaces([interface]);
         let (orders, inbox) = mpsc::channel();
@@ -198,7 +198,7 @@ fn a_refusal_is_shown_while_it_lasts() {
 
 #[test]
 fn a_kernel_without_ipvs_is_no_trouble() {
-    let mut keeper = Keeper::<FakeIpvs, _>::new(|| Err(OpenError::Missing(None)));
+    let mut keeper = Reconciler::<FakeIpvs, _>::new(|| Err(OpenError::Missing(None)));
     assert_eq!(keeper.establish(Some(&daemon(SyncRole::Master))), Some(RETRY_MISSING));
     let complaint = keeper.complaint.clone().unwrap();
     assert!(
@@ -216,7 +216,7 @@ fn only_the_latest_order_counts_and_the_end_is_the_end() {
         orders.send(Some(daemon(role))).unwrap();
     }
     drop(orders);
-    Keeper::new(|| Ok(kernel.clone())).run(&inbox);
+    Reconciler::new(|| Ok(kernel.clone())).run(&inbox);
     assert_eq!(kernel.roles(), [SyncRole::Master]);
     assert_eq!(kernel.0.borrow().counts().requests, 1);
 }
@@ -231,7 +231,7 @@ fn a_daemon_that_does_not_stop_is_told_again_at_the_end() {
     }
     orders.send(None).unwrap();
     drop(orders);
-    Keeper::new(|| Ok(kernel.clone())).run(&inbox);
+    Reconciler::new(|| Ok(kernel.clone())).run(&inbox);
     assert_eq!(kernel.roles(), []);
 }
 

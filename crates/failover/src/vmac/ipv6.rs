@@ -1,5 +1,5 @@
-//! Keeps IPv6 switched on for those of our interfaces that need it. Without it they take no address, and neither send
-//! nor hear adverts.
+//! Keeps IPv6 enabled on the managed interfaces that need it. Without it they accept no address, and can neither
+//! send nor receive adverts.
 
 use keepalived_conf::model::Model;
 use wire::Family;
@@ -73,7 +73,8 @@ impl Devices {
             let lost_below = (below.had_ipv6 && is_off(&below.name)).then_some(below.name);
             if lost_below.is_none() && self.set(&key(&name), "0", false) {
                 log::warn!(
-                    "{name}: somebody has set disable_ipv6, which stops its IPv6 addresses: 0 again"
+                    "{name}: another program set disable_ipv6, which removes its IPv6 addresses: \
+                     resetting it to 0"
                 );
                 continue;
             }

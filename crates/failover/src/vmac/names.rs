@@ -1,5 +1,4 @@
-//! Other names for interfaces of ours, where they have one already or somebody else's interfaces have theirs.
-//! Decisions only.
+//! Chooses alternative names for managed interfaces that already have another name, or whose name is taken. No I/O.
 
 use std::collections::{BTreeMap, HashSet};
 

@@ -1,4 +1,4 @@
-//! Which interfaces a configuration asks for, and whether one that exists is the right one. Decisions only.
+//! Computes the interfaces that a configuration requires, and whether an existing one matches. No I/O.
 
 use std::collections::HashMap;
 

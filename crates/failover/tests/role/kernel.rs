@@ -1,5 +1,4 @@
-//! What others and the kernel itself do to addresses, routes and rules: what is wanted comes back, what
-//! stood there before stays.
+//! External changes to addresses, routes and rules: desired objects are restored, and pre-existing ones are kept.
 
 #[path = "overrun.rs"]
 pub(crate) mod overrun;
@@ -15,7 +14,7 @@ use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType
 use status::control::{FromRole, Launch, Options, ToRole};
 use sys::channel::Incoming;
 
-use crate::{Ear, Node, PATIENCE, instance, ip, passed, wait};
+use crate::{Ear, Node, WAIT_LIMIT, instance, ip, passed, wait};
 
 /// An owner's address is the interface's own, and so is the default route. Neither a link without
 /// carrier nor a crash nor the end takes them away.
@@ -113,7 +112,7 @@ pub(crate) fn a_virtual_mac_finds_its_neighbours() {
     let mut node =
         Node::start(&instance("A", 51, "2001:db8::7/64\n }\n use_vmac\n track_script {"));
     node.await_address("2001:db8::7", true);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_LIMIT;
     let known = || Command::new("ip").args(["neighbour", "show", "2001:db8::9"]).output().unwrap();
     while !String::from_utf8_lossy(&known().stdout).contains("lladdr") {
         assert!(Instant::now() < deadline, "the neighbour is not found");
@@ -161,7 +160,7 @@ pub(crate) fn a_new_mac_below_a_vmac_is_announced() {
 
 /// Waits until `far`, which never asks, knows an address with this MAC.
 pub(crate) fn await_announcement(address: &str, mac: &str) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_LIMIT;
     let arguments = ["neighbour", "show", address, "dev", "far"];
     let known = || Command::new("ip").args(arguments).output().unwrap();
     while !String::from_utf8_lossy(&known().stdout).contains(mac) {
@@ -200,7 +199,7 @@ pub(crate) fn a_virtual_mac_lets_its_successor_speak() {
     // It must hear that a gateway has moved.
     assert!(!is_deaf());
     node.order(&ToRole::Stop, &[]);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_LIMIT;
     while ear.resignations() == 0 {
         wait(ear.receiver.as_fd(), deadline);
     }
@@ -260,7 +259,7 @@ pub(crate) fn a_virtual_mac_that_stays_is_silent() {
     node.order(&ToRole::Stop, &[]);
     node.await_end();
     assert!(node.kernel.links().unwrap().iter().any(|link| link.name == "vrrp.51"));
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_LIMIT;
     let mut frame = [0; 80];
     // IGMP with one record: "change to include", for 224.0.0.18.
     while frame[23] != 2 || frame[46..54] != [3, 0, 0, 0, 224, 0, 0, 18] {
@@ -375,7 +374,7 @@ pub(crate) fn a_flushed_packet_filter_is_put_back() {
     };
     let mut watch = Watch::open().unwrap();
     let mut await_rules = || {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_LIMIT;
         while !nft(&["list", "ruleset"]).contains("198.51.100.100") {
             wait(watch.as_fd(), deadline);
             watch.saw_removal("");
@@ -411,7 +410,7 @@ pub(crate) fn no_accept_holds_for_a_master_alone() {
     let mut node = Node::start(&text);
     node.await_word(&FromRole::Ready);
     for _ in 0..2 {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_LIMIT;
         while !is_open() {
             wait(watch.as_fd(), deadline);
             watch.saw_removal("");
@@ -583,7 +582,7 @@ pub(crate) fn without_threads() {
     std::fs::write(node.directory.path().join("no-threads"), "").unwrap();
     node.crash(&text);
     let channel = node.channel.take().unwrap();
-    wait(channel.as_fd(), Instant::now() + PATIENCE);
+    wait(channel.as_fd(), Instant::now() + WAIT_LIMIT);
     assert!(matches!(channel.receive().unwrap(), Incoming::Closed), "it goes on");
     assert!(!node.role.wait().unwrap().success());
 }

@@ -9,13 +9,13 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
 
-use crate::{Node, PATIENCE, instance, ip};
+use crate::{Node, WAIT_LIMIT, instance, ip};
 
 /// An interface comes back with its index, but without its groups. Who hears nobody becomes a second MASTER.
 pub(crate) fn no_deaf_socket() {
     let groups = ["224.0.0.18", "ff02::12"].map(|it| (50, it.parse::<IpAddr>().unwrap()));
     let await_groups = || {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_LIMIT;
         while !groups.iter().all(|it| sys::memberships::all().contains(it)) {
             assert!(Instant::now() < deadline, "the groups are not joined");
             std::thread::sleep(Duration::from_millis(5));
@@ -57,7 +57,7 @@ pub(crate) fn settings_outlast_a_shortage() {
     ip("link del vrrp.51");
     node.await_that(|node| node.kernel.links().unwrap().iter().any(is_made));
     limit("--nofile=1024:");
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_LIMIT;
     while sys::sysctl::read("net/ipv4/conf/vrrp.51/arp_ignore").unwrap() != "1" {
         assert!(Instant::now() < deadline, "the setting is not made");
         std::thread::sleep(Duration::from_millis(5));

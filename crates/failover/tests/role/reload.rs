@@ -1,4 +1,4 @@
-//! What FIFOs hear of a reload.
+//! The lines that FIFOs receive at a reload.
 
 use std::fs::{File, OpenOptions};
 use std::io::Read as _;
@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use status::control::ToRole;
 
-use super::{Node, PATIENCE, instance, ip, passed, wait};
+use super::{Node, WAIT_LIMIT, instance, ip, passed, wait};
 
 pub(crate) struct Fifo {
     file: File,
@@ -32,7 +32,7 @@ impl Fifo {
 
     /// What comes until all these words have.
     pub(crate) fn told_until(&self, words: &[&str]) -> String {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_LIMIT;
         let mut told = String::new();
         while !words.iter().all(|word| told.contains(word)) {
             wait(self.file.as_fd(), deadline);

@@ -12,7 +12,7 @@ use nix::unistd::Pid;
 use status::control::{FromRole, ToRole};
 
 use crate::reload::{Fifo, reload};
-use crate::{Node, PATIENCE, instance, ip};
+use crate::{Node, WAIT_LIMIT, instance, ip};
 
 pub(crate) const TESTS: &[(&str, fn())] = &[
     ("a_virtual_mac_gets_ipv6_back", vmac_gets_ipv6_back),
@@ -48,7 +48,7 @@ fn vmac_gets_ipv6_back() {
     let mut backup = Node::start(&text.replace("advert_int 0.1", "advert_int 40"));
     backup.await_word(&FromRole::Ready);
     switch_off();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_LIMIT;
     while sys::sysctl::read("net/ipv6/conf/vrrp.51/disable_ipv6").unwrap() != "0" {
         assert!(Instant::now() < deadline, "IPv6 stays off");
         std::thread::sleep(Duration::from_millis(5));

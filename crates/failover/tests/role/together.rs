@@ -1,5 +1,5 @@
-//! Facts that change in the same moment. In each test the FAULT of "A" only changes its reason, and "witness" shows
-//! that the role has seen the change.
+//! Simultaneous changes. In each test only the reason for the FAULT of "A" changes, and "witness" shows that the
+//! role has seen the change.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
 
 use crate::reload::Fifo;
-use crate::{Node, PATIENCE, instance, ip};
+use crate::{Node, WAIT_LIMIT, instance, ip};
 
 pub(crate) const TESTS: &[(&str, fn())] = &[
     ("links_count_together", || links("")),
@@ -30,7 +30,7 @@ fn at_once(node: &Node, change: impl FnOnce()) {
 }
 
 fn await_carrier(name: &str) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_LIMIT;
     let show = || Command::new("ip").args(["link", "show", name]).output().unwrap().stdout;
     while !String::from_utf8_lossy(&show()).contains("state UP") {
         assert!(Instant::now() < deadline, "{name} has no carrier");

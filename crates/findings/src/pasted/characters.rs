@@ -50,6 +50,12 @@ impl Character {
         Some(Self { code: c.into(), name, replacement })
     }
 
+    /// Whether it can be part of the spelling of non-ASCII text: a joiner, as in Persian or an emoji, or a byte of a
+    /// legacy encoding such as Shift JIS.
+    pub(super) fn may_be_spelling(self) -> bool {
+        matches!(self.code, 0x200c | 0x200d) || self.code & !0xff == STAND_INS
+    }
+
     pub(super) fn is_quote(self) -> bool {
         matches!(self.replacement, "'" | "\"")
     }

@@ -1,4 +1,4 @@
-//! Actions on the entries of stick tables that `track-sc` follows.
+//! Actions on the stick table entries that `track-sc` tracks.
 
 use balance::stick::Data;
 use sample::Expression;

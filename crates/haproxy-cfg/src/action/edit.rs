@@ -1,5 +1,5 @@
-//! Actions that change a message, or how the proxy treats it. Each is a function that is made when the configuration is
-//! read, and runs for each message.
+//! Actions that edit a message or change how the proxy handles it. Each is a closure that is built when the
+//! configuration is loaded and runs for every message.
 
 use std::fmt;
 use std::net::SocketAddr;

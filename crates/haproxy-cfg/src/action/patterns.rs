@@ -1,4 +1,4 @@
-//! Actions on maps and ACLs that were read from files.
+//! Actions on maps and ACLs loaded from files.
 
 use std::sync::{Arc, OnceLock};
 
@@ -70,7 +70,7 @@ pub(crate) fn find_lists(context: &mut Context<'_>) {
         let named = context.compiler.lists().iter().filter(|list| list.is_from(&name.text));
         if lists.get_or_init(|| named.cloned().collect()).is_empty() {
             let message =
-                format!("no ACL or map reads the file '{}': the rule changes nothing", name.text);
+                format!("no ACL or map uses the file '{}', so the rule has no effect", name.text);
             // No warning: HAProxy has none, and `zero-warning` would refuse the file.
             let finding = Finding::new(Severity::Advice, Consistency::Undefined, message);
             context.findings.push(finding.class(HaproxyLevel::Notice).at(name.place, ""));

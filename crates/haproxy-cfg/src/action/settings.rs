@@ -1,4 +1,4 @@
-//! Actions on how the proxy treats a connection or a request.
+//! Actions that change settings of a connection or request.
 
 use std::net::{Ipv4Addr, SocketAddr};
 

@@ -1,4 +1,4 @@
-//! Actions on the first line of a message: the method and the target of a request, the status of a response.
+//! Actions on the start line: the method and target of a request, and the status of a response.
 
 use http::{Head, url};
 

@@ -1,4 +1,4 @@
-//! What a health check of a known protocol sends, and what it expects. The proxy connects, and plays the steps.
+//! What a protocol-specific health check sends and expects. The proxy connects and runs the steps.
 
 use std::fmt;
 

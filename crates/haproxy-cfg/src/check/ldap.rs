@@ -1,4 +1,4 @@
-//! `option ldap-check`: whether a directory accepts an anonymous bind of LDAPv3.
+//! `option ldap-check`: checks that the server accepts an anonymous LDAPv3 bind.
 
 use balance::health::{Status, Verdict};
 

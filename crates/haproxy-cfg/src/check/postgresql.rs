@@ -1,4 +1,4 @@
-//! `option pgsql-check`: whether a database asks a user for its password.
+//! `option pgsql-check`: checks that the database responds with an authentication request.
 
 use super::conversation::{
     Conversation, Judgement, expect, first_line, good, invalid, refusal, send,

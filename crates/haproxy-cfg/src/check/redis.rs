@@ -1,4 +1,4 @@
-//! `option redis-check`: whether a server answers `PING` with `PONG`.
+//! `option redis-check`: checks that the server responds to `PING` with `PONG`.
 
 use balance::health::Status;
 

@@ -97,7 +97,7 @@ fn binary(word: &Word) -> Result<Vec<u8>, Fault> {
             .and_then(|it| u8::from_str_radix(it, 16).ok())
     });
     pairs.collect::<Option<Vec<u8>>>().ok_or_else(|| {
-        bad(word, format!("an even number of hexadecimal digits is needed (got '{}')", word.text))
+        bad(word, format!("expected an even number of hexadecimal digits (got '{}')", word.text))
     })
 }
 
@@ -324,9 +324,9 @@ fn statuses(word: &Word) -> Result<Vec<(u16, u16)>, Fault> {
         let (first, last) = range.split_once('-').unwrap_or((range, range));
         Some((first.parse().ok()?, last.parse().ok()?)).filter(|(first, last)| first <= last)
     });
-    ranges
-        .collect::<Option<Vec<_>>>()
-        .ok_or_else(|| bad(word, format!("'http-check expect status' cannot take '{}'", word.text)))
+    ranges.collect::<Option<Vec<_>>>().ok_or_else(|| {
+        bad(word, format!("'http-check expect status' does not accept '{}'", word.text))
+    })
 }
 
 /// `name [-m <method>] <name> [value [-m <method>] <value>]`, each also with `-lf`
@@ -334,7 +334,7 @@ fn header(context: &mut Context<'_>, args: &mut Args<'_>, full: bool) -> Result<
     let mut part = |args: &mut Args<'_>, fold: bool, format: bool| {
         let method =
             if args.flag("-m") { args.text("a matching method")? } else { "str".to_owned() };
-        let word = args.need("'name <pattern>' and perhaps 'value <pattern>'")?;
+        let word = args.need("'name <pattern>' and optionally 'value <pattern>'")?;
         Ok::<_, Fault>(match Method::from_word(&method).filter(|_| format) {
             Some(method) => Wanted::Made(method, context.value_format(word)?),
             None => Wanted::Fixed(context.patterns(&method, fold, word)?),

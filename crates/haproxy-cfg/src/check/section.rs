@@ -1,4 +1,4 @@
-//! `healthcheck` sections: checks that single servers name, in the place of their backend's.
+//! `healthcheck` sections: checks that individual servers use instead of their backend's check.
 
 use std::sync::Arc;
 

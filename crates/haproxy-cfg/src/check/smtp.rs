@@ -1,4 +1,4 @@
-//! `option smtpchk`: whether a mail server greets, and answers `HELO` or `EHLO`.
+//! `option smtpchk`: checks that a mail server sends a greeting and accepts `HELO` or `EHLO`.
 
 use balance::health::{Status, Verdict};
 
@@ -15,8 +15,7 @@ pub(super) fn check(args: &mut Args<'_>) -> Result<Conversation, Fault> {
             None => HELLO.to_owned(),
         },
         Some(word) => {
-            let message =
-                "'option smtpchk' knows 'HELO' and 'EHLO' alone: it says 'HELO localhost'";
+            let message = "'option smtpchk' supports only 'HELO' and 'EHLO': the check sends 'HELO localhost'";
             args.warnings.push(Finding::warning(Usage::Value, message).at(word.place, ""));
             args.word();
             HELLO.to_owned()

@@ -1,4 +1,4 @@
-//! `option spop-check`: whether an agent that processes streams answers a hello.
+//! `option spop-check`: checks that an SPOE agent responds to a hello frame.
 
 use super::conversation::{Conversation, Judgement, expect, good, invalid, send};
 use crate::arguments::{Args, Fault};

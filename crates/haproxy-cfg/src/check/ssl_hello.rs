@@ -1,4 +1,4 @@
-//! `option ssl-hello-chk`: whether a server answers a ClientHello of SSLv3, which is as old as the check.
+//! `option ssl-hello-chk`: checks that the server responds to an SSLv3 ClientHello.
 
 use balance::health::{Status, Verdict};
 

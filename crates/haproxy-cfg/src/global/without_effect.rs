@@ -1,4 +1,4 @@
-//! Keywords of `global`, from HAProxy 1.5 to 3.x, that are accepted and change nothing.
+//! `global` keywords of HAProxy 1.5 to 3.x that are accepted but have no effect.
 
 use crate::keyword::{Keyword, done, ignored, place::ANY, reason};
 use crate::model::Global;

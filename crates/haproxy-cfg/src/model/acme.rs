@@ -1,4 +1,4 @@
-//! Authorities that make certificates by ACME, and the certificates that they make.
+//! ACME CAs, and the certificates that they issue.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -15,7 +15,7 @@ use super::section::Resolvers;
 
 /// `acme`: an authority, and how it is asked.
 #[derive(Clone, Debug)]
-pub struct Authority {
+pub struct Ca {
     /// The section's name.
     pub name: Name,
     /// `directory`
@@ -33,7 +33,7 @@ pub struct Authority {
     /// `dns-delay`
     pub delay: Duration,
     /// `dns-timeout`
-    pub patience: Duration,
+    pub dns_timeout: Duration,
     /// `keytype`, `curves` and `bits`
     pub key: KeyKind,
     /// `reuse-key`

@@ -1,4 +1,4 @@
-//! Rules, and what their actions are made of.
+//! Rules and their actions.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! `bind` lines (and `stats socket` lines, which are made of the same words).
+//! `bind` lines, and `stats socket` lines, which take the same options.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! Health checks: what is asked (of a backend's servers) and when (of one server).
+//! Health checks: their content (per backend) and their schedule (per server).
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! `fcgi-app`: what applications behind servers with `proto fcgi` are told, and how they are spoken to.
+//! `fcgi-app`: parameters and protocol settings for servers with `proto fcgi`.
 
 use findings::source::Span;
 use sample::pattern::Regex;

@@ -1,4 +1,4 @@
-//! `global`: the process.
+//! `global`: process-wide settings.
 
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Where log lines go, and what stands in them.
+//! Log targets and log formats.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

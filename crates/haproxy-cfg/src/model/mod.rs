@@ -1,5 +1,5 @@
-//! What a haproxy.cfg says, checked and resolved: names are places, times are durations, expressions
-//! are compiled. Nobody downstream can find it invalid.
+//! A validated and resolved haproxy.cfg: names are indexes, times are durations, expressions
+//! are compiled. Code that uses the model does not need to validate it.
 //!
 //! | part | file |
 //! |---|---|
@@ -8,8 +8,8 @@
 //! | `bind` lines | `bind` |
 //! | `server` lines | `server` |
 //! | health checks | `check` |
-//! | certificates by ACME | `acme` |
-//! | what rules do | `action` |
+//! | ACME certificates | `acme` |
+//! | rule actions | `action` |
 //! | agents of `filter spoe` | `spoe` |
 //! | `fcgi-app` | `fcgi` |
 //! | logs | `log` |
@@ -80,7 +80,7 @@ pub struct Config {
     /// `fcgi-app`
     pub applications: Vec<Arc<fcgi::Application>>,
     /// `acme`
-    pub authorities: Vec<Arc<acme::Authority>>,
+    pub authorities: Vec<Arc<acme::Ca>>,
     /// `nodes` of `acme`: other nodes with the same address, which may have ordered what we are asked for.
     pub nodes: Vec<std::net::SocketAddr>,
     /// Certificates that they make.

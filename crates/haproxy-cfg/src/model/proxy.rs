@@ -1,4 +1,4 @@
-//! `frontend`, `backend` and `listen`, with what `defaults` gave them.
+//! `frontend`, `backend` and `listen`, including the settings inherited from `defaults`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -168,12 +168,12 @@ pub struct Proxy {
     /// `use-fcgi-app`
     pub application: Option<Arc<Application>>,
     /// Where lines stand that others may ask for.
-    pub places: Places,
+    pub places: LineSpans,
 }
 
 /// Where lines of a proxy stand; `None`: they are not there.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Places {
+pub struct LineSpans {
     /// `default_backend`
     pub default_backend: Option<Span>,
     /// `balance`
@@ -532,22 +532,22 @@ pub struct Forwarded {
     /// `proto`
     pub scheme: bool,
     /// `host`
-    pub host: Told,
+    pub host: ForwardedValue,
     /// `by` and `by_port`: our own address.
-    pub by: (Told, Told),
+    pub by: (ForwardedValue, ForwardedValue),
     /// `for` and `for_port`: the client's.
-    pub client: (Told, Told),
+    pub client: (ForwardedValue, ForwardedValue),
 }
 
-/// Whether something is told.
+/// The value of one parameter of the `Forwarded` header.
 #[derive(Clone, Debug, Default)]
-pub enum Told {
-    /// It is not.
+pub enum ForwardedValue {
+    /// The parameter is omitted.
     #[default]
     No,
-    /// As it is.
+    /// The actual value.
     Yes,
-    /// This instead.
+    /// The result of this expression.
     As(Expression),
 }
 

@@ -1,4 +1,4 @@
-//! `server` lines, and the cookie by which a client comes back to its server.
+//! `server` lines, and the persistence cookie.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};

@@ -1,4 +1,4 @@
-//! `filter spoe`: agents that are told of sessions and requests, and set variables in them.
+//! `filter spoe`: agents that receive session and request data and set variables.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The environment of the proxy and its children, as the program and the file have changed it.
+//! The environment variables of the proxy and its children, including changes by the program and the file.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};

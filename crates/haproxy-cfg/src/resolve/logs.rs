@@ -1,4 +1,4 @@
-//! Where a proxy logs, and what.
+//! Resolves the log targets and log format of a proxy.
 
 use std::sync::Arc;
 
@@ -111,13 +111,13 @@ pub(super) fn backends(context: &mut Context<'_>, config: &Config) {
             }
             let is_ip = matches!(server.address.host, Host::Ip(_) | Host::Name(..));
             let why = match proxy.takes_logs {
-                true if !is_ip => "'mode log' needs an IP address or a name",
+                true if !is_ip => "'mode log' needs an IP address or a host name",
                 true if server.takes_datagrams
                     && server.tls.as_ref().is_some_and(|it| it.traffic) =>
                 {
-                    "there is no 'ssl' with 'udp@'"
+                    "'ssl' is not supported with 'udp@'"
                 }
-                false if server.takes_datagrams => "'udp@' is served in 'mode log' only",
+                false if server.takes_datagrams => "'udp@' is supported only in 'mode log'",
                 _ => continue,
             };
             let message = format!("'server {}/{}' : {why}", proxy.name, server.name);

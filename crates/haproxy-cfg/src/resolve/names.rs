@@ -1,4 +1,4 @@
-//! Tables, servers and sections that rules and servers name must be there.
+//! Checks that the tables, servers and sections that rules and servers refer to exist.
 
 use std::collections::HashMap;
 
@@ -45,16 +45,16 @@ pub(super) fn check(context: &mut Context<'_>, config: &Config) {
             }
             Mention::ForgottenMethod(criterion) => {
                 let message = format!(
-                    "'{criterion}' matches as its name says; behind a converter HAProxy compares \
-                     the whole text, unless '-m' names the method"
+                    "'{criterion}' uses the match method in its name; after a converter, \
+                     HAProxy compares the whole string unless '-m' specifies the method"
                 );
                 context.findings.push(Finding::advice(Usage::Value, message).at(place, ""));
                 continue;
             }
             Mention::NoPattern(keyword) => {
-                let message = format!("no pattern stands behind '{keyword}': it will never match");
+                let message = format!("no pattern follows '{keyword}', so it will never match");
                 let finding = Finding::warning(Usage::Arguments, message).at(place, "");
-                context.findings.push(finding.help("if that is meant, end the line with '--'"));
+                context.findings.push(finding.help("if this is intended, end the line with '--'"));
                 continue;
             }
             Mention::WeakKey(doubt) => {
@@ -67,7 +67,9 @@ pub(super) fn check(context: &mut Context<'_>, config: &Config) {
             Mention::Ring(name) => {
                 if config.rings.iter().all(|it| it.name.as_str() != &**name) {
                     // HAProxy does not start, but its `-c` lets the file pass.
-                    let message = format!("unknown ring named '{name}': its lines stay in memory");
+                    let message = format!(
+                        "unknown ring named '{name}': its log lines are only kept in memory"
+                    );
                     let finding = Finding::warning(Consistency::Undefined, message);
                     context.findings.push(finding.class(HaproxyLevel::Notice).at(place, ""));
                 }
@@ -171,7 +173,9 @@ fn check_counter(context: &mut Context<'_>, config: &Config, counter: usize, pla
         let message = format!("'track-sc{counter}' is out of range: there are {most} counters");
         let finding = Finding::error(Consistency::Undefined, message).at(place, "");
         let wanted = counter.saturating_add(1);
-        context.findings.push(finding.help(format!("'tune.stick-counters {wanted}' in 'global'")));
+        context
+            .findings
+            .push(finding.help(format!("set 'tune.stick-counters {wanted}' in 'global'")));
     }
 }
 
@@ -191,11 +195,11 @@ fn check_key(
     let kind = table_named(config, name).map(|it| it.settings.kind);
     if let Some(kind @ (KeyType::Ip | KeyType::Ipv6 | KeyType::Integer)) = kind {
         let message = format!(
-            "Proxy '{}': stick-table '{name}' uses a type incompatible with its key: '{}' cannot tell binary keys apart",
+            "Proxy '{}': stick-table '{name}' uses a type incompatible with its key: '{}' cannot distinguish binary keys",
             proxy.name,
             kind.word()
         );
         let finding = Finding::warning(Usage::Value, message).at(place, "");
-        context.findings.push(finding.help("such keys need 'type binary len <n>'"));
+        context.findings.push(finding.help("binary keys need 'type binary len <n>'"));
     }
 }

@@ -1,4 +1,4 @@
-//! Servers: their numbers, checks and states, and the servers that they track.
+//! Resolves server ids, checks, states and tracking.
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -99,7 +99,7 @@ fn rename_namesakes(proxy: &mut Proxy, context: &mut Context<'_>) {
             name = format!("{name}.{}", server.id).into();
         }
         let message = format!(
-            "backend '{}', another server named '{}' was already defined: this one is called '{name}'",
+            "backend '{}', another server named '{}' was already defined: this one is renamed to '{name}'",
             proxy.name, server.name
         );
         context

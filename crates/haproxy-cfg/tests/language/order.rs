@@ -1,4 +1,4 @@
-//! What depends on the order of lines: repeated keywords, and what is kept of `defaults`.
+//! Behaviour that depends on line order: repeated keywords, and inheritance from `defaults`.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Heads of answers as scripts write them (RFC 3875, section 6): fields without a status line.
+//! CGI response heads (RFC 3875, section 6): headers without a status line.
 
 use crate::h1::{self, Limits, Malformed, Parsed};
 use crate::{Head, Version};
@@ -29,7 +29,7 @@ pub(super) fn read(
             let number = std::str::from_utf8(status).ok().and_then(|it| it.parse::<u16>().ok());
             match number.zip(reason) {
                 Some((status @ 200..=999, reason)) => head.set_status(status, reason),
-                _ => return Err(wrong("a Status that is none")),
+                _ => return Err(wrong("invalid Status header")),
             }
         }
         None if head.has(b"location") => head.set_status(302, b"Moved Temporarily"),

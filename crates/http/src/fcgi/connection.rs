@@ -1,12 +1,12 @@
-//! A connection to an application: bytes go in, bytes come out, and between them are requests.
+//! A FastCGI connection without I/O: converts between bytes and requests.
 //!
 //! ```text
-//!    socket ──► receive ──► take_head, read ──► who made the request
+//!    socket ──► receive ──► take_head, read ──► the requester
 //!    socket ◄── output  ◄── begin, send     ◄──
 //! ```
 //!
-//! FastCGI has no windows: who does not read his answer holds up the connection, which then
-//! [takes nothing more](Connection::is_full). So no more than [`MOST_HELD`] is kept, and what came at once.
+//! FastCGI has no flow control: an unread response blocks the connection, which then
+//! [accepts no more input](Connection::is_full). It buffers at most [`MOST_HELD`] plus one read.
 
 mod receiving;
 

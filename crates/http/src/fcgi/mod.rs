@@ -1,8 +1,7 @@
-//! FastCGI (specification 1.0) on the side of the web server: a connection to an application with its
-//! requests, the parameters that tell of a request (RFC 3875), and the answers of scripts.
+//! The web server side of FastCGI 1.0: connections to an application, request parameters (RFC 3875) and script
+//! responses.
 //!
-//! A request is used as a stream of HTTP/2 is, and its body has the same form outside of this module: the
-//! same code moves both.
+//! A request has the same interface and body representation as an HTTP/2 stream, so the same code forwards both.
 
 mod answer;
 mod connection;
@@ -10,4 +9,4 @@ mod parameters;
 mod record;
 
 pub use connection::{Connection, Settings};
-pub use parameters::{Login, Refused, Script, Told};
+pub use parameters::{CgiContext, Login, Refused, Script};

@@ -1,5 +1,5 @@
-//! What a script is told of its request: the parameters of CGI (RFC 3875, section 4) and those that others
-//! added, as HAProxy sends them.
+//! The request parameters passed to a script, as HAProxy sends them: those of CGI (RFC 3875, section 4) and common
+//! extensions.
 
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -27,7 +27,7 @@ pub struct Login {
 
 /// What the request itself does not tell.
 #[derive(Clone, Debug, Default)]
-pub struct Told<'a> {
+pub struct CgiContext<'a> {
     /// `DOCUMENT_ROOT`
     pub root: &'a str,
     /// The script in a path that ends with `/`.
@@ -78,7 +78,7 @@ impl Writer<'_> {
     }
 }
 
-impl Told<'_> {
+impl CgiContext<'_> {
     /// Writes the parameters of a request. `split` finds the script in the decoded path; `None`: all of it
     /// is the script.
     ///
@@ -236,7 +236,7 @@ mod tests {
         (end == path.len() || rest.is_some()).then_some(Script { name: 0..end, rest })
     }
 
-    fn write(request: &Head, told: &Told<'_>) -> Result<Found, Refused> {
+    fn write(request: &Head, told: &CgiContext<'_>) -> Result<Found, Refused> {
         let text = |text: &[u8]| String::from_utf8_lossy(text).into_owned();
         let written = told.write(request, php)?;
         let mut found = Found::new();
@@ -246,15 +246,15 @@ mod tests {
         Ok(found)
     }
 
-    fn told() -> Told<'static> {
-        Told {
+    fn told() -> CgiContext<'static> {
+        CgiContext {
             root: "/srv",
             index: Some("index.php"),
             client: Some("192.0.2.1:1000".parse().unwrap()),
             server: Some("[2001:db8::1]:443".parse().unwrap()),
             software: "HAProxy",
             hidden: &["proxy", "authorization"],
-            ..Told::default()
+            ..CgiContext::default()
         }
     }
 
@@ -307,7 +307,7 @@ mod tests {
             request.add(name.as_bytes(), value.as_bytes());
         }
         let login = Some(Login { scheme: "Basic", user: b"me".to_vec() });
-        let found = write(&request, &Told { length: 3, login, ..told() }).unwrap();
+        let found = write(&request, &CgiContext { length: 3, login, ..told() }).unwrap();
         for (name, value) in [
             ("HTTP_X_A_B", "1"),
             ("CONTENT_TYPE", "text/plain"),
@@ -345,7 +345,7 @@ mod tests {
             let own = vec![(name.to_owned(), value.as_bytes().to_vec())];
             let mut request = Head::request(b"GET", b"/x.php/y?z", Version::Http11);
             request.add(b"host", b"h");
-            write(&request, &Told { own, ..told() }).expect("a path")
+            write(&request, &CgiContext { own, ..told() }).expect("a path")
         };
         assert_eq!(own("DOCUMENT_ROOT", "/o")["SCRIPT_FILENAME"], "/o/x.php");
         assert_eq!(own("DOCUMENT_ROOT", "/o")["PATH_TRANSLATED"], "/o/y");

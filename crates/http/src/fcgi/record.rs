@@ -1,4 +1,4 @@
-//! Records (section 3.3), and the names with values in some of them (section 3.4).
+//! Records (section 3.3) and name-value pairs (section 3.4).
 
 /// Bytes before the content of a record.
 pub(super) const HEAD: usize = 8;

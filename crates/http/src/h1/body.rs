@@ -1,4 +1,4 @@
-//! Follows a body through its wire form: where it ends, where its data lies, and what goes on.
+//! Tracks the framing of a body: where it ends, where its data is, and which bytes are forwarded.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -165,7 +165,7 @@ impl Body {
                     Ok(Piece { consumed: 1, ..Piece::default() })
                 }
                 b'\n' => Err(Malformed::new(BARE_LINE_FEED, 0)),
-                _ => Err(Malformed::new("a chunk is longer than its size", 0)),
+                _ => Err(Malformed::new("a chunk is longer than its declared size", 0)),
             },
             State::EndLineFeed if input[0] == b'\n' => {
                 self.state = State::Size;
@@ -227,7 +227,7 @@ impl Body {
         let end = input.iter().position(|&byte| byte == b'\n');
         let length = end.map_or(input.len(), |end| end + 1);
         if self.held.len() + length > LONGEST_CHUNK_LINE {
-            return Err(Malformed::new("a line among the chunks is too long", 0));
+            return Err(Malformed::new("a chunk line is too long", 0));
         }
         if end.is_none() || !self.held.is_empty() {
             self.held.extend_from_slice(&input[..length]);
@@ -281,13 +281,13 @@ fn size_line(line: &[u8]) -> Result<(u64, bool), Malformed> {
     for &digit in &text[..digits] {
         size = size << 4 | u64::from((digit as char).to_digit(16).unwrap_or(0));
         if size >= LARGEST {
-            return Err(Malformed::new("the size of a chunk is too large", 0));
+            return Err(Malformed::new("the chunk size is too large", 0));
         }
     }
     let rest = list::trim(&text[digits..]);
     let plain = digits == text.len() && digits <= 16;
     if !(rest.is_empty() || rest[0] == b';') || text.contains(&b'\r') {
-        return Err(Malformed::new("more than a size in the line of a chunk", digits));
+        return Err(Malformed::new("unexpected characters after the chunk size", digits));
     }
     Ok((size, plain))
 }

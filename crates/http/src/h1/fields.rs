@@ -1,5 +1,5 @@
-//! The fields that say where a body ends and what happens to the connection. They leave here in a
-//! form that the next parser cannot read in another way.
+//! The headers that determine body framing and connection reuse. They are normalised so that the next parser cannot
+//! interpret them differently.
 
 use super::{Framing, Malformed, Parsed, host};
 use crate::{Head, Version, list};
@@ -9,7 +9,7 @@ const ENDLESS: u64 = u64::MAX;
 
 /// What the fields say.
 #[derive(Default)]
-struct Said {
+struct FramingHeaders {
     length: Option<u64>,
     /// A `Transfer-Encoding` is there; it is `chunked` and nothing else.
     chunked: bool,
@@ -52,14 +52,14 @@ pub(super) fn request(
         (said.upgrade, said.protocol) = (false, false);
     }
     if said.upgrade && said.websocket && !said.websocket_key {
-        return Err(Malformed::new("a change to WebSocket without Sec-WebSocket-Key", length));
+        return Err(Malformed::new("a WebSocket upgrade without Sec-WebSocket-Key", length));
     }
     if head.method() == b"PRI" {
-        return Err(Malformed::new("HTTP/2 is not spoken here", length));
+        return Err(Malformed::new("HTTP/2 is not enabled here", length));
     }
     if said.length == Some(ENDLESS) && head.method() != b"SSTP_DUPLEX_POST" {
         // A server might take it for -1.
-        return Err(Malformed::new("a Content-Length that is too large", length));
+        return Err(Malformed::new("Content-Length is too large", length));
     }
     if said.ambiguous_host && !lenient {
         return Err(Malformed::new(host::AMBIGUOUS, length));
@@ -101,7 +101,7 @@ pub(super) fn response(
     }
     if status == 101 && head.all(b"upgrade").any(names_http2) {
         // The server has found that name in a word that is another one for us.
-        return Err(Malformed::new("a change to HTTP/2, which nobody is asked for", length));
+        return Err(Malformed::new("an unrequested upgrade to HTTP/2", length));
     }
     let upgrade = status == 101 || to_method == b"CONNECT" && status / 100 == 2;
     let mut parsed = Parsed {
@@ -135,7 +135,7 @@ fn remove_framing(head: &mut Head) {
     head.retain(|name, _| !matches!(name, b"content-length" | b"transfer-encoding"));
 }
 
-impl Said {
+impl FramingHeaders {
     /// Whether another message may follow. Not after a message with two lengths, nor after chunks in
     /// HTTP/1.0, which knows none: the peer may see another border than we do.
     fn may_go_on(&self, head: &Head) -> bool {
@@ -149,8 +149,8 @@ impl Said {
 }
 
 /// Reads all fields once; removes and replaces what is there twice or in an odd form.
-fn read(head: &mut Head, at: usize) -> Result<Said, Malformed> {
-    let mut said = Said::default();
+fn read(head: &mut Head, at: usize) -> Result<FramingHeaders, Malformed> {
+    let mut said = FramingHeaders::default();
     let mut index = 0;
     while index < head.len() {
         let (name, value) = head.field(index);
@@ -165,7 +165,7 @@ fn read(head: &mut Head, at: usize) -> Result<Said, Malformed> {
                     Change::Keep
                 }
                 Some(first) if head.field(first).1.eq_ignore_ascii_case(value) => Change::Remove,
-                Some(_) => return Err(Malformed::new("two different Host fields", at)),
+                Some(_) => return Err(Malformed::new("conflicting Host headers", at)),
             },
             b"upgrade" if head.status() == 0 && names_http2(value) => {
                 let rest = list::without(value, HTTP2);
@@ -214,15 +214,15 @@ pub(crate) fn names_http2(value: &[u8]) -> bool {
 }
 
 /// Digits only. The same number may be there several times, and goes on once.
-fn content_length(value: &[u8], said: &mut Said, at: usize) -> Result<Change, Malformed> {
+fn content_length(value: &[u8], said: &mut FramingHeaders, at: usize) -> Result<Change, Malformed> {
     let first = said.length.is_none();
     let mut parts = 0;
     for part in value.split(|&byte| byte == b',') {
         let Some(length) = number(list::trim(part)) else {
-            return Err(Malformed::new("a Content-Length that is not a number", at));
+            return Err(Malformed::new("Content-Length is not a number", at));
         };
         if said.length.is_some_and(|before| before != length) {
-            return Err(Malformed::new("two different Content-Length", at));
+            return Err(Malformed::new("conflicting Content-Length headers", at));
         }
         said.length = Some(length);
         parts += 1;
@@ -248,7 +248,11 @@ pub(super) fn number(digits: &[u8]) -> Option<u64> {
 }
 
 /// `chunked`, once and alone.
-fn transfer_encoding(value: &[u8], said: &mut Said, at: usize) -> Result<Change, Malformed> {
+fn transfer_encoding(
+    value: &[u8],
+    said: &mut FramingHeaders,
+    at: usize,
+) -> Result<Change, Malformed> {
     if value == b"chunked" && !said.chunked {
         said.chunked = true;
         return Ok(Change::Keep);
@@ -268,7 +272,7 @@ fn transfer_encoding(value: &[u8], said: &mut Said, at: usize) -> Result<Change,
         return Err(Malformed::new("a Transfer-Encoding that does not end in `chunked`", at));
     }
     if others {
-        let what = "a Transfer-Encoding beside `chunked`";
+        let what = "a Transfer-Encoding in addition to `chunked`";
         return Err(Malformed { status: 422, ..Malformed::new(what, at) });
     }
     said.chunked = true;
@@ -286,7 +290,7 @@ fn trailers(value: &[u8]) -> Change {
 }
 
 /// `close` and `keep-alive` are between two neighbours: they end here, other words go on.
-fn connection(value: &[u8], said: &mut Said) -> Change {
+fn connection(value: &[u8], said: &mut FramingHeaders) -> Change {
     if value.eq_ignore_ascii_case(b"keep-alive") {
         said.keep_alive = true;
         return Change::Remove;

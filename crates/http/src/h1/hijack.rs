@@ -1,7 +1,8 @@
-//! The only request with a body that may ask for another protocol: the one by which `docker exec` gets a tunnel.
+//! The only request with a body that may ask for a protocol upgrade: the one that opens a `docker exec` tunnel.
 //!
-//! Some servers look for no body after `Upgrade`, and read it as the next request, from wherever a packet begins. That
-//! happens before they answer, so waiting for a 101 is no protection. The whole body is examined before anything goes on.
+//! Some servers expect no body after `Upgrade` and parse it as the next request, starting at any packet boundary.
+//! They do so before they respond, so waiting for a 101 is no protection. The whole body is inspected before
+//! anything is forwarded.
 
 use super::fields::number;
 use crate::{Head, Version, list};

@@ -1,5 +1,4 @@
-//! A target that names a host must name the same one as `Host`: rules look at one, servers at the
-//! other.
+//! A host in the request target must match the `Host` header, because rules may use one and servers the other.
 
 use crate::{Head, Version};
 
@@ -40,8 +39,9 @@ pub(super) fn is_ambiguous(host: &[u8]) -> bool {
         .any(|byte| matches!(byte, 0..=b' ' | 0x7f | b',' | b'/' | b'?' | b'#' | b'@' | b'\\'))
 }
 
-pub(super) const AMBIGUOUS: &str = "a host that servers may read in another way than rules do";
-const DIFFERENT: &str = "the target names another host than the field Host";
+pub(super) const AMBIGUOUS: &str =
+    "an ambiguous host, which servers and rules may parse differently";
+const DIFFERENT: &str = "the host in the target differs from the Host header";
 
 fn same_host(head: &mut Head, host: Option<usize>) -> Result<(), &'static str> {
     let target = head.target();

@@ -1,4 +1,4 @@
-//! Start line and fields of a head: cut into places, nothing copied before the head is complete.
+//! Splits the start line and headers into ranges. Nothing is copied until the head is complete.
 
 use std::ops::Range;
 
@@ -41,7 +41,7 @@ pub(super) fn read(
             head.clear();
             match stop {
                 Stop::More if input_ends => Ok(None),
-                Stop::More => Err(Malformed::new("the head is too large", input.len())),
+                Stop::More => Err(Malformed::new("the headers are too large", input.len())),
                 Stop::Bad(malformed) => Err(malformed),
             }
         }
@@ -58,7 +58,7 @@ pub(super) fn read_trailers(section: &[u8], head: &mut Head) -> Result<(), Malfo
             head.take_text(section, reader.folded);
             Ok(())
         }
-        Err(Stop::More) => Err(Malformed::new("the trailers do not end", section.len())),
+        Err(Stop::More) => Err(Malformed::new("the trailers are incomplete", section.len())),
         Err(Stop::Bad(malformed)) => Err(malformed),
     }
 }
@@ -129,7 +129,7 @@ impl Reader<'_> {
     fn request_line(&mut self, head: &mut Head) -> Step<bool> {
         let method = self.run(is_token)?;
         if method.is_empty() || !matches!(self.peek()?, b' ' | b'\t') {
-            return self.bad("a byte in the method that may not stand there");
+            return self.bad("invalid character in the method");
         }
         self.spaces()?;
         let lenient = self.lenient;
@@ -149,12 +149,12 @@ impl Reader<'_> {
             }
             b'\r' | b'\n' => return self.bad("a request without a version"),
             b'#' => return self.bad("a fragment (`#`) in the target"),
-            _ => return self.bad("a byte in the target that may not stand there"),
+            _ => return self.bad("invalid character in the target"),
         }
         self.spaces()?;
         let version = self.version()?;
         if !matches!(self.peek()?, b'\r' | b'\n') {
-            return self.bad("more than a version after the target");
+            return self.bad("unexpected characters after the HTTP version");
         }
         self.line_end()?;
         head.set_version(version);
@@ -232,7 +232,7 @@ impl Reader<'_> {
         self.spaces()?;
         let reason = self.run(|byte| !matches!(byte, b'\r' | b'\n' | 0))?;
         if self.peek()? == 0 {
-            return self.bad("a NUL in the reason");
+            return self.bad("a NUL in the reason phrase");
         }
         self.line_end()?;
         head.set_version(version);
@@ -251,7 +251,7 @@ impl Reader<'_> {
             let name = self.name()?;
             let value = self.value()?;
             if count == most {
-                return self.bad("too many fields");
+                return self.bad("too many headers");
             }
             count += 1;
             if let Some(name) = name {
@@ -285,15 +285,15 @@ impl Reader<'_> {
             }
         }
         match self.peek()? {
-            b':' if name.is_empty() => self.bad("a field without a name"),
-            b':' if name.len() > LONGEST_NAME => self.bad("the name of a field is too long"),
+            b':' if name.is_empty() => self.bad("a header without a name"),
+            b':' if name.len() > LONGEST_NAME => self.bad("a header name is too long"),
             b':' => {
                 self.at += 1;
                 Ok(Some(name))
             }
-            b' ' | b'\t' => self.bad("a space in or before the name of a field"),
-            b'\r' | b'\n' => self.bad("a line without a colon"),
-            _ => self.bad("a byte in the name of a field that may not stand there"),
+            b' ' | b'\t' => self.bad("a space in or before a header name"),
+            b'\r' | b'\n' => self.bad("a header line without a colon"),
+            _ => self.bad("invalid character in a header name"),
         }
     }
 
@@ -306,7 +306,7 @@ impl Reader<'_> {
             let start = self.at;
             self.at = text_end(self.input, start);
             if self.peek()? == 0 {
-                return self.bad("a NUL in the value of a field");
+                return self.bad("a NUL in a header value");
             }
             let text = &self.input[start..self.at];
             if let Some(last) = text.iter().rposition(|byte| !matches!(byte, b' ' | b'\t')) {

@@ -1,7 +1,7 @@
-//! HTTP/1: heads, borders of bodies, chunks.
+//! HTTP/1: heads, body framing and chunks.
 //!
-//! What comes in is judged as HAProxy 2.6 judges it: a message whose end two parsers could see at
-//! different places is refused, or brought into a form that leaves no doubt before it goes on.
+//! Input is validated as in HAProxy 2.6: a message with ambiguous framing is rejected, or normalised before it is
+//! forwarded.
 
 mod body;
 mod fields;

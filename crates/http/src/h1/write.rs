@@ -1,4 +1,4 @@
-//! Writes heads and the sizes of chunks.
+//! Writes heads and chunk sizes.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,4 @@
-//! Frames of HTTP/2 (RFC 9113, sections 4 and 6): their nine first bytes, and those that we write.
+//! HTTP/2 frames (RFC 9113, sections 4 and 6): the nine-byte frame header, and the frames that we write.
 
 /// Bytes before the payload of a frame.
 pub(super) const HEAD: usize = 9;

@@ -1,6 +1,7 @@
-//! Windows that grow. A stream moves no more than its window in each round trip, and 64 kB are too little for an upload
-//! over a long way. A large window for each stream would be too much to promise to strangers: one whose data is taken
-//! borrows it from a reserve of the process. When that is used up, windows stay as they began.
+//! Growing stream windows. A stream transfers at most one window per round trip, and 64 kB is too little for a
+//! high-latency upload. A large window for every stream would commit too much memory to untrusted clients, so a
+//! stream whose data is being consumed borrows from a process-wide reserve. When the reserve is exhausted, windows
+//! keep their initial size.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 

@@ -1,5 +1,5 @@
-//! Heads as HTTP/2 and HTTP/3 write them (RFC 9113, section 8; RFC 9114, section 4), and as the proxy handles
-//! them. What comes in must mean the same to everybody behind us, whatever version they speak.
+//! Converts between HTTP/2 or HTTP/3 header lists (RFC 9113, section 8; RFC 9114, section 4) and the proxy's heads.
+//! An accepted message must mean the same to every recipient, whatever its HTTP version.
 
 use std::borrow::Cow;
 use std::ops::Range;

@@ -1,8 +1,8 @@
-//! HTTP/2 (RFC 9113, 7541, 8441): a connection with its streams, as client and as server.
+//! HTTP/2 (RFC 9113, 7541, 8441): a connection with its streams, as client or server.
 //!
-//! What a stream carries is what HTTP/1 carries too: a [`Head`](crate::Head), data, trailers. Bodies and
-//! trailers have the form of HTTP/1 outside of this module, so that they can go on to either version.
-//! Priorities are ignored, as the RFC allows.
+//! A stream carries the same parts as HTTP/1: a [`Head`](crate::Head), data and trailers. Outside this module,
+//! bodies and trailers use the HTTP/1 format, so they can be forwarded over either version. Priorities are ignored,
+//! as the RFC allows.
 
 mod connection;
 mod frame;

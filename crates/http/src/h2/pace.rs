@@ -1,4 +1,4 @@
-//! Tells a client whose server is slow from one that floods us with streams which it breaks off.
+//! Distinguishes a client with a slow server from a client that floods the proxy with reset streams.
 
 /// For each millisecond that a connection has lasted so many broken streams do not count: a client that gives up all of
 /// its hundred after 20 ms, again and again, has a slow server.

@@ -1,5 +1,4 @@
-//! Memory for bytes on their way. A connection that is busy needs it again and again, one that waits needs
-//! none: so it belongs to the thread.
+//! A per-thread pool of buffers. Busy connections reuse them, and idle connections hold none.
 
 use std::cell::RefCell;
 

@@ -1,4 +1,4 @@
-//! What a connection keeps of each stream.
+//! The per-stream state of a connection.
 
 use std::collections::VecDeque;
 
@@ -54,18 +54,18 @@ pub(super) struct Stream<W> {
     /// When it last sent data.
     pub(super) turn: u32,
     /// What was asked for: decides which responses have a body.
-    pub(super) asked: Asked,
+    pub(super) asked: RequestKind,
 }
 
 /// What a request says about its response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Asked {
+pub(super) struct RequestKind {
     pub(super) head_only: bool,
     pub(super) connect: bool,
     pub(super) upgrade: bool,
 }
 
-impl Asked {
+impl RequestKind {
     /// The method as it matters for a response.
     pub(super) fn method(self) -> &'static [u8] {
         match self {
@@ -101,7 +101,7 @@ impl<W: Default> Stream<W> {
             loan: Loan::default(),
             sent: 0,
             turn: 0,
-            asked: Asked::default(),
+            asked: RequestKind::default(),
         }
     }
 }

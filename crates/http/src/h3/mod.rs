@@ -1,8 +1,8 @@
-//! HTTP/3 (RFC 9114) with its fields (QPACK, RFC 9204), for who answers requests.
+//! The server side of HTTP/3 (RFC 9114) and QPACK (RFC 9204).
 //!
-//! QUIC below has streams, their limits and their resets: here is only what stands in them. A [`Request`] reads the
-//! stream of a request, a [`Peer`] one of those by which the client speaks of the connection; the functions write.
-//! As with HTTP/2, what a stream carries is what HTTP/1 carries too. Neither side keeps a table of fields.
+//! QUIC provides the streams, their limits and resets; this module handles only their contents. A [`Request`] reads
+//! a request stream, a [`Peer`] reads one of the client's unidirectional streams, and the functions write. As in
+//! HTTP/2, a stream carries the same parts as HTTP/1. Neither side uses a dynamic table.
 
 mod peer;
 mod qpack;

@@ -1,4 +1,4 @@
-//! The streams by which a client speaks of the connection (RFC 9114, section 6.2; RFC 9204, section 4.2).
+//! The client's control and QPACK streams (RFC 9114, section 6.2; RFC 9204, section 4.2).
 
 use super::{Code, kind, number};
 

@@ -1,5 +1,5 @@
-//! QPACK (RFC 9204) without a table that grows: known names by their numbers, everything else as it is. So no head
-//! waits for another one.
+//! QPACK (RFC 9204) without a dynamic table: known names are static table indexes, and everything else is a
+//! literal. No head ever waits for another.
 
 use crate::h2::hpack::{Broken, Fields, end_name, integer, string, write_integer};
 

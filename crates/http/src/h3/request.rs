@@ -1,4 +1,4 @@
-//! The stream of a request, as it comes (RFC 9114, section 4.1): a head, data, trailers.
+//! Parses a request stream (RFC 9114, section 4.1): a head, data and trailers.
 
 use super::{Code, Failure, kind, number, qpack};
 use crate::h1::{Framing, Limits, Parsed};

@@ -1,4 +1,5 @@
-//! Honest clients that look like a flood: their server is slow, the way stood still, or they have only just come.
+//! Legitimate clients that resemble a flood: their server is slow, the network stalled, or they have just
+//! connected.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Both sides of a connection are ours.
+//! Our HTTP/2 client connected to our HTTP/2 server.
 
 use http::Head;
 use http::h1::{Framing, Limits};

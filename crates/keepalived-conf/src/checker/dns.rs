@@ -1,4 +1,4 @@
-//! `DNS_CHECK`: a question by UDP is answered without an error.
+//! `DNS_CHECK`: passes if a DNS query over UDP gets a response without an error.
 
 use findings::source::Span;
 use probe::dns::{Dns, Query, RecordType};
@@ -6,7 +6,7 @@ use probe::dns::{Dns, Query, RecordType};
 use super::settings::{CONNECTION, Common, SCHEDULE, checker, kw};
 use super::{Check, CheckerKind};
 use crate::diagnostic::{IntoDiagnostic, Language};
-use crate::keywords::{Block, Keyword, Place, TEXT, special};
+use crate::keywords::{Block, Field, Keyword, TEXT, special};
 use crate::lower::context::{Context, Written};
 use crate::lower::slot::Read;
 use crate::tree::Item;
@@ -14,20 +14,25 @@ use crate::tree::Item;
 pub(super) const DNS_CHECK: Block = checker(
     Check::Dns,
     "DNS_CHECK",
-    "A question by UDP is answered without an error.",
+    "Passes if a DNS query over UDP gets a response without an error.",
     &[
         &[
             kw(
                 "type",
                 special("A | NS | CNAME | SOA | MX | TXT | AAAA | RRSIG | DNSKEY", "AAAA", "HINFO"),
                 "SOA",
-                "What to ask.",
+                "Query type.",
             )
-            .fills(&Place(|dns: &mut Dns| &mut dns.record)),
-            kw("name", TEXT, ".", "Which name to ask about."),
-            kw("expect", TEXT, "any answer", "Data that the answer must hold; repeatable.")
-                .fills(&Place(|dns: &mut Dns| &mut dns.expected))
-                .ours(),
+            .fills(&Field(|dns: &mut Dns| &mut dns.record)),
+            kw("name", TEXT, ".", "Name to query."),
+            kw(
+                "expect",
+                TEXT,
+                "any answer",
+                "Data that the response must contain. May be repeated.",
+            )
+            .fills(&Field(|dns: &mut Dns| &mut dns.expected))
+            .ours(),
         ],
         CONNECTION,
         SCHEDULE,
@@ -52,9 +57,9 @@ impl Context<'_> {
                 None => match cx.text(item, keyword) {
                     Some((name, span)) if Query::new(0, dns.record, &name).is_none() => {
                         Language::BadSyntax
-                            .error(format!("`{name}` is not a name that DNS can ask for"))
+                            .error(format!("`{name}` is not a valid DNS name"))
                             .at(span, "the line is ignored")
-                            .help("between two dots stand 1 to 63 characters")
+                            .help("each label must have 1 to 63 characters")
                             .report_to(cx);
                     }
                     Some((name, span)) => (dns.name, first) = (name, Some(span)),

@@ -23,7 +23,7 @@ pub struct File {
 pub(super) const FILE_CHECK: Block = checker(
     Check::File,
     "FILE_CHECK",
-    "The number in a tracked file changes the weight.",
+    "Adjusts the server's weight by the number in a tracked file.",
     &[&[
         kw("track_file", TEXT, "", "Name of a `track_file` that is defined above."),
         kw(

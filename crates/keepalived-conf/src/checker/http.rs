@@ -1,4 +1,4 @@
-//! `HTTP_GET`, `SSL_GET`: pages have the right status, digest or text.
+//! `HTTP_GET`, `SSL_GET`: pass if each URL returns the expected status, digest or text.
 
 use probe::http::{Http, Page, Version};
 use probe::tls;
@@ -6,7 +6,7 @@ use probe::tls;
 use super::settings::{CONNECTION, CheckSettings, Common, SCHEDULE, checker, kw};
 use super::{Check, CheckerKind};
 use crate::keywords::Value::{Block as Blk, Bool, Path};
-use crate::keywords::{Block, BlockId, Keyword, Place, TEXT, U32, int, special};
+use crate::keywords::{Block, BlockId, Field, Keyword, TEXT, U32, int, special};
 use crate::lower::context::{Context, Written};
 use crate::lower::slot::Read;
 use crate::model::Ssl;
@@ -22,54 +22,59 @@ struct Web {
 
 const HTTP: &[Keyword] = &[
     kw("nb_get_retry", int(0, U32), "", "The same as `retry`.")
-        .fills(&Place(|check: &mut CheckSettings| &mut check.retry))
+        .fills(&Field(|check: &mut CheckSettings| &mut check.retry))
         .deprecated("retry"),
-    kw("virtualhost", TEXT, "the server's", "Host header.")
-        .fills(&Place(|web: &mut Web| &mut web.page.host))
+    kw("virtualhost", TEXT, "the server's", "Value of the Host header.")
+        .fills(&Field(|web: &mut Web| &mut web.page.host))
         .lenient(),
-    kw("http_protocol", special("1.0 | 1.0C | 1.1", "1.1", "2"), "1.0", "Version; C: close.")
-        .fills(&Place(|web: &mut Web| &mut web.http.version))
-        .lenient(),
-    kw("fast_recovery", Bool, "off", "No delay between pages while coming up.")
-        .fills(&Place(|check: &mut CheckSettings| &mut check.fast_recovery)),
-    kw("url", Blk(BlockId::Check(Check::Url)), "", "A page to fetch; at least one."),
+    kw(
+        "http_protocol",
+        special("1.0 | 1.0C | 1.1", "1.1", "2"),
+        "1.0",
+        "HTTP version; 1.0C adds `Connection: close`.",
+    )
+    .fills(&Field(|web: &mut Web| &mut web.http.version))
+    .lenient(),
+    kw("fast_recovery", Bool, "off", "No delay between URLs while the server is recovering.")
+        .fills(&Field(|check: &mut CheckSettings| &mut check.fast_recovery)),
+    kw("url", Blk(BlockId::Check(Check::Url)), "", "A URL to fetch. At least one is required."),
 ];
 
 const TLS: &[Keyword] = &[
-    kw("enable_sni", Bool, "off", "Tell the server's name in the handshake.")
-        .fills(&Place(|web: &mut Web| &mut web.tls.sni)),
-    kw("sni_name", special("[NAME]", "example.net", ""), "virtualhost", "Which name to tell.")
-        .since("2.4.4"),
-    kw("tls_compliant", Bool, "off", "Insist on an orderly end of TLS.")
-        .fills(&Place(|web: &mut Web| &mut web.page.orderly))
+    kw("enable_sni", Bool, "off", "Send the server name (SNI) in the TLS handshake.")
+        .fills(&Field(|web: &mut Web| &mut web.tls.sni)),
+    kw(
+        "sni_name",
+        special("[NAME]", "example.net", ""),
+        "virtualhost",
+        "Server name to send as SNI.",
+    )
+    .since("2.4.4"),
+    kw("tls_compliant", Bool, "off", "Require a clean TLS shutdown.")
+        .fills(&Field(|web: &mut Web| &mut web.page.orderly))
         .since("2.3"),
 ];
 
 const VERIFICATION: &[Keyword] = &[
-    kw(
-        "verify",
-        Bool,
-        "that of `SSL`; with a `ca` here: on",
-        "The server's certificate must be good.",
-    )
-    .fills(&Place(|web: &mut Web| &mut web.verify))
-    .ours(),
-    kw("ca", Path, "that of `SSL`", "File of certificate authorities.")
-        .fills(&Place(|web: &mut Web| &mut web.tls.ca))
+    kw("verify", Bool, "as in `SSL`; on if `ca` is set here", "Verify the server's certificate.")
+        .fills(&Field(|web: &mut Web| &mut web.verify))
+        .ours(),
+    kw("ca", Path, "as in `SSL`", "CA certificate file.")
+        .fills(&Field(|web: &mut Web| &mut web.tls.ca))
         .ours(),
 ];
 
 pub(super) const HTTP_GET: Block = checker(
     Check::Http,
     "HTTP_GET",
-    "Pages have the right status, digest or text.",
+    "Passes if each URL returns the expected status, digest or text.",
     &[HTTP, TLS, CONNECTION, SCHEDULE],
 );
 
 pub(super) const SSL_GET: Block = checker(
     Check::Ssl,
     "SSL_GET",
-    "The same by TLS; certificates are verified if `verify`, or a `ca` here, says so.",
+    "HTTP check over TLS. The certificate is verified if `verify` is set, or `ca` is set here.",
     &[HTTP, TLS, VERIFICATION, CONNECTION, SCHEDULE],
 );
 

@@ -9,7 +9,7 @@ use sys::script::ScriptCommand;
 use super::settings::{Common, SCHEDULE, checker, kw};
 use super::{Check, CheckerKind};
 use crate::keywords::Value::{self, Flag};
-use crate::keywords::{Block, Place, U32_SECONDS, Zero, count, special};
+use crate::keywords::{Block, Field, U32_SECONDS, Zero, count, special};
 use crate::lower::context::Context;
 use crate::model::Command;
 use crate::tree::Item;
@@ -38,23 +38,27 @@ struct Run {
 pub(super) const MISC_CHECK: Block = checker(
     Check::Misc,
     "MISC_CHECK",
-    "A script exits with 0.",
+    "Passes if a script exits with status 0.",
     &[
         &[
-            kw("misc_path", Value::Command, "", "What to run. Without it the checker is void.")
-                .lenient(),
+            kw("misc_path", Value::Command, "", "Command to run. Required.").lenient(),
             kw(
                 "misc_timeout",
                 count(1, U32_SECONDS, "s"),
                 "the virtual server's delay_loop",
-                "How long it may run.",
+                "Timeout of the command.",
             )
             .zero(Zero::Default)
-            .fills(&Place(|run: &mut Run| &mut run.timeout)),
+            .fills(&Field(|run: &mut Run| &mut run.timeout)),
             kw("misc_dynamic", Flag, "", "Exit status 2 to 255 sets the weight to 0 to 253.")
-                .fills(&Place(|run: &mut Run| &mut run.dynamic)),
-            kw("user", special("USER [GROUP]", "root root", ""), "script_user", "Who runs it.")
-                .lenient(),
+                .fills(&Field(|run: &mut Run| &mut run.dynamic)),
+            kw(
+                "user",
+                special("USER [GROUP]", "root root", ""),
+                "script_user",
+                "User and group that run the command.",
+            )
+            .lenient(),
         ],
         SCHEDULE,
     ],

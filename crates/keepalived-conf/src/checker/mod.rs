@@ -1,8 +1,7 @@
-//! The checks of a `real_server`: the keywords of each, what they mean (the model), and how the one is
-//! made from the other.
+//! Health checks of a `real_server`: their keywords, their model and the lowering between the two.
 //!
-//! This file has the list of checks, and all of those that need few words. The others have files of
-//! their own; `settings` has what all of them may use.
+//! This file lists all checks and defines the simple ones. The others have their own modules, and `settings` has the
+//! shared keywords.
 
 mod dns;
 mod file;
@@ -30,7 +29,7 @@ pub use settings::{Checker, Timing};
 
 use crate::diagnostic::{IntoDiagnostic, Language};
 use crate::keywords::Value::Block as Blk;
-use crate::keywords::{Block, BlockId, Keyword, Place, TEXT};
+use crate::keywords::{Block, BlockId, Field, Keyword, TEXT};
 use crate::lower::context::Context;
 use crate::model::Ssl;
 use crate::tree::Item;
@@ -157,15 +156,15 @@ impl CheckerKind {
 /// The checks that a `real_server` may have.
 pub(crate) const CHECKS: &[Keyword] = &[
     kw("TCP_CHECK", Blk(BlockId::Check(Check::Tcp)), "", "Connect."),
-    kw("HTTP_GET", Blk(BlockId::Check(Check::Http)), "", "Fetch pages."),
-    kw("SSL_GET", Blk(BlockId::Check(Check::Ssl)), "", "Fetch pages by TLS."),
-    kw("SMTP_CHECK", Blk(BlockId::Check(Check::Smtp)), "", "Greet a mail server."),
-    kw("DNS_CHECK", Blk(BlockId::Check(Check::Dns)), "", "Ask a name server."),
-    kw("MISC_CHECK", Blk(BlockId::Check(Check::Misc)), "", "Run a script."),
-    kw("UDP_CHECK", Blk(BlockId::Check(Check::Udp)), "", "Send a packet."),
-    kw("PING_CHECK", Blk(BlockId::Check(Check::Ping)), "", "Send an echo request."),
+    kw("HTTP_GET", Blk(BlockId::Check(Check::Http)), "", "HTTP check."),
+    kw("SSL_GET", Blk(BlockId::Check(Check::Ssl)), "", "HTTPS check."),
+    kw("SMTP_CHECK", Blk(BlockId::Check(Check::Smtp)), "", "SMTP check."),
+    kw("DNS_CHECK", Blk(BlockId::Check(Check::Dns)), "", "DNS check."),
+    kw("MISC_CHECK", Blk(BlockId::Check(Check::Misc)), "", "Script check."),
+    kw("UDP_CHECK", Blk(BlockId::Check(Check::Udp)), "", "UDP check."),
+    kw("PING_CHECK", Blk(BlockId::Check(Check::Ping)), "", "ICMP echo check."),
     kw("FILE_CHECK", Blk(BlockId::Check(Check::File)), "", "Read a number from a tracked file."),
-    kw("BFD_CHECK", Blk(BlockId::Check(Check::Bfd)), "", "Follow a BFD session."),
+    kw("BFD_CHECK", Blk(BlockId::Check(Check::Bfd)), "", "Track a BFD session."),
 ];
 
 /// What stands in each, in the order of the reference page.
@@ -173,11 +172,11 @@ pub(crate) const BLOCKS: &[Block] = &[
     checker(
         Check::Tcp,
         "TCP_CHECK",
-        "A connection succeeds.",
+        "Passes if a TCP connection succeeds.",
         &[
             CONNECTION,
             SCHEDULE,
-            &[kw("nb_get_retry", TEXT, "", "Retries of web checks.").obsolete("write retry")],
+            &[kw("nb_get_retry", TEXT, "", "Retries of HTTP checks.").obsolete("use retry")],
         ],
     ),
     http::HTTP_GET,
@@ -186,38 +185,38 @@ pub(crate) const BLOCKS: &[Block] = &[
     checker(
         Check::Smtp,
         "SMTP_CHECK",
-        "The server says 220, and 250 to HELO.",
+        "Passes if the server greets with 220 and responds to HELO with 250.",
         &[
             &[
-                kw("helo_name", TEXT, "smtpchecker.keepalived.org", "How we greet.")
-                    .fills(&Place(|smtp: &mut Smtp| &mut smtp.helo))
+                kw("helo_name", TEXT, "smtpchecker.keepalived.org", "Name to send in HELO.")
+                    .fills(&Field(|smtp: &mut Smtp| &mut smtp.helo))
                     .lenient(),
                 kw(
                     "host",
                     Blk(BlockId::Check(Check::SmtpHost)),
                     "",
-                    "Another place to connect to. The words of SMTP_CHECK itself do the same for one.",
+                    "Another address to connect to. A single address can be set directly in SMTP_CHECK.",
                 ),
             ],
             CONNECTION,
             SCHEDULE,
         ],
     ),
-    checker(Check::SmtpHost, "SMTP_CHECK host", "Another place to connect to.", &[CONNECTION]),
+    checker(Check::SmtpHost, "SMTP_CHECK host", "Another address to connect to.", &[CONNECTION]),
     dns::DNS_CHECK,
     misc::MISC_CHECK,
     udp::UDP_CHECK,
     checker(
         Check::Ping,
         "PING_CHECK",
-        "An echo is answered; `bindto` is ignored.",
+        "Passes if an ICMP echo request gets a reply. `bindto` is ignored.",
         &[CONNECTION, SCHEDULE],
     ),
     file::FILE_CHECK,
     checker(
         Check::Bfd,
         "BFD_CHECK",
-        "A BFD session is up.",
+        "Passes while a BFD session is up.",
         &[&[
             kw("name", TEXT, "", "Name of a `bfd_instance` that is defined above.").lenient(),
             ALPHA,
@@ -275,7 +274,7 @@ impl Context<'_> {
             Language::NoEffect
                 .warning("`bindto` has no effect in a PING_CHECK, as in Keepalived")
                 .unnoticed()
-                .at(item.keyword.span, "the kernel chooses our address")
+                .at(item.keyword.span, "the kernel chooses the source address")
                 .report_to(self);
         }
         CheckerKind::Ping(self.without_words(block, Check::Ping, common))

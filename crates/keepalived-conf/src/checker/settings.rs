@@ -1,4 +1,4 @@
-//! What checks have in common: where they connect and when they run.
+//! Settings shared by all health checks: connection target and timing.
 
 use std::any::Any;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -14,7 +14,7 @@ use crate::diagnostic::{Balancing, IntoDiagnostic};
 use crate::keywords::Role::Balancer;
 use crate::keywords::Value::{Bool, Interface};
 use crate::keywords::{
-    Block, BlockId, Content, IP, Keyword, LONG, Place, U32, U32_MICROS, Value, Zero, int, micros,
+    Block, BlockId, Content, Field, IP, Keyword, LONG, U32, U32_MICROS, Value, Zero, int, micros,
     seconds,
 };
 use crate::lower::context::Context;
@@ -160,48 +160,54 @@ const PORT: Value = int(1, 65_535);
 
 /// Of all that connect.
 pub(super) const CONNECTION: &[Keyword] = &[
-    kw("connect_ip", IP, "the server's", "Where to connect."),
-    kw("connect_port", PORT, "the server's", "Where to connect.").zero(Zero::Ignored),
+    kw("connect_ip", IP, "the server's", "Address to connect to."),
+    kw("connect_port", PORT, "the server's", "Address to connect to.").zero(Zero::Ignored),
     kw(
         "bindto",
         IP,
         "the kernel's choice",
-        "Our address; ignored for a server of the other family.",
+        "Source address; ignored for a server of the other address family.",
     )
-    .fills(&Place(|target: &mut Target| &mut target.bind_address)),
-    kw("bind_port", PORT, "the kernel's choice", "Our port; ignored without `bindto`.")
+    .fills(&Field(|target: &mut Target| &mut target.bind_address)),
+    kw("bind_port", PORT, "the kernel's choice", "Source port; ignored without `bindto`.")
         .zero(Zero::Ignored)
-        .fills(&Place(|target: &mut Target| &mut target.bind_port)),
-    kw("bind_if", Interface, "", "Our interface.")
-        .fills(&Place(|target: &mut Target| &mut target.interface)),
-    kw("connect_timeout", micros(1, U32_MICROS), "5", "How long a connection may take.")
-        .fills(&Place(|check: &mut CheckSettings| &mut check.connect_timeout)),
-    kw("fwmark", int(0, U32), "0: none", "Mark of our packets.")
-        .fills(&Place(|target: &mut Target| &mut target.mark)),
+        .fills(&Field(|target: &mut Target| &mut target.bind_port)),
+    kw("bind_if", Interface, "", "Interface to bind to.")
+        .fills(&Field(|target: &mut Target| &mut target.interface)),
+    kw("connect_timeout", micros(1, U32_MICROS), "5", "Connection timeout.")
+        .fills(&Field(|check: &mut CheckSettings| &mut check.connect_timeout)),
+    kw("fwmark", int(0, U32), "0: none", "Firewall mark of the check's packets.")
+        .fills(&Field(|target: &mut Target| &mut target.mark)),
 ];
 
 /// Of all that look for themselves.
 pub(super) const SCHEDULE: &[Keyword] = &[
-    kw("delay_loop", PERIOD, "the server's", "From the end of one check to the start of the next.")
-        .fills(&Place(|check: &mut CheckSettings| &mut check.delay_loop)),
-    kw("retry", int(0, U32), "1; DNS 3; MISC 0", "Failures that are forgiven.")
-        .fills(&Place(|check: &mut CheckSettings| &mut check.retry)),
+    kw(
+        "delay_loop",
+        PERIOD,
+        "the server's",
+        "Time from the end of one check to the start of the next.",
+    )
+    .fills(&Field(|check: &mut CheckSettings| &mut check.delay_loop)),
+    kw("retry", int(0, U32), "1; DNS 3; MISC 0", "Retries before the check counts as failed.")
+        .fills(&Field(|check: &mut CheckSettings| &mut check.retry)),
     kw(
         "delay_before_retry",
         seconds(0, LONG),
         "1; HTTP 3; DNS delay_loop",
-        "How long to wait before trying again.",
+        "Delay before a retry.",
     )
-    .fills(&Place(|check: &mut CheckSettings| &mut check.delay_before_retry)),
-    kw("warmup", seconds(0, LONG), "delay_loop", "The first check is at a random time up to this.")
-        .fills(&Place(|check: &mut CheckSettings| &mut check.warmup)),
+    .fills(&Field(|check: &mut CheckSettings| &mut check.delay_before_retry)),
+    kw("warmup", seconds(0, LONG), "delay_loop", "Maximum random delay before the first check.")
+        .fills(&Field(|check: &mut CheckSettings| &mut check.warmup)),
     ALPHA,
     kw("log_all_failures", Bool, "checker_log_all_failures", "Log every failed attempt.")
-        .fills(&Place(|check: &mut CheckSettings| &mut check.log_all_failures)),
+        .fills(&Field(|check: &mut CheckSettings| &mut check.log_all_failures)),
 ];
 
-pub(super) const ALPHA: Keyword = kw("alpha", Bool, "the server's", "Down until it has succeeded.")
-    .fills(&Place(|check: &mut CheckSettings| &mut check.alpha));
+pub(super) const ALPHA: Keyword =
+    kw("alpha", Bool, "the server's", "Start as down until the first success.")
+        .fills(&Field(|check: &mut CheckSettings| &mut check.alpha));
 
 /// What the lines of a check's block say that other checks may say too.
 pub(super) struct Common {
@@ -272,12 +278,12 @@ impl Context<'_> {
         }
         Balancing::SlowCheck
             .advice(format!(
-                "a check of {server} may take {} s and is due every {} s",
+                "a check of {server} can take {} s but runs every {} s",
                 timeout.as_secs_f64(),
                 delay.as_secs_f64()
             ))
             .at(span, format!("{what} is longer than delay_loop"))
-            .help("a server that hangs is noticed only after the longer of the two")
+            .help("a server that hangs is detected only after the longer of the two")
             .report_to(self);
     }
 }

@@ -1,11 +1,11 @@
-//! `UDP_CHECK`: a packet is not refused, or is answered.
+//! `UDP_CHECK`: passes if a packet is not rejected, or gets the required reply.
 
 use probe::udp::{Reply, Udp};
 
 use super::settings::{CONNECTION, Common, SCHEDULE, checker, kw};
 use super::{Check, CheckerKind};
 use crate::diagnostic::{IntoDiagnostic, Language};
-use crate::keywords::{Block, Keyword, Place, int, special};
+use crate::keywords::{Block, Field, Keyword, int, special};
 use crate::lower::context::Context;
 use crate::tree::Item;
 
@@ -19,20 +19,36 @@ struct Lengths {
 pub(super) const UDP_CHECK: Block = checker(
     Check::Udp,
     "UDP_CHECK",
-    "A packet is not refused, or is answered.",
+    "Passes if a UDP packet is not rejected, or gets the required reply.",
     &[
         &[
-            kw("payload", special("HEX …", "ab 12 f", "zz"), "32 bytes", "What to send.").lenient(),
+            kw(
+                "payload",
+                special("HEX …", "ab 12 f", "zz"),
+                "32 bytes",
+                "Payload to send, in hexadecimal.",
+            )
+            .lenient(),
             kw(
                 "require_reply",
                 special("[HEX …]", "ab Xf", "zz"),
                 "",
-                "An answer is needed, with this content; X matches any digit.",
+                "Require a reply with this content; X matches any hexadecimal digit.",
             ),
-            kw("min_reply_length", int(0, 65_535), "0", "Least length of an answer with content.")
-                .fills(&Place(|lengths: &mut Lengths| &mut lengths.min)),
-            kw("max_reply_length", int(0, 65_535), "255", "Greatest length of one.")
-                .fills(&Place(|lengths: &mut Lengths| &mut lengths.max)),
+            kw(
+                "min_reply_length",
+                int(0, 65_535),
+                "0",
+                "Minimum reply length, if `require_reply` has a pattern.",
+            )
+            .fills(&Field(|lengths: &mut Lengths| &mut lengths.min)),
+            kw(
+                "max_reply_length",
+                int(0, 65_535),
+                "255",
+                "Maximum reply length, if `require_reply` has a pattern.",
+            )
+            .fills(&Field(|lengths: &mut Lengths| &mut lengths.max)),
         ],
         CONNECTION,
         SCHEDULE,
@@ -72,7 +88,7 @@ impl Context<'_> {
                 self.idle_lengths(block, crossed);
             }
         } else if crossed {
-            return self.void_check(block, "room between min_reply_length and max_reply_length");
+            return self.void_check(block, "valid range from min_reply_length to max_reply_length");
         }
         let reply = reply.map(|pattern| Reply { pattern, min_length, max_length });
         let target = common.target.clone();
@@ -82,10 +98,10 @@ impl Context<'_> {
     /// Lengths of a reply that has no pattern: Keepalived does not look at them, whatever its manual
     /// page says.
     fn idle_lengths(&mut self, block: &Item, crossed: bool) {
-        let text = "the length of a reply counts only where `require_reply` has a pattern";
+        let text = "the reply length is checked only if `require_reply` has a pattern";
         let diagnostic = Language::NoEffect
             .warning(text)
-            .at(block.keyword.span, "any length will do")
+            .at(block.keyword.span, "any length is accepted")
             .help("`require_reply XX` is a pattern that every reply matches");
         // It minds a least length above the greatest.
         if crossed { diagnostic } else { diagnostic.unnoticed() }.report_to(self);

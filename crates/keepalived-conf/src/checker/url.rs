@@ -1,4 +1,4 @@
-//! `url` of web checks.
+//! The `url` block of HTTP checks.
 
 use findings::source::Span;
 use probe::http::Page;
@@ -8,16 +8,17 @@ use super::Check;
 use super::settings::{checker, kw};
 use crate::diagnostic::{IntoDiagnostic, Language};
 use crate::keywords::Value::{Bool, Flag};
-use crate::keywords::{Block, BlockId, Keyword, Place, TEXT, U32, int, special};
+use crate::keywords::{Block, BlockId, Field, Keyword, TEXT, U32, int, special};
 use crate::lower::context::{Context, unsigned, whole};
 use crate::tree::{Item, Token};
 
 pub(super) const URL: Block = checker(
     Check::Url,
     "url",
-    "A page, and what is expected of it.",
+    "A URL and its expected response.",
     &[&[
-        kw("path", TEXT, "", "Path; needed.").fills(&Place(|page: &mut Page| &mut page.path)),
+        kw("path", TEXT, "", "Path to request. Required.")
+            .fills(&Field(|page: &mut Page| &mut page.path)),
         kw(
             "digest",
             special(
@@ -28,27 +29,32 @@ pub(super) const URL: Block = checker(
             "",
             "MD5 of the body, as genhash prints it.",
         ),
-        kw("status_code", special("N[-M] …", "200 301-303", "99"), "200-299", "100 to 599.")
+        kw(
+            "status_code",
+            special("N[-M] …", "200 301-303", "99"),
+            "200-299",
+            "Accepted status codes, 100 to 599.",
+        )
+        .lenient(),
+        kw("virtualhost", TEXT, "the checker's", "Value of the Host header.")
+            .fills(&Field(|page: &mut Page| &mut page.host))
             .lenient(),
-        kw("virtualhost", TEXT, "the checker's", "Host header.")
-            .fills(&Place(|page: &mut Page| &mut page.host))
+        kw("regex", TEXT, "", "Regular expression that the response must match.").lenient(),
+        kw("regex_no_match", Flag, "", "The response must not match `regex`.")
+            .fills(&Field(|page: &mut Page| &mut page.negate)),
+        kw("regex_options", special("OPTION …", "caseless", "sideways"), "", "PCRE2 options.")
             .lenient(),
-        kw("regex", TEXT, "", "Expression that the answer must match.").lenient(),
-        kw("regex_no_match", Flag, "", "The answer must not match.")
-            .fills(&Place(|page: &mut Page| &mut page.negate)),
-        kw("regex_options", special("OPTION …", "caseless", "sideways"), "", "Options of PCRE2.")
+        kw("regex_min_offset", int(0, U32), "0", "First offset at which a match may start.")
+            .fills(&Field(|regex: &mut Pattern| &mut regex.min_offset))
             .lenient(),
-        kw("regex_min_offset", int(0, U32), "0", "A match may begin here.")
-            .fills(&Place(|regex: &mut Pattern| &mut regex.min_offset))
+        kw("regex_max_offset", int(0, U32), "none", "Last offset at which a match may start.")
+            .fills(&Field(|regex: &mut Pattern| &mut regex.max_offset))
             .lenient(),
-        kw("regex_max_offset", int(0, U32), "none", "The last place where a match may begin.")
-            .fills(&Place(|regex: &mut Pattern| &mut regex.max_offset))
-            .lenient(),
-        kw("regex_stack", special("START MAX", "32768 524288", "2 1"), "", "Bytes of stack.")
+        kw("regex_stack", special("START MAX", "32768 524288", "2 1"), "", "Stack size in bytes.")
             .lenient()
-            .ignored("expressions need no stack here"),
-        kw("tls_compliant", Bool, "the checker's", "Insist on an orderly end of TLS.")
-            .fills(&Place(|page: &mut Page| &mut page.orderly))
+            .ignored("the regex engine needs no stack setting"),
+        kw("tls_compliant", Bool, "the checker's", "Require a clean TLS shutdown.")
+            .fills(&Field(|page: &mut Page| &mut page.orderly))
             .since("2.3"),
     ]],
 );
@@ -120,7 +126,10 @@ impl Context<'_> {
             && most < regex.min_offset
         {
             Language::Conflict
-                .warning(format!("no match can begin from {} to {most}", regex.min_offset))
+                .warning(format!(
+                    "no match can start between offsets {} and {most}",
+                    regex.min_offset
+                ))
                 .at(option.unwrap_or(block.keyword.span), "both offsets are ignored")
                 .unnoticed()
                 .report_to(self);
@@ -128,7 +137,7 @@ impl Context<'_> {
         }
         if let (false, Some(span)) = (has_regex, option) {
             Language::Incomplete
-                .error("there are options of a regex, and no `regex`")
+                .error("regex options are set without a `regex`")
                 .at(span, "ignored")
                 .report_to(self);
         }
@@ -139,8 +148,8 @@ impl Context<'_> {
         {
             Language::MatchesStatusLine
                 .warning("the `regex` also matches the status line `200 OK`")
-                .at(block.keyword.span, "it is found whatever this page says")
-                .help("write more of the page, or check its `digest`")
+                .at(block.keyword.span, "matches regardless of the response body")
+                .help("match a longer part of the body, or check its `digest`")
                 .unnoticed()
                 .report_to(self);
         }
@@ -150,7 +159,7 @@ impl Context<'_> {
         if !has_path {
             Language::Incomplete
                 .error("`url` has no `path`")
-                .at(block.keyword.span, "this page is not fetched")
+                .at(block.keyword.span, "this URL is not fetched")
                 .report_to(self);
         }
         has_path.then_some(page)
@@ -167,7 +176,7 @@ impl Context<'_> {
             Ok(words) => Language::ExtraWords
                 .error("`regex` takes one word")
                 .at(words.last().map_or(written.span, |last| written.span.to(last.span)), "ignored")
-                .help("an expression with blanks stands in quotes")
+                .help("quote an expression that contains spaces")
                 .unnoticed(),
             Err(quote) => Language::BadSyntax
                 .error("a quote in the expression is never closed")
@@ -184,8 +193,10 @@ impl Context<'_> {
             let Some(escaped) = (c == '\\').then(|| chars.next()).flatten() else { continue };
             if escaped.is_ascii_alphanumeric() {
                 return Language::BadSyntax
-                    .warning(format!("the backslash before `{escaped}` is not in the expression"))
-                    .at(written.span, "a backslash counts for the character behind it")
+                    .warning(format!(
+                        "the backslash before `{escaped}` is removed from the expression"
+                    ))
+                    .at(written.span, "a backslash escapes the next character")
                     .help(format!("write `\\\\{escaped}` for `\\{escaped}`"))
                     .unnoticed()
                     .report_to(self);
@@ -215,7 +226,7 @@ impl Context<'_> {
             match status_range(token) {
                 Some(range) => status.push(range),
                 None => Language::OutOfRange
-                    .error(format!("`{}` is no status code", &**token))
+                    .error(format!("`{}` is not a status code", &**token))
                     .at(token.span, "100 to 599, or a range such as 200-299")
                     .report_to(self),
             }
@@ -242,7 +253,7 @@ impl Context<'_> {
         match (unsigned(first), unsigned(second)) {
             (Some(start), Some(max)) if 0 < start && start <= max => {}
             _ => Language::OutOfRange
-                .error("`regex_stack` takes a first and a greatest size in bytes")
+                .error("`regex_stack` takes an initial and a maximum size in bytes")
                 .at(first.span.to(second.span), "the line is ignored")
                 .report_to(self),
         }

@@ -1,4 +1,4 @@
-//! Virtual addresses, masks, sources and peers, against each other and the interfaces.
+//! Checks virtual addresses, masks, source addresses and peers against each other and against the host's interfaces.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -64,7 +64,7 @@ fn alone(address: &Address, found: &mut Diagnostics) {
     };
     let mut diagnostic = Addresses::NotAHost
         .warning(format!("{v4} is the {kind} address of its subnet {}", address.network.masked()))
-        .at(address.span, "no host can have it");
+        .at(address.span, "no host can use it");
     if prefix < 24 {
         diagnostic = diagnostic.help("is the mask right?");
     }
@@ -83,12 +83,10 @@ fn against_interface(
     if own.iter().any(|own| own.address == ip) {
         if !instance.is_owner() {
             Addresses::OwnAddress
-                .warning(format!("{ip} is an address of {name} already"))
-                .at(address.span, "held as a virtual address too")
-                .help(
-                    "a Keepalived that runs here and is MASTER has put it there: then all is well",
-                )
-                .help("otherwise take it out of the interface's own configuration")
+                .warning(format!("{ip} is already an address of {name}"))
+                .at(address.span, "also configured as a virtual address")
+                .help("this is expected if Keepalived is running here as MASTER")
+                .help("otherwise remove it from the interface's own configuration")
                 .report_to(found);
         }
         return;
@@ -109,9 +107,9 @@ fn against_interface(
                 return;
             }
             Addresses::OutsideSubnets
-                .warning(format!("{ip} lies in no subnet of {name}"))
+                .warning(format!("{ip} is not in any subnet of {name}"))
                 .at(address.span, format!("{name} has {}", known.join(", ")))
-                .help("hosts of these subnets do not find it by ARP; is it the right interface?")
+                .help("hosts in these subnets cannot reach it by ARP; check the interface")
                 .report_to(found);
         }
         Some(own) => {
@@ -121,7 +119,10 @@ fn against_interface(
                 && address.network.prefix != own.prefix
             {
                 Addresses::MaskDiffers
-                    .advice(format!("the mask of {} is not that of {name}", address.network))
+                    .advice(format!(
+                        "the mask of {} differs from the mask of {name}",
+                        address.network
+                    ))
                     .at(address.span, format!("{name} is in {}", own.masked()))
                     .help(format!("write {ip}/{host}, or {ip}/{}", own.prefix))
                     .report_to(found);
@@ -149,9 +150,9 @@ fn no_masks(sources: &SourceMap, instance: &Instance, found: &mut Diagnostics) {
     };
     let mut diagnostic = Addresses::NoMask
         .advice(message)
-        .at(first.span, format!("taken as /{prefix}"))
+        .at(first.span, format!("treated as /{prefix}"))
         .help(format!(
-            "write it out ({}/{prefix}): that is right for an address within the interface's subnet",
+            "add the prefix length ({}/{prefix}): it is correct for an address within the interface's subnet",
             first.ip()
         ));
     for address in bare {
@@ -177,16 +178,16 @@ fn included_twice(sources: &SourceMap, instance: &Instance, found: &mut Diagnost
     let mut all = instance.vips.iter().flat_map(|address| includes(address.span));
     let Some(include) = all.find(is_doubled) else { return };
     Addresses::IncludedTwice
-        .warning(format!("a node with Keepalived 2.2.7 rejects our adverts of `{}`", instance.name))
+        .warning(format!("a node with Keepalived 2.2.7 rejects this node's adverts for `{}`", instance.name))
         .at(include, "it reads these addresses twice, and expects them twice")
-        .help("on all nodes, let `include` begin its line; an `@ID` can stand in the included file")
+        .help("on all nodes, put `include` at the start of its line; an `@ID` can go into the included file")
         .report_to(found);
 }
 
 fn first_link_local(instance: &Instance, found: &mut Diagnostics) {
     let Some(first) = instance.vips.first() else { return };
     if instance.family == Family::V6 && !is_link_local(first.ip()) {
-        let message = format!("the first address of `{}` is not a link-local one", instance.name);
+        let message = format!("the first address of `{}` is not link-local", instance.name);
         // In strict mode Keepalived says so too.
         let finding = if instance.strict {
             Addresses::LinkLocalFirst.warning(message).class(Class::Complaint)
@@ -194,8 +195,8 @@ fn first_link_local(instance: &Instance, found: &mut Diagnostics) {
             Addresses::LinkLocalFirst.advice(message)
         };
         finding
-            .at(first.span, "RFC 9568 §5.2.9 wants fe80::… here")
-            .help("it works without where the router is not the hosts' default gateway")
+            .at(first.span, "RFC 9568 §5.2.9 requires fe80::… here")
+            .help("this matters only if the router is the hosts' default gateway")
             .report_to(found);
     }
 }
@@ -248,7 +249,7 @@ fn missing_interfaces<'a>(
         let mut diagnostic = if dynamic {
             Addresses::NoInterface
                 .advice(format!("there is no interface {name}"))
-                .help("`dynamic_interfaces` is set: it is taken up when it appears")
+                .help("`dynamic_interfaces` is set, so it is used when it appears")
         } else {
             Addresses::NoInterface
                 .error(format!("there is no interface {name}"))
@@ -274,9 +275,9 @@ fn peers(subject: &Subject<'_>, instance: &Instance, found: &mut Diagnostics) {
     {
         let name = instance.interface.as_deref().unwrap_or_default();
         Addresses::SourceMissing
-            .warning(format!("{source} is no address of {name}"))
+            .warning(format!("{source} is not an address of {name}"))
             .at(at, "the source of the adverts")
-            .help("peers send their adverts there: the instance waits in FAULT until the address is there")
+            .help("peers send their adverts to it: the instance stays in FAULT until the address exists")
             .report_to(found);
     }
     for peer in peers {
@@ -285,12 +286,12 @@ fn peers(subject: &Subject<'_>, instance: &Instance, found: &mut Diagnostics) {
         let is_own = own.iter().any(|own| own.address == peer.address);
         if is_source || is_own {
             let mut diagnostic = Addresses::OwnPeer.warning(format!("the peer {} is this node itself", peer.address))
-            .help("list the other nodes only; in a file that is the same everywhere, `@^ID` before the line leaves it out on the node ID");
+            .help("list only the other nodes; in a file shared by all nodes, `@^ID` before the line skips it on node ID");
             if let Some(span) = span {
                 diagnostic = diagnostic.at(span, "");
             }
             if let (true, Some(source)) = (is_source, instance.origin("unicast_src_ip").span()) {
-                diagnostic = diagnostic.also(source, "the own address");
+                diagnostic = diagnostic.also(source, "this node's address");
             }
             diagnostic.report_to(found);
         }

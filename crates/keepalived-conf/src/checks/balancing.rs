@@ -1,4 +1,4 @@
-//! Virtual servers: what will not notice a failure, or notice one that is none.
+//! Checks virtual servers for settings that miss failures or report false ones.
 
 use std::collections::hash_map::Entry;
 use std::net::SocketAddr;
@@ -40,16 +40,16 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Diagnostics) {
             .advice(format!("SSL_GET checks of {several} accept any certificate"));
         if has_ca {
             advice
-                .help("the `ca` of the block `SSL` alone verifies nothing, as in Keepalived")
-                .help("to verify by it, add `verify` to the block `SSL`")
+                .help("`ca` in the `SSL` block does not enable verification by itself, as in Keepalived")
+                .help("to verify with it, add `verify` to the `SSL` block")
         } else {
-            advice.help("to verify, add `verify` to SSL_GET or to the block `SSL`, and a `ca FILE`")
+            advice.help("to verify, add `verify` to SSL_GET or to the `SSL` block, and a `ca FILE`")
         }
     });
     unchecked.tell(found, |several| {
         Balancing::Unchecked
-            .advice(format!("nothing checks {several}"))
-            .help("add a check, at least `TCP_CHECK { }`; without one a dead server stays")
+            .advice(format!("no health check for {several}"))
+            .help("add a check, at least `TCP_CHECK { }`; without one a dead server keeps getting traffic")
     });
 }
 
@@ -67,9 +67,9 @@ fn missing_interfaces(subject: &Subject<'_>, found: &mut Diagnostics) {
             {
                 Addresses::NoInterface
                     .warning(format!("there is no interface {name} for `bind_if`"))
-                    .at(server.span.0, "until there is, its check fails")
+                    .at(server.span.0, "its check fails until the interface exists")
                     .help(
-                        "Keepalived ignores `bind_if` in PING_CHECK and UDP_CHECK; here it counts",
+                        "Keepalived ignores `bind_if` in PING_CHECK and UDP_CHECK; Standfast applies it",
                     )
                     .report_to(found);
             }
@@ -112,8 +112,8 @@ fn thresholds(server: &RealServer, found: &mut Diagnostics) {
         };
         Balancing::Thresholds
             .warning(format!("the lthreshold of {}, {lower}, {above}", server.host))
-            .at(server.span.0, "never gets into the service")
-            .help("the kernel refuses such a server; leave lthreshold away, or raise uthreshold")
+            .at(server.span.0, "never added to the service")
+            .help("the kernel rejects such a server; remove lthreshold, or raise uthreshold")
             .report_to(found);
     }
 }
@@ -129,7 +129,7 @@ fn expressions(
         let Some(problem) = environment.regex(pattern) else { continue };
         Balancing::Expression
             .error(format!("the expression `{}` cannot be used: {problem}", pattern.text))
-            .at(server.span.0, "in a check of this server, which counts pages without it")
+            .at(server.span.0, "a check of this server cannot run")
             .report_to(found);
     }
 }
@@ -172,7 +172,7 @@ fn twice(servers: &[VirtualServer], found: &mut Diagnostics) {
                 vacant.insert(vs.span.0);
             }
             Entry::Occupied(other) => Balancing::Twice
-                .warning("this virtual server exists already")
+                .warning("duplicate virtual server")
                 .at(vs.span.0, "")
                 .also(*other.get(), "here")
                 .help("put all real servers into one block")

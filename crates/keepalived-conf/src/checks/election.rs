@@ -1,4 +1,4 @@
-//! Who becomes MASTER, and when: weights, preemption, owners, intervals.
+//! Checks the settings that affect the MASTER election: weights, preemption, address owners and intervals.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::diagnostic::{Diagnostics, Election, IntoDiagnostic};
 use crate::model::{Instance, Model, SyncGroup, Tracked, Tracks};
 
 /// What the base priority can become.
-pub(crate) struct Reach {
+pub(crate) struct PriorityRange {
     /// Everything that can fail has failed, 1 at least.
     pub(crate) least: i32,
     /// Nothing has failed, 254 at most.
@@ -45,16 +45,16 @@ pub(crate) fn tracks_of(instance: &Instance, model: &Model) -> Tracks {
 }
 
 /// How far weights can move the priority of an instance.
-pub(crate) fn reach(instance: &Instance, model: &Model) -> Reach {
+pub(crate) fn reach(instance: &Instance, model: &Model) -> PriorityRange {
     let base = i32::from(instance.priority.get());
-    let mut reach = Reach { least: base, most: base, least_terms: base.to_string() };
+    let mut reach = PriorityRange { least: base, most: base, least_terms: base.to_string() };
     if instance.is_owner() {
         return reach;
     }
     let tracks = tracks_of(instance, model);
     // A file's value is multiplied by its weight: any priority can come of it.
     if tracks.files.iter().any(|t| t.weight.value != 0) {
-        return Reach { least: 1, most: 254, least_terms: "a file's value".to_owned() };
+        return PriorityRange { least: 1, most: 254, least_terms: "a file's value".to_owned() };
     }
     for tracked in tracks.all() {
         let (failed, well) = swing(tracked);
@@ -79,10 +79,10 @@ fn weights(instance: &Instance, tracks: &Tracks, found: &mut Diagnostics) {
     let weighted: Vec<&Tracked> = tracks.all().filter(|t| t.weight.value != 0).collect();
     let Some(first) = weighted.first() else { return };
     if let (false, Some(nopreempt)) = (instance.preempt, instance.origin("preempt").span()) {
-        let mut diagnostic = Election::WeightWithoutPreemption.warning(format!("with nopreempt, the weight of `{}` never moves `{}`", first.name, instance.name))
+        let mut diagnostic = Election::WeightWithoutPreemption.warning(format!("with nopreempt, the weight of `{}` cannot fail over `{}`", first.name, instance.name))
         .at(weight_span(first), "changes the priority only")
         .also(nopreempt, "and a priority alone never makes a MASTER step down")
-        .help("leave the weight out (or write `weight 0`): then a failure is a FAULT, and another takes over")
+        .help("remove the weight (or write `weight 0`): then a failure causes FAULT, and another node takes over")
         .help("or remove nopreempt on all nodes");
         for other in weighted.iter().skip(1) {
             diagnostic = diagnostic.also(weight_span(other), "likewise");
@@ -110,7 +110,7 @@ fn weights(instance: &Instance, tracks: &Tracks, found: &mut Diagnostics) {
                 if limit == base {
                     "so this weight changes nothing".to_owned()
                 } else {
-                    format!("only {} of it counts", (limit - base).abs())
+                    format!("only {} of it takes effect", (limit - base).abs())
                 },
             );
         if let Some(span) = instance.origin("priority").span() {
@@ -129,8 +129,8 @@ fn owner(instance: &Instance, found: &mut Diagnostics) {
     {
         Election::MasterWithoutPriority
             .warning(format!("`{}` has `state MASTER` and no priority", instance.name))
-            .at(state, "so its priority is 255, that of the owner of the addresses")
-            .help("write a priority, for example `priority 150`")
+            .at(state, "so its priority is 255, which marks the address owner")
+            .help("set a priority, for example `priority 150`")
             .report_to(found);
     }
 }
@@ -146,7 +146,7 @@ fn slow(instance: &Instance, found: &mut Diagnostics) {
     let Some(span) = instance.origin("advert_int").span() else { return };
     let down = interval * u32::from(instance.down_timer_adverts);
     Election::SlowAdverts
-        .advice(format!("a failed MASTER is noticed after {} s only", down.as_secs()))
+        .advice(format!("a failed MASTER is detected only after {} s", down.as_secs()))
         .at(span, format!("{} adverts of {} s", instance.down_timer_adverts, interval.as_secs()))
         .report_to(found);
 }
@@ -177,12 +177,12 @@ fn sync_group(group: &SyncGroup, model: &Model, found: &mut Diagnostics) {
             let word = |i: &Instance| if i.preempt { "preempts" } else { "does not preempt" };
             Election::SyncGroupTiming
                 .warning(format!(
-                    "`{}` and `{}` are in one sync group, and one of them preempts",
+                    "`{}` and `{}` are in one sync group, and only one of them preempts",
                     first.name, other.name
                 ))
                 .at(at, format!("`{}` {}", other.name, word(other)))
                 .also(also, format!("`{}` {}", first.name, word(first)))
-                .help("write the same in all members of a group")
+                .help("use the same setting in all members of a group")
                 .report_to(found);
         }
     }
@@ -198,13 +198,13 @@ fn weights_of_members(group: &SyncGroup, members: &[&Instance], found: &mut Diag
     let (Some(tracked), Some(other)) = (weighted, without) else { return };
     Election::WeightOfOneMember
         .warning(format!(
-            "the weight of `{}` never moves the sync group `{}`",
+            "the weight of `{}` cannot fail over the sync group `{}`",
             tracked.name, group.name
         ))
         .at(weight_span(tracked), "changes the priority of this member")
-        .also(other.name.span, "this member keeps its priority, and holds the group back")
+        .also(other.name.span, "this member keeps its priority, which blocks the failover")
         .help("track it in each member, or in the vrrp_sync_group itself")
-        .help("or write `weight 0`: then a failure is a FAULT of the whole group")
+        .help("or write `weight 0`: then a failure puts the whole group into FAULT")
         .report_to(found);
 }
 

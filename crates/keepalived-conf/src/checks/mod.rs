@@ -1,12 +1,12 @@
-//! What no single line shows: the semantic checks, one file per family.
+//! Semantic checks across the whole configuration, one module per family.
 //!
 //! ```text
 //!  tree ──────┐
 //!  model ─────┼──► names, election, addresses, scripts, wording, setup, balancing ──► findings
-//!  surroundings┘    (interfaces, scripts, file modes: through [`Environment`], or unknown)
+//!  host ───────┘    (interfaces, scripts, file modes: through [`Environment`], or unknown)
 //! ```
 //!
-//! Lowering has reported already what a line or a block shows by itself.
+//! Problems within a single line or block are reported earlier, during lowering.
 
 mod addresses;
 mod balancing;

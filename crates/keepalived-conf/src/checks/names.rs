@@ -1,4 +1,4 @@
-//! Names that nobody refers to, and addresses that two virtual routers hold.
+//! Checks for unused definitions, and for addresses that belong to two virtual routers.
 
 use std::collections::{HashMap, HashSet};
 
@@ -63,7 +63,7 @@ fn unused(subject: &Subject<'_>, found: &mut Diagnostics) {
     for script in &model.scripts {
         let name = &*script.name;
         if !scripts.contains(name) && !words.contains(name) && !meant.contains(name) {
-            say(&script.name, "vrrp_script", "no track_script names it, so it is never run");
+            say(&script.name, "vrrp_script", "no track_script refers to it, so it never runs");
         }
     }
     let mut files = tracked(|t| &t.files);
@@ -79,7 +79,7 @@ fn unused(subject: &Subject<'_>, found: &mut Diagnostics) {
     let processes = tracked(|t| &t.processes);
     for process in &model.track_processes {
         if !processes.contains(&*process.name) && !words.contains(&*process.name) {
-            say(&process.name, "vrrp_track_process", "no track_process names it");
+            say(&process.name, "vrrp_track_process", "no track_process refers to it");
         }
     }
     let served: HashSet<&str> = model
@@ -92,7 +92,7 @@ fn unused(subject: &Subject<'_>, found: &mut Diagnostics) {
         .collect();
     for group in &model.virtual_server_groups {
         if !served.contains(&*group.name) {
-            say(&group.name, "virtual_server_group", "no virtual_server names it");
+            say(&group.name, "virtual_server_group", "no virtual_server refers to it");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Scripts: whether they are there, who runs them, and what no shell will read.
+//! Checks scripts: whether they exist, which user runs them, and shell syntax that no shell will interpret.
 
 use findings::source::Span;
 
@@ -40,8 +40,11 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Diagnostics) {
         if program.contains('/') && !program.starts_with('/') {
             Scripts::Relative
                 .warning(format!("{program} is a relative path"))
-                .at(command.span, "depends on where the daemon is started; for a service that is /")
-                .help("write its full path")
+                .at(
+                    command.span,
+                    "depends on the daemon's working directory, which is / for a service",
+                )
+                .help("use the absolute path")
                 .report_to(found);
         }
         if let Some(script) = subject.environment.script(command, &subject.model.global) {
@@ -82,10 +85,10 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Diagnostics) {
         if let Some(check) = script.script.liveness_check().filter(|_| runs) {
             let (program, process) = (check.program.name(), &check.process);
             Scripts::Answered
-                .advice(format!("`{program}` need not be started"))
+                .advice(format!("`{program}` is replaced by a built-in process check"))
                 .at(
                     script.script.span,
-                    format!("answered as by `{program}`, within 0.5 s when {process} ends"),
+                    format!("same result as `{program}`, within 0.5 s after {process} exits"),
                 )
                 .report_to(found);
         }
@@ -98,8 +101,7 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Diagnostics) {
                 diagnostic = diagnostic.also(span, format!("{} s", interval.as_secs_f64()));
             }
             diagnostic.help(
-                "it is not started again while it runs, so a script that hangs is noticed after \
-                 the time-out",
+                "runs do not overlap, so a script that hangs is detected only after its timeout",
             ).report_to(found);
         }
     }
@@ -128,9 +130,9 @@ fn backslashes(subject: &Subject<'_>, command: &Command, found: &mut Diagnostics
     let arguments = |text: &str| words(words(text)?.first()?);
     if arguments(written) != arguments(&kept) {
         Scripts::Backslashes
-            .warning("this command gets other arguments than in Keepalived 2.3")
-            .at(command.span, "backslashes are resolved twice, as by 2.2.7; 2.3 does it once")
-            .help("put the line into a script file: that means the same to all versions")
+            .warning("this command gets different arguments than in Keepalived 2.3")
+            .at(command.span, "backslashes are resolved twice, as in 2.2.7; 2.3 resolves them once")
+            .help("put the command into a script file, which works the same in all versions")
             .unnoticed()
             .report_to(found);
     }
@@ -186,13 +188,12 @@ fn signals(subject: &Subject<'_>, command: &Command, found: &mut Diagnostics) {
     };
     let target = command.args().last().filter(|arg| !arg.starts_with('-'));
     let target = target.filter(|_| program != "kill").map_or("PROGRAM", String::as_str);
-    let message = format!("`{program} -0` fails as {user} if the process is another user's");
+    let message = format!("`{program} -0` fails as {user} if the process belongs to another user");
     Scripts::Signal
         .warning(message)
-        .at(command.span, format!("run as {user}, who may not signal it"))
+        .at(command.span, format!("runs as {user}, without permission to signal it"))
         .help(format!(
-            "write `pidof {target}`, which needs no permission, or `vrrp_track_process` in place \
-                 of the script"
+            "use `pidof {target}`, which needs no permission, or replace the script with `vrrp_track_process`"
         ))
         .report_to(found);
 }
@@ -257,7 +258,7 @@ fn report(
             stops && (used == Use::Track || finding.problem != ScriptProblem::NotRunnable);
         let mut diagnostic = if stops && used != Use::Notify {
             code.error(finding.message.clone())
-                .at(command.span, "not run, so nothing is guarded by it")
+                .at(command.span, "not run, so its check has no effect")
         } else if stops {
             code.warning(finding.message.clone()).at(command.span, "not run")
         } else if finding.problem == ScriptProblem::Insecure {
@@ -265,8 +266,10 @@ fn report(
         } else if finding.problem == ScriptProblem::NoInterpreter {
             code.warning(finding.message.clone()).at(command.span, "each run fails")
         } else if finding.problem == ScriptProblem::NoFirstLine {
-            code.warning(finding.message.clone())
-                .at(command.span, "/bin/sh runs it here; Debian's Keepalived does not run it")
+            code.warning(finding.message.clone()).at(
+                command.span,
+                "Standfast runs it with /bin/sh; Debian's Keepalived does not run it",
+            )
         } else {
             code.advice(finding.message.clone()).at(command.span, "")
         };
@@ -307,9 +310,9 @@ fn shell_syntax(subject: &Subject<'_>, command: &Command, found: &mut Diagnostic
         false => format!("an argument of `{name}`"),
     };
     Scripts::ShellSyntax
-        .warning(format!("no shell reads this line: `{word}`"))
+        .warning(format!("this command is not run by a shell: `{word}`"))
         .at(span, label)
-        .help("put the line into a script file, or write /bin/sh -c '…'")
+        .help("put the command into a script file, or use /bin/sh -c '…'")
         .report_to(found);
 }
 

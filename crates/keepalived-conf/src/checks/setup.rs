@@ -1,4 +1,4 @@
-//! Surroundings: mail, secrets, strict mode, an empty configuration.
+//! Checks the general setup: mail, secrets, strict mode and empty configurations.
 
 use std::collections::HashMap;
 
@@ -42,17 +42,17 @@ fn mail(subject: &Subject<'_>, found: &mut Diagnostics) {
     // Real servers send mail by default, so only what somebody wrote asks for it.
     let real = model.virtual_servers.iter().flat_map(|v| &v.real_servers).any(|r| r.smtp_alert);
     let missing = match (mail.recipients.is_empty(), mail.server.is_none()) {
-        (true, true) => "neither recipients nor a server are named",
-        (true, false) => "no recipients are named",
-        (false, true) => "no server is named",
+        (true, true) => "no recipients and no server are configured",
+        (true, false) => "no recipients are configured",
+        (false, true) => "no server is configured",
         (false, false) => "",
     };
     if let (Some((_, origin)), false) = (asked, missing.is_empty())
         && let Some(span) = origin.span()
     {
         Setup::NoRecipients
-            .warning(format!("mail is asked for, and {missing}"))
-            .at(span, "asked for here")
+            .warning(format!("mail alerts are enabled, but {missing}"))
+            .at(span, "enabled here")
             .help("in global_defs: `notification_email { ADDRESS }` and `smtp_server HOST`")
             .report_to(found);
     }
@@ -63,8 +63,8 @@ fn mail(subject: &Subject<'_>, found: &mut Diagnostics) {
         && let Some(item) = first(&subject.tree.items, "notification_email")
     {
         Setup::MailUnused.advice("no mail will be sent")
-                .at(item.keyword.span, "recipients are named, and nothing asks for mail")
-                .help("write `smtp_alert` in the instances whose changes are to be mailed, or in global_defs for all").report_to(found);
+                .at(item.keyword.span, "recipients are configured, but no mail alerts are enabled")
+                .help("add `smtp_alert` to the instances that should send mail, or to global_defs for all").report_to(found);
     }
 }
 
@@ -115,10 +115,12 @@ fn secrets(subject: &Subject<'_>, found: &mut Diagnostics) {
         holds = holds.or(Some(span));
         if COMMON.iter().any(|common| common.as_bytes() == secret.bytes()) {
             Setup::WeakPassword
-                .advice(format!("the password of `{}` is in every tutorial", instance.name))
+                .advice(format!("the password of `{}` is a well-known example", instance.name))
                 .at(span, "")
-                .help("a group nearby with the same router id may have it too")
-                .help("it is sent in clear: what protects is auth_hmac, or a network of its own")
+                .help("another group on the network with the same router id may use it too")
+                .help(
+                    "it is sent in clear text: for protection use auth_hmac or a dedicated network",
+                )
                 .report_to(found);
         }
     }
@@ -126,8 +128,8 @@ fn secrets(subject: &Subject<'_>, found: &mut Diagnostics) {
     let path = subject.sources.file(at.file).path();
     if let Some(mode) = subject.environment.mode(path).filter(|mode| mode & 0o004 != 0) {
         Setup::ReadableSecret
-            .advice(format!("everybody may read {} (mode {mode:04o})", path.display()))
-            .at(at, "it holds a password")
+            .advice(format!("{} is world-readable (mode {mode:04o})", path.display()))
+            .at(at, "it contains a password")
             .help(format!("chmod 640 {}", path.display()))
             .report_to(found);
     }
@@ -150,7 +152,7 @@ fn tokens(subject: &Subject<'_>, found: &mut Diagnostics) {
                 false => format!("put the token into a file: `{keyword} /etc/keepalived/FILE`"),
             };
             Setup::UnusableToken
-                .warning(format!("{} holds no token: {why}", path.display()))
+                .warning(format!("{} contains no valid token: {why}", path.display()))
                 .at(item.arg(0).map_or(item.keyword.span, |word| word.span), "")
                 .help(help)
                 .report_to(found);
@@ -176,13 +178,13 @@ fn strict(subject: &Subject<'_>, found: &mut Diagnostics) {
     let names: Vec<String> = affected.iter().take(3).map(|i| format!("`{}`", i.name)).collect();
     let more = if affected.len() > 3 { " and others" } else { "" };
     let mut diagnostic = Setup::StrictSurprise
-        .warning(format!("the addresses of {}{more} will not answer", names.join(", ")))
-        .at(span, "strict mode drops what is sent to them, ping included");
+        .warning(format!("the addresses of {}{more} will not respond", names.join(", ")))
+        .at(span, "strict mode drops traffic to them, including ping");
     if let Some(vip) = first.vips.first() {
         diagnostic = diagnostic.also(vip.span, "for example this one");
     }
     if let Some(line) = iptables {
-        let text = "in Keepalived 1.3 this kept them open, here it does not";
+        let text = "this allowed the traffic in Keepalived 1.3, but does not here";
         diagnostic = diagnostic.also(line.keyword.span, text);
     }
     diagnostic = if first.version == Version::V3 {
@@ -192,8 +194,7 @@ fn strict(subject: &Subject<'_>, found: &mut Diagnostics) {
     };
     if affected.iter().any(|it| password_item(subject.tree, &it.name).is_some()) {
         diagnostic = diagnostic.help(
-            "remove `authentication` along with vrrp_strict: it would begin to count, and nodes that are still strict \
-             would become a second MASTER",
+            "remove `authentication` along with vrrp_strict: it would take effect, and a node that is still strict would become a second MASTER",
         );
     }
     diagnostic.report_to(found);
@@ -209,15 +210,18 @@ fn strict_switched_off(subject: &Subject<'_>, found: &mut Diagnostics) {
     let mut inheriting = instances.filter(|it| it.origin("strict_mode").written_at().is_none());
     let affected = inheriting.find_map(|it| {
         if matches!(it.auth, Auth::Pass(_) | Auth::Ah(_)) {
-            return Some((it, "rejects our adverts", "authentication"));
+            return Some((it, "rejects this node's adverts", "authentication"));
         }
         let by_base = it.vmac_xmit_base && it.own_device.is_some() && !it.transport.is_unicast();
-        by_base.then_some((it, "is not heard here as master", "`vmac_xmit_base`"))
+        by_base.then_some((it, "sends adverts that this node does not receive", "`vmac_xmit_base`"))
     });
     let Some((instance, what, left_out)) = affected else { return };
     Setup::StrictInKeepalived
-        .warning(format!("a node with Keepalived 2.2.7 {what} of `{}`", instance.name))
-        .at(line.line_span, format!("means on there: it leaves {left_out} out, and we do not"))
+        .warning(format!("a node with Keepalived 2.2.7 {what} for `{}`", instance.name))
+        .at(
+            line.line_span,
+            format!("2.2.7 treats this as on and drops {left_out}; Standfast does not"),
+        )
         .help("both become MASTER; first remove the line on all nodes at once")
         .report_to(found);
 }
@@ -236,9 +240,12 @@ fn newer_adverts(subject: &Subject<'_>, found: &mut Diagnostics) {
     });
     let Some((instance, line)) = affected else { return };
     Setup::NewerAdverts
-        .advice(format!("a node with Keepalived 2.2.7 rejects our adverts of `{}`", instance.name))
-        .at(line, "unknown there, and passed over")
-        .help("both become MASTER; leave this out as long as such a node takes part")
+        .advice(format!(
+            "a node with Keepalived 2.2.7 rejects this node's adverts for `{}`",
+            instance.name
+        ))
+        .at(line, "unknown to that version, which ignores it")
+        .help("both become MASTER; remove this while such a node is in the group")
         .report_to(found);
 }
 
@@ -246,9 +253,9 @@ fn newer_adverts(subject: &Subject<'_>, found: &mut Diagnostics) {
 fn newer_bfd_port(subject: &Subject<'_>, found: &mut Diagnostics) {
     let Some(session) = subject.model.bfd_instances.iter().find(|it| it.multihop) else { return };
     Setup::NewerBfdPort
-        .advice(format!("a neighbour with Keepalived 2.2.7 does not answer `{}`", session.name))
-        .at(session.name.span, "has `multihop`: port 4784 here, 3784 there")
-        .help("if this session has worked with 2.2.7 on either side, leave `multihop` out")
+        .advice(format!("a neighbour with Keepalived 2.2.7 does not respond to `{}`", session.name))
+        .at(session.name.span, "has `multihop`: Standfast uses port 4784, 2.2.7 uses 3784")
+        .help("if this session has worked with 2.2.7 on either side, remove `multihop`")
         .report_to(found);
 }
 
@@ -261,7 +268,7 @@ fn hop_limit(subject: &Subject<'_>, found: &mut Diagnostics) {
             && peers.iter().any(|peer| peer.max_ttl.is_some_and(|most| most <= 64))
         {
             Setup::HopLimitTooHigh
-                .warning("a peer with the same `max_ttl` rejects our adverts")
+                .warning("a peer with the same `max_ttl` rejects this node's adverts")
                 .at(instance.name.span, "sends the hop limit 255, where Keepalived 2.2.7 sends 64")
                 .help("both become MASTER; write `unicast_ttl 64`")
                 .report_to(found);
@@ -279,8 +286,8 @@ fn tracked_directories(subject: &Subject<'_>, found: &mut Diagnostics) {
         {
             Setup::NoTrackedDirectory
                 .warning(format!("there is no directory {}", directory.display()))
-                .at(file.name.span, "means FAULT here; Keepalived does not track it")
-                .help("see that the directory is made before the daemon starts")
+                .at(file.name.span, "causes FAULT in Standfast; Keepalived does not track it")
+                .help("create the directory before the daemon starts")
                 .report_to(found);
         }
     }
@@ -303,6 +310,6 @@ fn empty(subject: &Subject<'_>, found: &mut Diagnostics) {
         )
     });
     if runs && !tried {
-        Setup::NothingToRun.advice("the configuration holds nothing to run").report_to(found);
+        Setup::NothingToRun.advice("the configuration defines nothing to run").report_to(found);
     }
 }

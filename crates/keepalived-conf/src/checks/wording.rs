@@ -1,4 +1,4 @@
-//! Words that look wrong: placeholders, look-alike letters, punctuation, lines run together.
+//! Checks for suspicious text: placeholders, look-alike letters, stray punctuation and joined lines.
 
 use findings::meant::ascii_twin;
 
@@ -204,17 +204,17 @@ fn foreign(word: &Token, found: &mut Diagnostics) {
     const SIGNS: &str = "，：；（）＝。！、＃｛｝";
     if let Some(sign) = word.chars().find(|c| SIGNS.contains(*c)) {
         Wording::Fullwidth
-            .warning(format!("`{sign}` is not an ASCII sign"))
-            .at(word.span, "it belongs to the word")
-            .help("type it again with a Latin keyboard, or leave it out; a comment starts with `#`")
+            .warning(format!("`{sign}` is not an ASCII character"))
+            .at(word.span, "it is part of the word")
+            .help("retype it in ASCII, or remove it; a comment starts with `#`")
             .report_to(found);
         return;
     }
     let twin = ascii_twin(word);
     if twin.is_ascii() && word.chars().any(|c| c.is_ascii_alphabetic()) {
         Wording::Homoglyph
-            .warning(format!("`{}` has letters of another alphabet in it", word.as_str()))
-            .at(word.span, "looks like Latin letters, and is not")
+            .warning(format!("`{}` contains non-Latin letters", word.as_str()))
+            .at(word.span, "contains letters that only look Latin")
             .suggest(word.span, twin)
             .report_to(found);
     }
@@ -230,8 +230,8 @@ fn punctuation(item: &Item, found: &mut Diagnostics) {
         if i > 0 && matches!(text, "=" | ":=" | ":") {
             Wording::Equals
                 .warning(format!("`{text}` is taken as the value"))
-                .at(word.span, "a value stands behind its keyword, with nothing between")
-                .help("leave it out")
+                .at(word.span, "a value follows its keyword, separated only by white space")
+                .help("remove it")
                 .suggest(word.span, "")
                 .report_to(found);
             return;
@@ -239,8 +239,11 @@ fn punctuation(item: &Item, found: &mut Diagnostics) {
         let bare = text.trim_end_matches([';', ',']);
         if bare.len() < text.len() && !bare.is_empty() {
             let mut diagnostic = Wording::Punctuation
-                .warning(format!("`{}` belongs to the word here", &text[bare.len()..]))
-                .at(word.span, "no sign ends a line or parts words in this language");
+                .warning(format!("`{}` is part of the word here", &text[bare.len()..]))
+                .at(
+                    word.span,
+                    "keepalived.conf uses no punctuation to end lines or separate words",
+                );
             diagnostic = diagnostic.suggest(word.span, bare);
             diagnostic.report_to(found);
             return;
@@ -253,7 +256,7 @@ fn punctuation(item: &Item, found: &mut Diagnostics) {
         {
             Wording::Equals
                 .warning(format!("`{text}` is taken as the keyword"))
-                .at(word.span, "a value stands behind its keyword, with nothing between")
+                .at(word.span, "a value follows its keyword, separated only by white space")
                 .suggest(word.span, text.trim_end_matches(['=', ':']))
                 .report_to(found);
             return;
@@ -282,9 +285,9 @@ fn several(item: &Item, at: BlockId, found: &mut Diagnostics) {
         return;
     };
     Wording::SeveralKeywords
-        .warning(format!("`{}` and `{}` stand on one line", keyword.name, next.as_str()))
-        .at(next.span, format!("taken for an argument of `{}` and ignored", keyword.name))
-        .help("write each keyword on a line of its own")
+        .warning(format!("`{}` and `{}` are on the same line", keyword.name, next.as_str()))
+        .at(next.span, format!("read as an argument of `{}` and ignored", keyword.name))
+        .help("put each keyword on its own line")
         .report_to(found);
 }
 

@@ -1,7 +1,7 @@
-//! What can be said about a keepalived.conf.
+//! Findings about a keepalived.conf.
 //!
 //! Every kind of finding has a [`Code`]: a stable number and name, and a paragraph for
-//! `--explain`. The codes stand in one file per family beside this one.
+//! `--explain`. Each family of codes has its own submodule.
 
 mod checks;
 mod language;

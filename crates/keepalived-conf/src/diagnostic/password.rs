@@ -1,4 +1,4 @@
-//! Where the keywords of keepalived.conf take a password.
+//! Locates passwords in lines of keepalived.conf.
 
 use std::ops::Range;
 

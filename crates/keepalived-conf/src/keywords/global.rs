@@ -4,7 +4,7 @@ use super::BlockId as B;
 use super::Role::{Balancer, Bfd, Daemon, Dbus, Failover, Mail, Snmp};
 use super::Value::{Bool, Command, Flag, Interface, Path};
 use super::{
-    Block, Content, I32, Keyword, LONG, Place, TEXT, Target, U32, U32_MICROS, U32_SECONDS, Value,
+    Block, Content, Field, I32, Keyword, LONG, TEXT, Target, U32, U32_MICROS, U32_SECONDS, Value,
     Zero, count, instance, int, micros, seconds, special,
 };
 
@@ -72,7 +72,7 @@ macro_rules! process {
                 special("CPU …", "0 1", "0 x"),
                 "all",
                 $role,
-                concat!("CPUs of the ", $name, " process."),
+                concat!("CPU affinity of the ", $name, " process."),
             )
             .global(|g| &mut g.$process.cpus)
             .lenient(),
@@ -81,7 +81,7 @@ macro_rules! process {
                 RTTIME,
                 "none",
                 $role,
-                "Real-time budget between two waits.",
+                "Limit on real-time CPU time without blocking.",
             )
             .global(|g| &mut g.$process.rlimit_rttime)
             .formerly(&[concat!($prefix, "_rlimit_rtime")]),
@@ -125,8 +125,14 @@ macro_rules! buffer {
             .zero(Zero::Default)
             .global(|g| &mut g.buffers.$buffer.size)
             .lenient(),
-            kw(concat!($name, "_force"), Bool, "off", $role, "Beyond the kernel's limit.")
-                .global(|g| &mut g.buffers.$buffer.force),
+            kw(
+                concat!($name, "_force"),
+                Bool,
+                "off",
+                $role,
+                "Allow the buffer to exceed the kernel's limit.",
+            )
+            .global(|g| &mut g.buffers.$buffer.force),
         ]
     };
 }
@@ -136,20 +142,20 @@ const FIFO: Value = special("PATH [USER [GROUP]]", "/run/fifo root", "");
 const RTTIME: Value = count(1, U32, "µs");
 
 const DAEMON: &[Keyword] = &[
-    kw("lvs_id", TEXT, "", Daemon, "The name of this machine.").obsolete("write router_id"),
-    kw("router_id", TEXT, "the host's name", Daemon, "How this node is called in mails and SNMP.")
+    kw("lvs_id", TEXT, "", Daemon, "The name of this machine.").obsolete("use router_id"),
+    kw("router_id", TEXT, "the host name", Daemon, "Name of this node in mail and SNMP.")
         .global(|g| &mut g.router_id)
         .lenient(),
-    kw("random_seed", int(0, U32), "the time", Daemon, "Seed of `${_RANDOM}`.")
+    kw("random_seed", int(0, U32), "the current time", Daemon, "Seed of `${_RANDOM}`.")
         .global(|g| &mut g.random_seed),
     kw(
         "umask",
         special("NUMBER | BIT[|BIT …]", "022", "rwx"),
         "0177",
         Daemon,
-        "Permission bits that files we create do not get.",
+        "Permission bits to clear on created files.",
     ),
-    kw("startup_script", Command, "", Daemon, "Run before the roles start.")
+    kw("startup_script", Command, "", Daemon, "Script to run before the worker processes start.")
         .global(|g| &mut g.startup_script)
         .lenient(),
     kw(
@@ -157,19 +163,25 @@ const DAEMON: &[Keyword] = &[
         count(1, 1000, "s"),
         "10",
         Daemon,
-        "How long the startup script may run.",
+        "Timeout of the startup script.",
     )
     .global(|g| &mut g.startup_timeout)
     .lenient(),
-    kw("shutdown_script", Command, "", Daemon, "Run after the roles have stopped.")
-        .global(|g| &mut g.shutdown_script)
-        .lenient(),
+    kw(
+        "shutdown_script",
+        Command,
+        "",
+        Daemon,
+        "Script to run after the worker processes have stopped.",
+    )
+    .global(|g| &mut g.shutdown_script)
+    .lenient(),
     kw(
         "shutdown_script_timeout",
         count(1, 1000, "s"),
         "10",
         Daemon,
-        "How long the shutdown script may run.",
+        "Timeout of the shutdown script.",
     )
     .global(|g| &mut g.shutdown_timeout)
     .lenient(),
@@ -178,7 +190,7 @@ const DAEMON: &[Keyword] = &[
         special("USER [GROUP]", "root root", ""),
         "keepalived_script if it exists",
         Daemon,
-        "Who runs scripts that do not say so themselves.",
+        "Default user and group for scripts.",
     )
     .global(|g| &mut g.script_user)
     .lenient(),
@@ -187,7 +199,7 @@ const DAEMON: &[Keyword] = &[
         Flag,
         "",
         Daemon,
-        "Refuse scripts run as root that others could change.",
+        "Refuse to run a script as root if other users can modify it.",
     )
     .global(|g| &mut g.script_security),
     kw("use_symlink_paths", Bool, "off", Daemon, "Keep symbolic links in script paths.")
@@ -201,7 +213,7 @@ const DAEMON: &[Keyword] = &[
     )
     .global(|g| &mut g.supplementary_groups)
     .since("2.4.4"),
-    kw("process_names", Flag, "", Daemon, "Give each process a name of its own.")
+    kw("process_names", Flag, "", Daemon, "Give each process its own name.")
         .global(|g| &mut g.process_names.distinct),
     kw("process_name", COMM, "", Daemon, "Name of the supervisor process.")
         .global(|g| &mut g.process_names.parent),
@@ -221,7 +233,7 @@ const DAEMON_MORE: &[Keyword] = &[
         int(-1, 99),
         "0",
         Failover,
-        "Real-time priority that may be taken when timers run late; alone: 99.",
+        "Highest real-time priority to use when timers run late; 99 without a value.",
     )
     .global(|g| &mut g.max_auto_priority)
     .alone("99"),
@@ -230,27 +242,27 @@ const DAEMON_MORE: &[Keyword] = &[
         count(1, 10_000_000, "µs"),
         "1000000",
         Failover,
-        "Lateness that makes `max_auto_priority` act.",
+        "Timer delay that triggers `max_auto_priority`.",
     )
     .global(|g| &mut g.min_auto_priority_delay)
     .lenient(),
     kw("notify_fifo", FIFO, "", Failover, "FIFO that every event is written to.")
         .global(|g| &mut g.notify_fifo)
         .lenient(),
-    kw("notify_fifo_script", Command, "", Failover, "Reader of `notify_fifo`.")
-        .fills(&Place(|draft: &mut GlobalDraft| &mut draft.fifo_scripts[0]))
+    kw("notify_fifo_script", Command, "", Failover, "Script that reads `notify_fifo`.")
+        .fills(&Field(|draft: &mut GlobalDraft| &mut draft.fifo_scripts[0]))
         .lenient(),
     kw("vrrp_notify_fifo", FIFO, "", Failover, "FIFO that VRRP events are written to.")
         .global(|g| &mut g.vrrp_notify_fifo)
         .lenient(),
-    kw("vrrp_notify_fifo_script", Command, "", Failover, "Reader of `vrrp_notify_fifo`.")
-        .fills(&Place(|draft: &mut GlobalDraft| &mut draft.fifo_scripts[1]))
+    kw("vrrp_notify_fifo_script", Command, "", Failover, "Script that reads `vrrp_notify_fifo`.")
+        .fills(&Field(|draft: &mut GlobalDraft| &mut draft.fifo_scripts[1]))
         .lenient(),
     kw("lvs_notify_fifo", FIFO, "", Balancer, "FIFO that balancer events are written to.")
         .global(|g| &mut g.lvs_notify_fifo)
         .lenient(),
-    kw("lvs_notify_fifo_script", Command, "", Balancer, "Reader of `lvs_notify_fifo`.")
-        .fills(&Place(|draft: &mut GlobalDraft| &mut draft.fifo_scripts[2]))
+    kw("lvs_notify_fifo_script", Command, "", Balancer, "Script that reads `lvs_notify_fifo`.")
+        .fills(&Field(|draft: &mut GlobalDraft| &mut draft.fifo_scripts[2]))
         .lenient(),
     kw(
         "fifo_write_vrrp_states_on_reload",
@@ -265,14 +277,14 @@ const DAEMON_MORE: &[Keyword] = &[
         Path,
         "/dev/null",
         Daemon,
-        "Check the files before a reload, and log the findings there.",
+        "Check the configuration before a reload, and log the findings to this file.",
     )
     .global(|g| &mut g.reload.check_config)
     .alone("/dev/null"),
-    kw("reload_time_file", Path, "", Daemon, "File that holds the time of the next reload.")
+    kw("reload_time_file", Path, "", Daemon, "File that contains the time of the next reload.")
         .global(|g| &mut g.reload.time_file)
         .lenient(),
-    kw("reload_repeat", Flag, "", Daemon, "The time in `reload_time_file` holds every day.")
+    kw("reload_repeat", Flag, "", Daemon, "Reload at the time in `reload_time_file` every day.")
         .global(|g| &mut g.reload.repeat),
     kw(
         "reload_file",
@@ -283,30 +295,48 @@ const DAEMON_MORE: &[Keyword] = &[
     )
     .global(|g| &mut g.reload.file)
     .alone("/run/keepalived.reload"),
-    kw("config_save_dir", Path, "", Daemon, "Keep a copy of each configuration there.")
+    kw("config_save_dir", Path, "", Daemon, "Directory for a copy of each configuration.")
         .global(|g| &mut g.config_save_dir),
-    kw("tmp_config_directory", Path, "", Daemon, "Where Keepalived keeps its copy of the text.")
-        .global(|g| &mut g.tmp_config_directory)
-        .lenient()
-        .ignored("the checked model is handed on, not the text"),
+    kw(
+        "tmp_config_directory",
+        Path,
+        "",
+        Daemon,
+        "Directory for Keepalived's temporary copy of the configuration.",
+    )
+    .global(|g| &mut g.tmp_config_directory)
+    .lenient()
+    .ignored("Standfast passes the parsed configuration to its processes"),
     kw("data_use_instance", Bool, "off", Daemon, "Name dump files after the instance.")
         .global(|g| &mut g.dumps.use_instance),
-    kw("json_version", int(1, 2), "1", Failover, "Shape of keepalived.json.")
+    kw("json_version", int(1, 2), "1", Failover, "Format version of keepalived.json.")
         .global(|g| &mut g.dumps.json_version)
         .lenient(),
-    kw("iproute_usr_dir", Path, "", Daemon, "Where names of tables and protocols are read.")
-        .global(|g| &mut g.iproute_usr_dir)
-        .lenient(),
-    kw("iproute_etc_dir", Path, "", Daemon, "Where names of tables and protocols are read first.")
-        .global(|g| &mut g.iproute_etc_dir)
-        .lenient(),
-    kw("state_dump_file", Path, "/tmp/keepalived.data", Daemon, "Where `SIGUSR1` writes.")
+    kw(
+        "iproute_usr_dir",
+        Path,
+        "",
+        Daemon,
+        "Directory with names of routing tables and protocols.",
+    )
+    .global(|g| &mut g.iproute_usr_dir)
+    .lenient(),
+    kw(
+        "iproute_etc_dir",
+        Path,
+        "",
+        Daemon,
+        "Directory with names of routing tables and protocols that take precedence.",
+    )
+    .global(|g| &mut g.iproute_etc_dir)
+    .lenient(),
+    kw("state_dump_file", Path, "/tmp/keepalived.data", Daemon, "File that `SIGUSR1` writes.")
         .global(|g| &mut g.dumps.state)
         .lenient(),
-    kw("stats_dump_file", Path, "/tmp/keepalived.stats", Daemon, "Where `SIGUSR2` writes.")
+    kw("stats_dump_file", Path, "/tmp/keepalived.stats", Daemon, "File that `SIGUSR2` writes.")
         .global(|g| &mut g.dumps.stats)
         .lenient(),
-    kw("json_dump_file", Path, "/tmp/keepalived.json", Daemon, "Where the JSON signal writes.")
+    kw("json_dump_file", Path, "/tmp/keepalived.json", Daemon, "File that the JSON signal writes.")
         .global(|g| &mut g.dumps.json)
         .lenient(),
     kw(
@@ -314,7 +344,7 @@ const DAEMON_MORE: &[Keyword] = &[
         special("[[+|-]CHECK …]", "read match", ""),
         "",
         Daemon,
-        "What later includes must find: read, match, wildcard_match, brace_match.",
+        "Checks that apply to later includes: read, match, wildcard_match, brace_match.",
     ),
 ];
 
@@ -324,7 +354,7 @@ const API: &[Keyword] = &[
         special("[IP] PORT", "127.0.0.1 9112", "127.0.0.1 70000"),
         "",
         Daemon,
-        "TCP port of the API; without an address: 127.0.0.1. May be repeated.",
+        "TCP port of the API; the default address is 127.0.0.1. May be repeated.",
     )
     .global(|g| &mut g.api.listen)
     .ours(),
@@ -333,11 +363,11 @@ const API: &[Keyword] = &[
         special("IP", "198.51.100.12", "lb2"),
         "",
         Daemon,
-        "Another node, whose API this one asks for its page. May be repeated. Without any, senders of adverts are asked.",
+        "Another node whose API is queried for the status page. May be repeated. By default, the senders of adverts are queried.",
     )
     .global(|g| &mut g.api.nodes)
     .ours(),
-    kw("api_group", TEXT, "", Daemon, "Group whose members may read on the API's unix socket.")
+    kw("api_group", TEXT, "", Daemon, "Group whose members get read access on the API's Unix socket.")
         .global(|g| &mut g.api.group)
         .ours(),
     kw(
@@ -345,7 +375,7 @@ const API: &[Keyword] = &[
         Path,
         "",
         Daemon,
-        "File with a token (32 to 64 characters) that allows to read over TCP.",
+        "File with a token (32 to 64 characters) for read access over TCP.",
     )
     .global(|g| &mut g.api.read_token)
     .ours(),
@@ -354,7 +384,7 @@ const API: &[Keyword] = &[
         Path,
         "",
         Daemon,
-        "File with a token (32 to 64 characters) that allows to read and change over TCP.",
+        "File with a token (32 to 64 characters) for read and write access over TCP.",
     )
     .global(|g| &mut g.api.token)
     .ours(),
@@ -365,7 +395,7 @@ const VRRP: &[Keyword] = &[
         "dynamic_interfaces",
         special("[allow_if_changes]", "allow_if_changes", "perhaps"),
         "",
-        "Interfaces may appear and vanish.",
+        "Allow interfaces to appear and disappear at run time.",
     )
     .global(|g| &mut g.dynamic_interfaces),
     vrrp("default_interface", Interface, "eth0", "Interface of static addresses without `dev`.")
@@ -375,7 +405,7 @@ const VRRP: &[Keyword] = &[
         "disable_local_igmp",
         Flag,
         "",
-        "The kernel reports no membership in 224.0.0.0/24 (IGMP), on any interface.",
+        "Stop the kernel's IGMP membership reports for 224.0.0.0/24, on all interfaces.",
     )
     .global(|g| &mut g.disable_local_igmp),
     vrrp(
@@ -399,12 +429,12 @@ const VRRP: &[Keyword] = &[
         "Multicast group of IPv6 adverts.",
     )
     .global(|g| &mut g.vrrp.mcast_group6),
-    for_all("vrrp_version", "version", "2").says("Version of the protocol; IPv6 is always 3."),
+    for_all("vrrp_version", "version", "2").says("VRRP version; the default for IPv6 is 3."),
     for_all("vrrp_garp_master_delay", "garp_master_delay", "5")
-        .says("From becoming MASTER to the second set of announcements; 0: no second set."),
+        .says("Delay from becoming MASTER to the second set of announcements; 0: no second set."),
     for_all("vrrp_garp_master_repeat", "garp_master_repeat", "5"),
     for_all("vrrp_garp_master_refresh", "garp_master_refresh", "0")
-        .says("Period of announcements while MASTER; 0: none."),
+        .says("Interval of announcements while MASTER; 0: none."),
     for_all("vrrp_garp_master_refresh_repeat", "garp_master_refresh_repeat", "1"),
     for_all("vrrp_garp_lower_prio_delay", "garp_lower_prio_delay", "vrrp_garp_master_delay"),
     for_all("vrrp_garp_lower_prio_repeat", "garp_lower_prio_repeat", "vrrp_garp_master_repeat")
@@ -413,7 +443,7 @@ const VRRP: &[Keyword] = &[
         "vrrp_garp_interval",
         micros(1, U32_MICROS),
         "none",
-        "Gap between gratuitous ARPs on one interface.",
+        "Delay between gratuitous ARPs on one interface.",
     )
     .zero(Zero::Ignored)
     .global(|g| &mut g.vrrp.garp_interval),
@@ -421,14 +451,19 @@ const VRRP: &[Keyword] = &[
         "vrrp_gna_interval",
         micros(1, U32_MICROS),
         "none",
-        "Gap between unsolicited neighbour advertisements on one interface.",
+        "Delay between unsolicited neighbour advertisements on one interface.",
     )
     .zero(Zero::Ignored)
     .global(|g| &mut g.vrrp.gna_interval),
-    vrrp("vrrp_min_garp", Bool, "off", "One announcement only, unless written otherwise.")
-        .global(|g| &mut g.vrrp.min_garp),
+    vrrp(
+        "vrrp_min_garp",
+        Bool,
+        "off",
+        "Send only one announcement, unless other settings override this.",
+    )
+    .global(|g| &mut g.vrrp.min_garp),
     for_all("vrrp_garp_extra_if", "garp_extra_if", "none")
-        .says("Period (1 to 86400 s) of announcements on other interfaces of VIPs.")
+        .says("Interval (1 to 86400 s) of announcements on other interfaces that have VIPs.")
         .formerly(&["vrrp_vmac_garp_intvl"]),
     for_all("vrrp_down_timer_adverts", "down_timer_adverts", "3"),
     for_all("vrrp_lower_prio_no_advert", "lower_prio_no_advert", "off"),
@@ -444,21 +479,21 @@ const VRRP: &[Keyword] = &[
         "track_proxy_grace",
         seconds(0, 3600),
         "2",
-        "How long `track_proxy` waits for a proxy that is just starting again.",
+        "How long `track_proxy` waits for a proxy that is restarting.",
     )
     .global(|g| &mut g.vrrp.proxy_grace)
     .ours(),
-    vrrp("vrrp_startup_delay", micros(0, U32_MICROS), "0", "Wait so long before VRRP starts.")
+    vrrp("vrrp_startup_delay", micros(0, U32_MICROS), "0", "Delay before VRRP starts.")
         .global(|g| &mut g.vrrp.startup_delay),
     vrrp(
         "vrrp_delay_after_boot",
         seconds(0, LONG),
         "0",
-        "The same, counted from the start of the machine.",
+        "Delay before VRRP starts, counted from boot.",
     )
     .global(|g| &mut g.vrrp.delay_after_boot)
     .since("2.3"),
-    vrrp("log_unknown_vrids", Flag, "", "Tell about adverts of unknown virtual routers.")
+    vrrp("log_unknown_vrids", Flag, "", "Log adverts of unknown virtual routers.")
         .global(|g| &mut g.vrrp.log_unknown_vrids),
     vrrp(
         "vrrp_rx_bufs_policy",
@@ -468,36 +503,41 @@ const VRRP: &[Keyword] = &[
     )
     .global(|g| &mut g.vrrp.rx_bufs_policy)
     .lenient(),
-    vrrp("vrrp_rx_bufs_multiplier", int(1, U32), "3", "Adverts that fit the buffer.")
-        .global(|g| &mut g.vrrp.rx_bufs_multiplier)
-        .lenient(),
-    vrrp("vmac_prefix", COMM, "vrrp", "How names of VMAC interfaces begin.")
+    vrrp(
+        "vrrp_rx_bufs_multiplier",
+        int(1, U32),
+        "3",
+        "Number of adverts that fit in the receive buffer.",
+    )
+    .global(|g| &mut g.vrrp.rx_bufs_multiplier)
+    .lenient(),
+    vrrp("vmac_prefix", COMM, "vrrp", "Name prefix of VMAC interfaces.")
         .global(|g| &mut g.vrrp.vmac_prefix),
     vrrp(
         "vmac_addr_prefix",
         COMM,
         "vmac_prefix",
-        "The same for VMACs on other interfaces of VIPs.",
+        "Name prefix of VMACs on other interfaces that have VIPs.",
     )
     .global(|g| &mut g.vrrp.vmac_addr_prefix),
     vrrp(
         "vrrp_iptables",
         special("[IN [OUT]]", "IN OUT", ""),
         "",
-        "Chains for traffic that is not to be accepted; nftables is used instead.",
+        "iptables chains that block traffic to VIPs; nftables is used instead.",
     )
     .deprecated("nftables"),
     vrrp("vrrp_ipsets", special("[SET …]", "a b", ""), "", "Names of ipsets.")
         .deprecated("nftables"),
-    vrrp("nftables", TEXT, "keepalived", "Table for packet filter rules.")
+    vrrp("nftables", TEXT, "keepalived", "nftables table for packet filter rules.")
         .global(|g| &mut g.firewall.nftables)
         .alone("keepalived"),
-    vrrp("nftables_priority", int(-I32, I32), "−1", "Priority of its chains.")
+    vrrp("nftables_priority", int(-I32, I32), "−1", "Priority of the nftables chains.")
         .global(|g| &mut g.firewall.priority),
     vrrp("nftables_ifindex", Flag, "", "Match interfaces by index, not name.")
         .global(|g| &mut g.firewall.ifindex)
-        .ignored("interfaces are matched by index in any case"),
-    vrrp("nftables_counters", Flag, "", "Rules count packets.")
+        .ignored("interfaces are always matched by index"),
+    vrrp("nftables_counters", Flag, "", "Add packet counters to the rules.")
         .global(|g| &mut g.firewall.counters),
 ];
 
@@ -507,14 +547,14 @@ const WEBHOOKS: &[Keyword] = &[
         special("URL", "https://alerts.example.net/standfast", "alerts.example.net"),
         "",
         Daemon,
-        "Server that gets each event as JSON by HTTP. May be repeated.",
+        "URL that receives each event as JSON over HTTP. May be repeated.",
     )
     .global(|g| &mut g.webhooks.urls)
     .ours(),
-    kw("webhook_secret", Path, "", Daemon, "File with the secret that signs what webhooks get.")
+    kw("webhook_secret", Path, "", Daemon, "File with the secret that signs webhook requests.")
         .global(|g| &mut g.webhooks.secret)
         .ours(),
-    kw("webhook_ca", Path, "the system's", Daemon, "File of certificate authorities for webhooks.")
+    kw("webhook_ca", Path, "the system's", Daemon, "CA certificate file for webhooks.")
         .global(|g| &mut g.webhooks.ca)
         .ours(),
 ];
@@ -525,9 +565,9 @@ const OTHERS: &[Keyword] = &[
         Value::Block(B::NotificationEmail),
         "",
         Mail,
-        "Who gets mail about changes.",
+        "Recipients of mail alerts.",
     ),
-    kw("notification_email_from", TEXT, "USER@HOST", Mail, "Sender of the mail.")
+    kw("notification_email_from", TEXT, "USER@HOST", Mail, "Sender of mail alerts.")
         .global(|g| &mut g.mail.from)
         .lenient(),
     kw(
@@ -535,20 +575,26 @@ const OTHERS: &[Keyword] = &[
         special("HOST [PORT]", "192.0.2.25 25", "192.0.2.25 70000"),
         "",
         Mail,
-        "Server that takes the mail; port 25.",
+        "Mail server; the default port is 25.",
     ),
-    kw("smtp_helo_name", TEXT, "the host's name", Mail, "How we greet the server.")
+    kw("smtp_helo_name", TEXT, "the host name", Mail, "Name to send in HELO.")
         .global(|g| &mut g.mail.helo)
         .lenient(),
-    kw("smtp_connect_timeout", count(1, U32_SECONDS, "s"), "30", Mail, "How long to wait for it.")
-        .zero(Zero::One)
-        .global(|g| &mut g.mail.timeout),
+    kw(
+        "smtp_connect_timeout",
+        count(1, U32_SECONDS, "s"),
+        "30",
+        Mail,
+        "Timeout for the mail server.",
+    )
+    .zero(Zero::One)
+    .global(|g| &mut g.mail.timeout),
     kw(
         "smtp_security",
         special("none | starttls | tls", "starttls", "ssl"),
         "none",
         Mail,
-        "How mail is protected on its way.",
+        "Encryption of the connection to the mail server.",
     )
     .global(|g| &mut g.mail.security)
     .ours(),
@@ -557,10 +603,10 @@ const OTHERS: &[Keyword] = &[
         special("USER PASSWORD", "alerts secret", ""),
         "",
         Mail,
-        "How to log in at the mail server.",
+        "Credentials for the mail server.",
     )
     .ours(),
-    kw("smtp_ca", Value::Path, "the system's", Mail, "File of certificate authorities.")
+    kw("smtp_ca", Value::Path, "the system's", Mail, "CA certificate file.")
         .global(|g| &mut g.mail.ca)
         .ours(),
     kw("smtp_alert", Bool, "unset", Mail, "Default of `smtp_alert` everywhere.")
@@ -569,9 +615,16 @@ const OTHERS: &[Keyword] = &[
         .global(|g| &mut g.mail.alert_vrrp),
     kw("smtp_alert_checker", Bool, "unset", Mail, "Default of `smtp_alert` of checkers.")
         .global(|g| &mut g.mail.alert_checker),
-    kw("no_email_faults", Flag, "", Mail, "No mail about FAULT.").global(|g| &mut g.mail.no_faults),
-    kw("no_checker_emails", Bool, "off", Mail, "Mail about servers, not about each checker.")
-        .global(|g| &mut g.mail.no_checker),
+    kw("no_email_faults", Flag, "", Mail, "Send no mail about FAULT.")
+        .global(|g| &mut g.mail.no_faults),
+    kw(
+        "no_checker_emails",
+        Bool,
+        "off",
+        Mail,
+        "Send mail about servers only, not about each check.",
+    )
+    .global(|g| &mut g.mail.no_checker),
     kw("checker_log_all_failures", Bool, "off", Balancer, "Log every failed attempt.")
         .global(|g| &mut g.lvs.log_all_failures),
     kw(
@@ -579,17 +632,17 @@ const OTHERS: &[Keyword] = &[
         special("[tcp SECONDS] [tcpfin SECONDS] [udp SECONDS]", "tcp 7200 udp 60", "tcp x"),
         "the kernel's",
         Balancer,
-        "Time-outs of connections, up to 31 days.",
+        "IPVS connection timeouts, up to 31 days.",
     )
     .lenient(),
-    kw("lvs_flush", Flag, "", Balancer, "Empty the IPVS table at start.")
+    kw("lvs_flush", Flag, "", Balancer, "Flush the IPVS table on startup.")
         .global(|g| &mut g.lvs.flush),
     kw(
         "lvs_flush_on_stop",
         special("[VS]", "VS", "XX"),
         "",
         Balancer,
-        "Empty the IPVS table at stop; VS: only our services.",
+        "Flush the IPVS table on shutdown; VS: only the configured services.",
     )
     .global(|g| &mut g.lvs.flush_on_stop)
     .formerly(&["lvs_flush_onstop"]),
@@ -602,7 +655,7 @@ const OTHERS: &[Keyword] = &[
         ),
         "",
         Balancer,
-        "Send connections to the other node, as the instance's state says.",
+        "Synchronise IPVS connections with the other node, following the instance's state.",
     )
     .global(|g| &mut g.vrrp.lvs_sync_daemon)
     .lenient(),
@@ -611,23 +664,35 @@ const OTHERS: &[Keyword] = &[
         TEXT,
         "keepalived_ipvs",
         Balancer,
-        "Table that marks packets of virtual server groups. Needs Linux 5.6.",
+        "nftables table that marks packets of virtual server groups. Needs Linux 5.6.",
     )
     .global(|g| &mut g.firewall.ipvs_table)
     .alone("keepalived_ipvs"),
-    kw("nftables_ipvs_priority", int(-I32, I32), "−1", Balancer, "Priority of its chains.")
-        .global(|g| &mut g.firewall.ipvs_priority),
-    kw("nftables_ipvs_start_fwmark", int(1, U32), "1000", Balancer, "First mark that is used.")
+    kw(
+        "nftables_ipvs_priority",
+        int(-I32, I32),
+        "−1",
+        Balancer,
+        "Priority of the nftables chains.",
+    )
+    .global(|g| &mut g.firewall.ipvs_priority),
+    kw("nftables_ipvs_start_fwmark", int(1, U32), "1000", Balancer, "First firewall mark to use.")
         .global(|g| &mut g.firewall.ipvs_start_fwmark),
 ];
 
 const OTHERS_MORE: &[Keyword] = &[
-    kw("rs_init_notifies", Bool, "off", Balancer, "Run `notify_up` of servers that start up.")
-        .global(|g| &mut g.lvs.rs_init_notifies),
-    kw("snmp_socket", TEXT, "unix:/var/agentx/master", Snmp, "Where the SNMP master listens.")
+    kw(
+        "rs_init_notifies",
+        Bool,
+        "off",
+        Balancer,
+        "Run `notify_up` for servers that are initially up.",
+    )
+    .global(|g| &mut g.lvs.rs_init_notifies),
+    kw("snmp_socket", TEXT, "unix:/var/agentx/master", Snmp, "Address of the SNMP master agent.")
         .global(|g| &mut g.snmp.socket)
         .lenient(),
-    kw("enable_traps", Flag, "", Snmp, "Send traps.").global(|g| &mut g.snmp.traps),
+    kw("enable_traps", Flag, "", Snmp, "Send SNMP traps.").global(|g| &mut g.snmp.traps),
     kw("enable_snmp_vrrp", Flag, "", Snmp, "Serve the VRRP part of Keepalived's MIB.")
         .global(|g| &mut g.snmp.vrrp),
     kw("enable_snmp_checker", Flag, "", Snmp, "Serve the checker part of Keepalived's MIB.")
@@ -637,13 +702,13 @@ const OTHERS_MORE: &[Keyword] = &[
         .global(|g| &mut g.snmp.rfc_v2),
     kw("enable_snmp_rfcv3", Flag, "", Snmp, "Serve the MIB of RFC 6527.")
         .global(|g| &mut g.snmp.rfc_v3),
-    kw("enable_snmp_keepalived", Flag, "", Snmp, "Both parts of Keepalived's MIB."),
+    kw("enable_snmp_keepalived", Flag, "", Snmp, "Serve both parts of Keepalived's MIB."),
     kw(
         "snmp_vs_stats_update_interval",
         micros(1_000, 30_000_000),
         "5",
         Snmp,
-        "Age at which counters of virtual servers are read again.",
+        "Refresh interval of virtual server counters.",
     )
     .global(|g| &mut g.snmp.vs_stats_interval),
     kw(
@@ -651,35 +716,42 @@ const OTHERS_MORE: &[Keyword] = &[
         micros(0, 30_000_000),
         "0: as virtual servers",
         Snmp,
-        "Age at which counters of real servers are read again.",
+        "Refresh interval of real server counters.",
     )
     .global(|g| &mut g.snmp.rs_stats_interval),
-    kw("enable_dbus", Flag, "", Dbus, "Serve D-Bus.").global(|g| &mut g.dbus.enabled),
-    kw("dbus_service_name", TEXT, "org.keepalived.Vrrp1", Dbus, "Our name on D-Bus.")
+    kw("enable_dbus", Flag, "", Dbus, "Enable the D-Bus interface.")
+        .global(|g| &mut g.dbus.enabled),
+    kw("dbus_service_name", TEXT, "org.keepalived.Vrrp1", Dbus, "D-Bus service name.")
         .global(|g| &mut g.dbus.service_name)
         .lenient(),
-    kw("dbus_no_interface_name", TEXT, "none", Dbus, "In paths of instances without interface.")
-        .global(|g| &mut g.dbus.no_interface_name)
-        .lenient(),
+    kw(
+        "dbus_no_interface_name",
+        TEXT,
+        "none",
+        Dbus,
+        "Interface name in the D-Bus paths of instances without an interface.",
+    )
+    .global(|g| &mut g.dbus.no_interface_name)
+    .lenient(),
 ];
 
 pub(super) const BLOCKS: &[Block] = &[
     Block {
         id: B::GlobalDefs,
         title: "global_defs",
-        doc: "Settings of the whole daemon. A second block adds to the first; the last word wins.",
+        doc: "Global settings. A second block adds to the first; the last value of a keyword applies.",
         content: Content::Keywords(&[
             DAEMON,
             PROCESSES,
             DAEMON_MORE,
             API,
             VRRP,
-            buffer!("vrrp_netlink_cmd_rcv_bufs", Failover, "netlink answers", vrrp_command),
+            buffer!("vrrp_netlink_cmd_rcv_bufs", Failover, "netlink responses", vrrp_command),
             buffer!("vrrp_netlink_monitor_rcv_bufs", Failover, "netlink events", vrrp_monitor),
             buffer!("process_monitor_rcv_bufs", Failover, "process events", process_monitor),
             OTHERS,
             WEBHOOKS,
-            buffer!("lvs_netlink_cmd_rcv_bufs", Balancer, "netlink answers", lvs_command),
+            buffer!("lvs_netlink_cmd_rcv_bufs", Balancer, "netlink responses", lvs_command),
             buffer!("lvs_netlink_monitor_rcv_bufs", Balancer, "netlink events", lvs_monitor),
             OTHERS_MORE,
         ]),

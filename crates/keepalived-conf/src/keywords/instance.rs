@@ -5,7 +5,7 @@ use super::Role::{Balancer, Bfd, Failover, Mail};
 use super::Value::{Block as Blk, Bool, Command, Flag, Interface};
 use super::lines::{ADDRESS_LINES, ROUTE_LINES, RULE_LINES};
 use super::{
-    ANY, Block, Content, I32, IP, Keyword, Place, TEXT, U32, U32_SECONDS, Value, Zero, count, int,
+    ANY, Block, Content, Field, I32, IP, Keyword, TEXT, U32, U32_SECONDS, Value, Zero, count, int,
     micros, seconds, special,
 };
 use crate::model::vrrp::{HmacConfig, NotifyScripts};
@@ -43,14 +43,14 @@ const fn same(a: &[u8], b: &[u8]) -> bool {
 
 /// What instances and sync groups depend on.
 const TRACKED: &[Keyword] = &[
-    kw("track_interface", Blk(B::TrackInterfaceList), "", "Interfaces it depends on.")
-        .fills(&Place(|tracks: &mut Tracks| &mut tracks.interfaces)),
-    kw("track_script", Blk(B::TrackScriptList), "", "Scripts it depends on.")
-        .fills(&Place(|tracks: &mut Tracks| &mut tracks.scripts)),
-    kw("track_file", Blk(B::TrackFileList), "", "Files it depends on.")
-        .fills(&Place(|tracks: &mut Tracks| &mut tracks.files)),
-    kw("track_process", Blk(B::TrackProcessList), "", "Processes it depends on.")
-        .fills(&Place(|tracks: &mut Tracks| &mut tracks.processes)),
+    kw("track_interface", Blk(B::TrackInterfaceList), "", "Interfaces to track.")
+        .fills(&Field(|tracks: &mut Tracks| &mut tracks.interfaces)),
+    kw("track_script", Blk(B::TrackScriptList), "", "Scripts to track.")
+        .fills(&Field(|tracks: &mut Tracks| &mut tracks.scripts)),
+    kw("track_file", Blk(B::TrackFileList), "", "Files to track.")
+        .fills(&Field(|tracks: &mut Tracks| &mut tracks.files)),
+    kw("track_process", Blk(B::TrackProcessList), "", "Processes to track.")
+        .fills(&Field(|tracks: &mut Tracks| &mut tracks.processes)),
     kw(
         "track_proxy",
         special(
@@ -59,26 +59,31 @@ const TRACKED: &[Keyword] = &[
             "server app",
         ),
         "",
-        "The proxy on this machine must be able to serve: a frontend that accepts connections, a backend with a usable server, or without a name any frontend. May stand several times.",
+        "Track the proxy on this machine: a frontend must accept connections, and a backend must have a usable server. Without a name, any frontend is enough. May be repeated.",
     )
-    .fills(&Place(|tracks: &mut Tracks| &mut tracks.proxies))
+    .fills(&Field(|tracks: &mut Tracks| &mut tracks.proxies))
     .ours(),
-    Keyword::new("track_bfd", Blk(B::TrackBfdList), "", Bfd, "BFD sessions it depends on.")
-        .fills(&Place(|tracks: &mut Tracks| &mut tracks.bfds)),
+    Keyword::new("track_bfd", Blk(B::TrackBfdList), "", Bfd, "BFD sessions to track.")
+        .fills(&Field(|tracks: &mut Tracks| &mut tracks.bfds)),
 ];
 
 /// The scripts of a vrrp_instance or sync group.
 const NOTIFIED: &[Keyword] = &[
-    kw("notify_master", Command, "", "Run on becoming MASTER.")
-        .fills(&Place(|n: &mut NotifyScripts| &mut n.master)),
-    kw("notify_backup", Command, "", "Run on becoming BACKUP.")
-        .fills(&Place(|n: &mut NotifyScripts| &mut n.backup)),
-    kw("notify_fault", Command, "", "Run on FAULT.")
-        .fills(&Place(|n: &mut NotifyScripts| &mut n.fault)),
-    kw("notify_stop", Command, "", "Run when VRRP stops.")
-        .fills(&Place(|n: &mut NotifyScripts| &mut n.stop)),
-    kw("notify", Command, "", "Run at every change, with type, name, state and priority appended.")
-        .fills(&Place(|n: &mut NotifyScripts| &mut n.any)),
+    kw("notify_master", Command, "", "Script to run on entering MASTER.")
+        .fills(&Field(|n: &mut NotifyScripts| &mut n.master)),
+    kw("notify_backup", Command, "", "Script to run on entering BACKUP.")
+        .fills(&Field(|n: &mut NotifyScripts| &mut n.backup)),
+    kw("notify_fault", Command, "", "Script to run on entering FAULT.")
+        .fills(&Field(|n: &mut NotifyScripts| &mut n.fault)),
+    kw("notify_stop", Command, "", "Script to run when VRRP stops.")
+        .fills(&Field(|n: &mut NotifyScripts| &mut n.stop)),
+    kw(
+        "notify",
+        Command,
+        "",
+        "Script to run on every state change, with type, name, state and priority appended.",
+    )
+    .fills(&Field(|n: &mut NotifyScripts| &mut n.any)),
 ];
 
 /// What a sync group says for itself instead of its members.
@@ -87,26 +92,26 @@ const EVENTS: &[Keyword] = &[
         "notify_priority_changes",
         Bool,
         "vrrp_notify_priority_changes",
-        "Write changes of priority to the FIFOs.",
+        "Write priority changes to the FIFOs.",
     )
     .instance(|i| &mut i.notify_priority_changes),
-    Keyword::new("smtp_alert", Bool, "smtp_alert_vrrp", Mail, "Mail at every change.")
+    Keyword::new("smtp_alert", Bool, "smtp_alert_vrrp", Mail, "Send mail on every state change.")
         .instance(|i| &mut i.smtp_alert),
 ];
 
 const GROUP: &[Keyword] = &[
-    kw("group", Blk(B::SyncGroupMembers), "", "The instances.")
+    kw("group", Blk(B::SyncGroupMembers), "", "Member instances.")
         .once()
-        .fills(&Place(|group: &mut SyncGroup| &mut group.members)),
+        .fills(&Field(|group: &mut SyncGroup| &mut group.members)),
     kw(
         "sync_group_tracking_weight",
         Flag,
         "",
-        "Weights of the scripts, files and BFD sessions that members track count too.",
+        "Apply the weights of the scripts, files and BFD sessions that members track.",
     )
-    .fills(&Place(|group: &mut SyncGroup| &mut group.tracking_weight)),
+    .fills(&Field(|group: &mut SyncGroup| &mut group.tracking_weight)),
     kw("global_tracking", Flag, "", "The same as `sync_group_tracking_weight`.")
-        .fills(&Place(|group: &mut SyncGroup| &mut group.tracking_weight))
+        .fills(&Field(|group: &mut SyncGroup| &mut group.tracking_weight))
         .deprecated("track_interface, track_script, track_file of the group"),
 ];
 
@@ -115,25 +120,25 @@ const ANNOUNCEMENT: &[Keyword] = &[
         "virtual_ipaddress",
         Blk(B::AnnouncedAddresses),
         "",
-        "The addresses. They are always on the interface `sf-service`, and on `sf-announced` while this node can serve.",
+        "Addresses to announce. They are always on the interface `sf-service`, and on `sf-announced` while this node can serve.",
     )
-    .fills(&Place(|it: &mut Announcement| &mut it.addresses))
+    .fills(&Field(|it: &mut Announcement| &mut it.addresses))
     .ours(),
     kw(
         "drain_time",
         seconds(0, 30),
         "2",
-        "How long the node goes on serving after a planned withdrawal, while routers move clients; at a stop 2 s less than `child_wait_time` at most.",
+        "How long the node keeps serving after a planned withdrawal, while routers move clients. On shutdown, at most `child_wait_time` minus 2 s.",
     )
-    .fills(&Place(|it: &mut Announcement| &mut it.drain_time))
+    .fills(&Field(|it: &mut Announcement| &mut it.drain_time))
     .ours(),
     kw(
         "routing_daemon",
         Value::Text { max: 15 },
         "bgpd",
-        "Name of the program that speaks with the routers. Standfast warns while it does not run.",
+        "Process name of the routing daemon. Standfast warns while it is not running.",
     )
-    .fills(&Place(|it: &mut Announcement| &mut it.routing_daemon))
+    .fills(&Field(|it: &mut Announcement| &mut it.routing_daemon))
     .ours(),
 ];
 
@@ -142,42 +147,42 @@ const ROUTER: &[Keyword] = &[
         "state",
         special("MASTER | BACKUP", "MASTER", "SLAVE"),
         "BACKUP",
-        "A hint. MASTER without `priority` means 255, and rules out `nopreempt`.",
+        "Initial state, only a hint. MASTER without `priority` means priority 255. MASTER disables `nopreempt`.",
     ),
-    kw("interface", Interface, "", "Where it speaks; only unicast can do without."),
-    kw("vrf", Interface, "", "The l3mdev that a router without interface speaks in.")
+    kw("interface", Interface, "", "Interface for adverts. Required, except with unicast."),
+    kw("vrf", Interface, "", "VRF device (l3mdev) for an instance without an interface.")
         .instance(|i| &mut i.vrf),
-    kw("virtual_router_id", int(1, 255), "", "Number of the virtual router.").exact()
+    kw("virtual_router_id", int(1, 255), "", "Virtual router ID (VRID).").exact()
         .instance(|i| &mut i.vrid),
     kw(
         "priority",
         int(1, 255),
         "100; 255 with `state MASTER`",
-        "The highest is MASTER; 255 is the owner of the addresses.",
+        "The highest priority becomes MASTER; 255 marks the address owner.",
     ).exact(),
-    kw("version", int(2, 3), "vrrp_version", "Version of the protocol.")
+    kw("version", int(2, 3), "vrrp_version", "VRRP version.")
         .instance(|i| &mut i.version),
     kw(
         "advert_int",
         micros(10_000, 255_000_000),
         "1",
-        "Interval of adverts: whole seconds in v2, hundredths up to 40.95 in v3.",
+        "Advert interval: whole seconds in v2, hundredths up to 40.95 in v3.",
     ).exact()
     .instance(|i| &mut i.advert_interval),
-    kw("virtual_ipaddress", Blk(B::VirtualAddresses), "", "Addresses that it holds while MASTER."),
+    kw("virtual_ipaddress", Blk(B::VirtualAddresses), "", "Addresses to hold while MASTER."),
     kw(
         "virtual_ipaddress_excluded",
         Blk(B::ExcludedAddresses),
         "",
-        "More of them that adverts do not list; of either family.",
+        "Further addresses, of either family, that adverts do not list.",
     )
     .instance(|i| &mut i.excluded),
-    kw("no_virtual_ipaddress", Flag, "", "There are no addresses, on purpose.")
+    kw("no_virtual_ipaddress", Flag, "", "The instance intentionally has no addresses.")
         .instance(|i| &mut i.no_vips)
         .since("2.3"),
-    kw("virtual_routes", Blk(B::VirtualRoutes), "", "Routes that it holds while MASTER.")
+    kw("virtual_routes", Blk(B::VirtualRoutes), "", "Routes to install while MASTER.")
         .instance(|i| &mut i.routes),
-    kw("virtual_rules", Blk(B::VirtualRules), "", "Rules that it holds while MASTER.")
+    kw("virtual_rules", Blk(B::VirtualRules), "", "Policy rules to install while MASTER.")
         .instance(|i| &mut i.rules),
     kw(
         "promote_secondaries",
@@ -186,9 +191,9 @@ const ROUTER: &[Keyword] = &[
         "Removing an address does not remove others of its subnet.",
     )
     .instance(|i| &mut i.promote_secondaries),
-    kw("preempt", Flag, "", "Take over from a lower priority (the default)."),
-    kw("nopreempt", Flag, "", "Do not take over from a lower priority."),
-    kw("preempt_delay", seconds(0, 1000), "0", "How long to leave a lower-priority master alone.").exact()
+    kw("preempt", Flag, "", "Take over from a MASTER with a lower priority (the default)."),
+    kw("nopreempt", Flag, "", "Do not take over from a MASTER with a lower priority."),
+    kw("preempt_delay", seconds(0, 1000), "0", "Delay before preempting a MASTER with a lower priority.").exact()
         .instance(|i| &mut i.preempt_delay),
     kw(
         "use_vmac",
@@ -200,9 +205,9 @@ const ROUTER: &[Keyword] = &[
         "",
         "Hold the addresses on an interface with the virtual router's MAC.",
     ),
-    kw("use_vmac_addr", Flag, "", "The same for addresses on other interfaces.")
+    kw("use_vmac_addr", Flag, "", "Also use VMACs for addresses on other interfaces.")
         .instance(|i| &mut i.vmac_for_addresses),
-    kw("vmac_xmit_base", Flag, "", "Adverts go by the interface below the VMAC.")
+    kw("vmac_xmit_base", Flag, "", "Send adverts on the VMAC's parent interface.")
         .instance(|i| &mut i.vmac_xmit_base),
     kw(
         "use_ipvlan",
@@ -212,14 +217,14 @@ const ROUTER: &[Keyword] = &[
             "averyveryverylongname",
         ),
         "",
-        "Speak by an ipvlan; the addresses stay on the interface.",
+        "Send adverts from an ipvlan; the addresses stay on the interface.",
     ),
-    kw("unicast_peer", Blk(B::UnicastPeers), "", "Send adverts to these instead of to everybody."),
+    kw("unicast_peer", Blk(B::UnicastPeers), "", "Send adverts to these peers instead of by multicast."),
     kw("unicast_src_ip", IP, "the interface's", "Source address of adverts."),
     kw("mcast_src_ip", IP, "the interface's", "Source address of adverts."),
     kw("unicast_ttl", int(0, 255), "255", "TTL or hop limit of unicast adverts.").exact()
         .instance(|i| &mut i.ttl),
-    kw("unicast_fault_no_peer", Flag, "", "Without peers: FAULT, not multicast."),
+    kw("unicast_fault_no_peer", Flag, "", "Without peers, enter FAULT instead of using multicast."),
     kw(
         "check_unicast_src",
         Flag,
@@ -227,36 +232,36 @@ const ROUTER: &[Keyword] = &[
         "Unicast adverts must come from a configured peer.",
     )
     .instance(|i| &mut i.check_unicast_src),
-    kw("mcast_dst_ip", IP, "vrrp_mcast_group4/6", "Multicast group of its adverts."),
-    kw("track_src_ip", Flag, "", "FAULT while the source address is missing.")
+    kw("mcast_dst_ip", IP, "vrrp_mcast_group4/6", "Multicast group of the adverts."),
+    kw("track_src_ip", Flag, "", "Enter FAULT while the source address is missing.")
         .instance(|i| &mut i.track_source),
     kw(
         "old_unicast_checksum",
         special("[never]", "never", "always"),
         "",
-        "Checksum of Keepalived before 1.3.7 for v3 unicast: use it; never accept it.",
+        "Use the v3 unicast checksum of Keepalived before 1.3.7; `never`: reject it.",
     )
     .instance(|i| &mut i.old_unicast_checksum),
     kw(
         "v3_checksum_as_v2",
         Bool,
         "v3_checksum_as_v2 of global_defs",
-        "No pseudo-header in the checksum of v3 over IPv4.",
+        "Omit the pseudo-header from the v3 checksum over IPv4.",
     )
     .instance(|i| &mut i.v3_checksum_as_v2)
     .since("2.3"),
-    kw("native_ipv6", Flag, "", "IPv6, if no address decides the family."),
-    kw("dont_track_primary", Flag, "", "Ignore the state of its own interface.")
+    kw("native_ipv6", Flag, "", "Use IPv6 if no address determines the family."),
+    kw("dont_track_primary", Flag, "", "Ignore the state of the instance's own interface.")
         .instance(|i| &mut i.dont_track_primary),
-    kw("accept", Flag, "", "Traffic to the addresses is let through."),
-    kw("no_accept", Flag, "", "Traffic to the addresses is dropped unless owner."),
-    kw("authentication", Blk(B::Authentication), "", "Authentication of v2."),
-    kw("auth_hmac", Blk(B::AuthHmac), "", "Authentication by keyed hash.").since("2.4"),
+    kw("accept", Flag, "", "Accept traffic to the virtual addresses."),
+    kw("no_accept", Flag, "", "Drop traffic to the virtual addresses, unless this node is the address owner."),
+    kw("authentication", Blk(B::Authentication), "", "VRRPv2 authentication."),
+    kw("auth_hmac", Blk(B::AuthHmac), "", "HMAC authentication.").since("2.4"),
     kw(
         "garp_master_delay",
         count(0, U32_SECONDS, "s"),
         "vrrp_garp_master_delay",
-        "From becoming MASTER to the second set of announcements.",
+        "Delay from becoming MASTER to the second set of announcements.",
     )
     .instance(|i| &mut i.garp.delay),
     kw("garp_master_repeat", int(1, U32), "vrrp_garp_master_repeat", "Announcements in each set.")
@@ -266,14 +271,14 @@ const ROUTER: &[Keyword] = &[
         "garp_master_refresh",
         count(0, U32, "s"),
         "vrrp_garp_master_refresh",
-        "Period of announcements while MASTER.",
+        "Interval of periodic announcements while MASTER.",
     )
     .instance(|i| &mut i.garp.refresh),
     kw(
         "garp_master_refresh_repeat",
         int(1, U32),
         "vrrp_garp_master_refresh_repeat",
-        "Announcements in each of these.",
+        "Announcements in each periodic set.",
     )
     .instance(|i| &mut i.garp.refresh_repeat)
     .zero(Zero::One),
@@ -281,7 +286,7 @@ const ROUTER: &[Keyword] = &[
         "garp_lower_prio_delay",
         count(0, U32_SECONDS, "s"),
         "vrrp_garp_lower_prio_delay",
-        "From an advert of lower priority to the second set.",
+        "Delay from a lower-priority advert to the second set of announcements.",
     )
     .instance(|i| &mut i.garp.lower_prio_delay),
     kw(
@@ -295,7 +300,7 @@ const ROUTER: &[Keyword] = &[
         "garp_extra_if",
         special("[all] SECONDS", "all 60", "86401"),
         "vrrp_garp_extra_if",
-        "Period of announcements on other interfaces of VIPs; 0: none.",
+        "Interval of announcements on other interfaces that have VIPs; 0: none.",
     )
     .instance(|i| &mut i.garp_extra)
     .lenient()
@@ -311,14 +316,14 @@ const ROUTER: &[Keyword] = &[
         "lower_prio_no_advert",
         Bool,
         "vrrp_lower_prio_no_advert",
-        "Do not answer an advert of lower priority.",
+        "Do not send an advert in response to a lower-priority advert.",
     )
     .instance(|i| &mut i.lower_prio_no_advert),
     kw(
         "fast_takeover",
         Bool,
         "vrrp_fast_takeover",
-        "Have the master watched by BFD, and take over a fifth of a second after its death. Any gap that long then moves the address. Needs Standfast, and this line, on both nodes.",
+        "Monitor the MASTER with BFD, and take over 0.2 s after it fails. Any interruption of that length then causes a failover. Both nodes need Standfast and this setting.",
     )
     .instance(|i| &mut i.fast_takeover)
     .ours(),
@@ -333,7 +338,7 @@ const ROUTER: &[Keyword] = &[
         "owner_ignore_adverts",
         Bool,
         "vrrp_owner_ignore_adverts",
-        "An owner ignores adverts of others.",
+        "The address owner ignores adverts from other nodes.",
     )
     .instance(|i| &mut i.owner_ignore_adverts)
     .since("2.4"),
@@ -341,7 +346,7 @@ const ROUTER: &[Keyword] = &[
         "timer_expired_backup",
         int(1, 254),
         "254",
-        "A late master with `nopreempt` yields to a rival of this priority.",
+        "A MASTER with `nopreempt` whose timer expired late yields to a node with this priority.",
     )
     .instance(|i| &mut i.timer_expired_backup)
     .alone("254")
@@ -354,30 +359,30 @@ const ROUTER: &[Keyword] = &[
         "Do not compare the address list of adverts from the known master.",
     )
     .instance(|i| &mut i.skip_check_adv_addr),
-    kw("strict_mode", Bool, "vrrp_strict", "Keep to the letter of the RFC.")
+    kw("strict_mode", Bool, "vrrp_strict", "Enforce strict RFC compliance.")
         .instance(|i| &mut i.strict),
     kw(
         "notify_deleted",
         special("[COMMAND [USER [GROUP]]]", "/bin/true root", ""),
         "",
-        "Tell DELETED, not FAULT, when a reload removes it; and run this.",
+        "Report DELETED instead of FAULT when a reload removes the instance, and run this script.",
     ),
-    kw("notify_master_rx_lower_pri", Command, "", "Run when a MASTER hears a lower priority.")
-        .fills(&Place(|n: &mut NotifyScripts| &mut n.master_rx_lower_pri)),
+    kw("notify_master_rx_lower_pri", Command, "", "Script to run when a MASTER receives a lower-priority advert.")
+        .fills(&Field(|n: &mut NotifyScripts| &mut n.master_rx_lower_pri)),
     kw(
         "kernel_rx_buf_size",
         count(1, I32, "bytes"),
         "a megabyte",
-        "Receive buffer of its socket.",
+        "Receive buffer of the instance's socket.",
     ).zero(Zero::Default)
     .instance(|i| &mut i.rx_buffer)
     .lenient(),
-    kw("garp_interval", TEXT, "", "Gap between gratuitous ARPs, as VyOS writes it.")
-        .obsolete("write vrrp_garp_interval in global_defs"),
-    kw("debug", int(0, 4), "0", "Level of debugging.")
+    kw("garp_interval", TEXT, "", "Delay between gratuitous ARPs, as VyOS writes it.")
+        .obsolete("use vrrp_garp_interval in global_defs"),
+    kw("debug", int(0, 4), "0", "Debug level.")
         .instance(|i| &mut i.debug)
-        .ignored("it never did anything"),
-    kw("linkbeat_use_polling", Flag, "", "Poll the link of its interface.")
+        .ignored("it has never had an effect"),
+    kw("linkbeat_use_polling", Flag, "", "Poll the link state of the instance's interface.")
         .instance(|i| &mut i.linkbeat_polling)
         .deprecated("linkbeat_interfaces at the top level"),
     Keyword::new(
@@ -385,7 +390,7 @@ const ROUTER: &[Keyword] = &[
         Interface,
         "",
         Balancer,
-        "Send connections to the other node by this interface.",
+        "Interface for IPVS connection synchronisation.",
     )
     .deprecated("lvs_sync_daemon in global_defs"),
 ];
@@ -401,8 +406,8 @@ pub(super) const BLOCKS: &[Block] = &[
             NOTIFIED,
             &[
                 row("notify_priority_changes")
-                    .fills(&Place(|group: &mut SyncGroup| &mut group.notify_priority_changes)),
-                row("smtp_alert").fills(&Place(|group: &mut SyncGroup| &mut group.smtp_alert)),
+                    .fills(&Field(|group: &mut SyncGroup| &mut group.notify_priority_changes)),
+                row("smtp_alert").fills(&Field(|group: &mut SyncGroup| &mut group.smtp_alert)),
             ],
         ]),
     },
@@ -423,21 +428,21 @@ pub(super) const BLOCKS: &[Block] = &[
     Block {
         id: B::Authentication,
         title: "authentication",
-        doc: "Authentication of v2 over IPv4.",
+        doc: "VRRPv2 authentication, IPv4 only.",
         content: Content::Keywords(&[&[
-            kw("auth_type", special("PASS | AH", "PASS", "MD5"), "", "Which kind."),
+            kw("auth_type", special("PASS | AH", "PASS", "MD5"), "", "Authentication type."),
             kw(
                 "auth_pass",
                 Value::Text { max: ANY },
                 "",
-                "The password. Only its first 8 bytes count.",
+                "The password. Only its first 8 bytes are used.",
             ),
         ]]),
     },
     Block {
         id: B::AuthHmac,
         title: "auth_hmac",
-        doc: "Authentication by keyed hash: HMAC-SHA256, with protection against replay.",
+        doc: "HMAC-SHA256 authentication with replay protection.",
         content: Content::Keywords(&[&[
             kw(
                 "key",
@@ -447,35 +452,35 @@ pub(super) const BLOCKS: &[Block] = &[
                     "3 short",
                 ),
                 "",
-                "A key of 32 to 64 bytes and its number, 1 to 255.",
+                "A key ID (1 to 255) and a key of 32 to 64 bytes.",
             )
             .since("2.4"),
             kw("active_key", int(1, 255), "the only key", "The key to sign with.")
-                .fills(&Place(|h: &mut HmacConfig| &mut h.active_key))
+                .fills(&Field(|h: &mut HmacConfig| &mut h.active_key))
                 .since("2.4"),
             kw(
                 "time_window",
                 count(1, 300, "s"),
                 "3 × advert_int, at least 5",
-                "How far a sender's clock may be off.",
+                "Maximum clock difference from the sender.",
             )
-            .fills(&Place(|h: &mut HmacConfig| &mut h.time_window))
+            .fills(&Field(|h: &mut HmacConfig| &mut h.time_window))
             .since("2.4"),
             kw(
                 "anti_replay",
                 special("time | monotonic", "monotonic", "never"),
                 "time",
-                "What makes a repeated advert old.",
+                "How replayed adverts are detected.",
             )
-            .fills(&Place(|h: &mut HmacConfig| &mut h.anti_replay))
+            .fills(&Field(|h: &mut HmacConfig| &mut h.anti_replay))
             .since("2.4"),
             kw(
                 "mode",
                 special("enforce | permissive | receive-only", "permissive", "lax"),
                 "enforce",
-                "Whether to sign, and whether to insist.",
+                "Whether to sign adverts, and whether to require signatures.",
             )
-            .fills(&Place(|h: &mut HmacConfig| &mut h.mode))
+            .fills(&Field(|h: &mut HmacConfig| &mut h.mode))
             .since("2.4"),
         ]]),
     },
@@ -493,10 +498,10 @@ pub(super) const BLOCKS: &[Block] = &[
     Block {
         id: B::PeerOptions,
         title: "options of a unicast peer",
-        doc: "Words after the address.",
+        doc: "Options after the address.",
         content: Content::Options(&[
-            kw("min_ttl", int(0, 255), "", "Least TTL that its adverts may have."),
-            kw("max_ttl", int(0, 255), "", "Greatest TTL that its adverts may have."),
+            kw("min_ttl", int(0, 255), "", "Minimum TTL of the peer's adverts."),
+            kw("max_ttl", int(0, 255), "", "Maximum TTL of the peer's adverts."),
         ]),
     },
     Block {
@@ -514,7 +519,7 @@ pub(super) const BLOCKS: &[Block] = &[
     Block {
         id: B::AnnouncedAddresses,
         title: "virtual_ipaddress (announced)",
-        doc: "Addresses of either family. Each is announced as a host.",
+        doc: "Addresses of either family. Each is announced as a host route.",
         content: Content::Lines {
             grammar: "IP",
             options: None,
@@ -531,13 +536,13 @@ pub(super) const BLOCKS: &[Block] = &[
     Block {
         id: B::VirtualRoutes,
         title: "virtual_routes",
-        doc: "Routes that are held while MASTER.",
+        doc: "Routes to install while MASTER.",
         content: ROUTE_LINES,
     },
     Block {
         id: B::VirtualRules,
         title: "virtual_rules",
-        doc: "Policy rules that are held while MASTER.",
+        doc: "Policy rules to install while MASTER.",
         content: RULE_LINES,
     },
 ];

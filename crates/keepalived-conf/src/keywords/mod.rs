@@ -1,4 +1,4 @@
-//! The one table of keywords: every block, every keyword, declared once.
+//! The keyword table: every block, every keyword, declared once.
 //!
 //! ```text
 //!                    ┌─► lowering (dispatch, ranges, defaults)   ─► model
@@ -7,8 +7,8 @@
 //!                    └─► tests (valid and out-of-range examples; nothing is forgotten)
 //! ```
 //!
-//! The files beside this one hold the declarations, one per part of the language; those of health checks
-//! stand with all else about them, in `crate::checker`.
+//! The submodules hold the declarations, one per part of the language. Health check keywords are declared
+//! in `crate::checker`.
 
 mod balancer;
 mod bfd;
@@ -180,14 +180,14 @@ pub(crate) enum Target {
     Global(fn(&mut Global) -> &mut dyn Slot),
     /// A place in the `vrrp_instance` that the keyword stands in.
     Instance(fn(&mut Instance) -> &mut dyn Slot),
-    /// A [`Place`] in what the block of the keyword says.
-    Place(&'static (dyn Any + Send + Sync)),
+    /// A [`Field`] in the model of the keyword's block.
+    Field(&'static (dyn Any + Send + Sync)),
     /// The place of this keyword of `vrrp_instance`, in the instance that all others begin as copies of.
     DefaultOf(&'static str),
 }
 
-/// A place for the value of a keyword, in whatever the block of the keyword says.
-pub(crate) struct Place<T>(pub(crate) fn(&mut T) -> &mut dyn Slot);
+/// The field that holds a keyword's value, in the model of the keyword's block.
+pub(crate) struct Field<T>(pub(crate) fn(&mut T) -> &mut dyn Slot);
 
 /// A keyword, or an option of a line.
 #[derive(Clone, Copy, Debug)]
@@ -361,8 +361,8 @@ impl Keyword {
     }
 
     /// Its value goes to this place.
-    pub(crate) const fn fills<T: 'static>(mut self, place: &'static Place<T>) -> Self {
-        self.target = Target::Place(place);
+    pub(crate) const fn fills<T: 'static>(mut self, place: &'static Field<T>) -> Self {
+        self.target = Target::Field(place);
         self
     }
 

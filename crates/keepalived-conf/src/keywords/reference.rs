@@ -1,4 +1,4 @@
-//! The reference page, written from the table.
+//! Generates the keyword reference page from the table.
 
 use std::fmt::Write;
 
@@ -9,7 +9,7 @@ pub fn reference_page() -> String {
     let mut page = String::from(
         "# Keywords of keepalived.conf\n\n\
          Every block and every keyword that Standfast reads, with range, default and the role that\n\
-         acts on it. This page is written from the table in `crates/keepalived-conf/src/keywords`; do not\n\
+         acts on it. This page is generated from the table in `crates/keepalived-conf/src/keywords`; do not\n\
          edit it (`STANDFAST_WRITE_DOCS=1 cargo test -p standfast-keepalived-conf --test keywords`).\n",
     );
     for block in blocks() {
@@ -29,7 +29,9 @@ fn section(page: &mut String, block: &Block) {
         }
         return;
     }
-    page.push_str("\n| keyword | argument | default | | acted on by |\n|---|---|---|---|---|\n");
+    page.push_str(
+        "\n| keyword | argument | default | description | used by |\n|---|---|---|---|---|\n",
+    );
     for keyword in block.keywords() {
         row(page, keyword);
     }
@@ -45,20 +47,20 @@ fn row(page: &mut String, keyword: &Keyword) {
     match keyword.standing {
         Standing::Current => {}
         Standing::Alias(of) => {
-            let _ = write!(doc, " (Another name of `{of}`.)");
+            let _ = write!(doc, " (Alias of `{of}`.)");
         }
         Standing::Deprecated(instead) => {
-            let _ = write!(doc, " *Deprecated*: write {instead}.");
+            let _ = write!(doc, " *Deprecated*: use {instead}.");
         }
         Standing::Ignored(why) => {
-            let _ = write!(doc, " *Without effect*: {why}.");
+            let _ = write!(doc, " *No effect*: {why}.");
         }
         Standing::Obsolete(advice) => {
-            let _ = write!(doc, " *Obsolete*, and without effect: {advice}.");
+            let _ = write!(doc, " *Obsolete*, no effect: {advice}.");
         }
     }
     if keyword.since == super::OURS {
-        doc.push_str(" Keepalived does not know it.");
+        doc.push_str(" Standfast only.");
     } else if !keyword.since.is_empty() {
         let _ = write!(doc, " Since {}.", keyword.since);
     }

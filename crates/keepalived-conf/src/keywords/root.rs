@@ -4,7 +4,7 @@ use super::BlockId as B;
 use super::Role::{Balancer, Bfd, Daemon, Failover};
 use super::lines::{ADDRESS_LINES, ROUTE_LINES, RULE_LINES};
 use super::{
-    Block, Content, Keyword, LONG, Place, TEXT, U32_MICROS, Value, Zero, micros, seconds, special,
+    Block, Content, Field, Keyword, LONG, TEXT, U32_MICROS, Value, Zero, micros, seconds, special,
 };
 use crate::model::{GarpGroup, Model, TrackGroup};
 
@@ -25,7 +25,7 @@ const fn named(name: &'static str, id: B, doc: &'static str) -> Keyword {
 pub(super) const ROOT: Block = Block {
     id: B::Root,
     title: "(top level)",
-    doc: "Keywords outside every block, and the blocks themselves.",
+    doc: "Top-level keywords and blocks.",
     content: Content::Keywords(&[ROOT_KEYWORDS]),
 };
 
@@ -38,7 +38,7 @@ const ROOT_KEYWORDS: &[Keyword] = &[
         TEXT,
         "",
         Balancer,
-        "Network namespace of IPVS; without a name the default one.",
+        "Network namespace for IPVS; without a name, the default namespace.",
     )
     .global(|g| &mut g.net_namespace_ipvs)
     .alone(""),
@@ -53,63 +53,55 @@ const ROOT_KEYWORDS: &[Keyword] = &[
     Keyword::new("instance", TEXT, "", Daemon, "Name of this daemon, used in file names.")
         .global(|g| &mut g.instance)
         .lenient(),
-    Keyword::new(
-        "use_pid_dir",
-        Value::Flag,
-        "",
-        Daemon,
-        "Keep pid files in a directory of their own.",
-    )
-    .global(|g| &mut g.use_pid_dir),
+    Keyword::new("use_pid_dir", Value::Flag, "", Daemon, "Keep PID files in a separate directory.")
+        .global(|g| &mut g.use_pid_dir),
     Keyword::new(
         "child_wait_time",
         seconds(0, LONG),
         "5",
         Daemon,
-        "How long to wait for roles to stop.",
+        "How long to wait for the worker processes to stop.",
     )
     .global(|g| &mut g.child_wait_time),
     kw(
         "linkbeat_use_polling",
         Value::Flag,
         "",
-        "Ask the driver of every interface for its link each second, beside what the kernel tells.",
+        "Poll the link state of every interface each second, in addition to kernel notifications.",
     )
     .global(|g| &mut g.linkbeat_polling),
-    Keyword::new(
-        "global_defs",
-        Value::Block(B::GlobalDefs),
-        "",
-        Daemon,
-        "Settings of the whole daemon.",
-    ),
+    Keyword::new("global_defs", Value::Block(B::GlobalDefs), "", Daemon, "Global settings."),
     block(
         "linkbeat_interfaces",
         B::LinkbeatInterfaces,
-        "Interfaces whose driver is asked for the link each second.",
+        "Interfaces whose link state is polled each second.",
     )
     .global(|g| &mut g.linkbeat),
     block(
         "interface_up_down_delays",
         B::InterfaceUpDownDelays,
-        "How long a change of an interface must last to count.",
+        "How long an interface state change must last before it takes effect.",
     )
-    .fills(&Place(|model: &mut Model| &mut model.interface_delays)),
-    block("garp_group", B::GarpGroup, "Interfaces that share one pacing of announcements.")
-        .fills(&Place(|model: &mut Model| &mut model.garp_groups)),
+    .fills(&Field(|model: &mut Model| &mut model.interface_delays)),
+    block("garp_group", B::GarpGroup, "Interfaces that share one rate limit for announcements.")
+        .fills(&Field(|model: &mut Model| &mut model.garp_groups)),
     named(
         "track_group",
         B::TrackGroup,
         "Instances that depend on static addresses, routes and rules.",
     )
-    .fills(&Place(|model: &mut Model| &mut model.track_groups))
+    .fills(&Field(|model: &mut Model| &mut model.track_groups))
     .lenient(),
-    block("static_ipaddress", B::StaticAddresses, "Addresses that are held from start to stop.")
-        .fills(&Place(|model: &mut Model| &mut model.static_addresses)),
-    block("static_routes", B::StaticRoutes, "Routes that are held from start to stop.")
-        .fills(&Place(|model: &mut Model| &mut model.static_routes)),
-    block("static_rules", B::StaticRules, "Policy rules that are held from start to stop.")
-        .fills(&Place(|model: &mut Model| &mut model.static_rules)),
+    block(
+        "static_ipaddress",
+        B::StaticAddresses,
+        "Addresses that are present while the daemon runs.",
+    )
+    .fills(&Field(|model: &mut Model| &mut model.static_addresses)),
+    block("static_routes", B::StaticRoutes, "Routes that are present while the daemon runs.")
+        .fills(&Field(|model: &mut Model| &mut model.static_routes)),
+    block("static_rules", B::StaticRules, "Policy rules that are present while the daemon runs.")
+        .fills(&Field(|model: &mut Model| &mut model.static_rules)),
     named("vrrp_script", B::VrrpScript, "A script that is tracked."),
     named("vrrp_track_process", B::VrrpTrackProcess, "Processes that are tracked."),
     named("track_file", B::TrackFile, "A file whose number is tracked.")
@@ -122,23 +114,23 @@ const ROOT_KEYWORDS: &[Keyword] = &[
         B::AnnounceInstance,
         "Addresses that all nodes have, announced to the routers while this node can serve.",
     )
-    .fills(&Place(|model: &mut Model| &mut model.announcements))
+    .fills(&Field(|model: &mut Model| &mut model.announcements))
     .ours(),
     Keyword::new("bfd_instance", Value::Named(B::BfdInstance), "", Bfd, "A BFD session.").lenient(),
-    Keyword::new("SSL", Value::Block(B::Ssl), "", Balancer, "The client side of TLS checks."),
+    Keyword::new("SSL", Value::Block(B::Ssl), "", Balancer, "Client settings of TLS checks."),
     Keyword::new(
         "virtual_server_group",
         Value::Named(B::VirtualServerGroup),
         "",
         Balancer,
-        "Addresses and marks that share one definition.",
+        "Addresses and firewall marks that share one virtual server definition.",
     ),
     Keyword::new(
         "virtual_server",
         special("IP [PORT] | fwmark N | group NAME { … }", "192.0.2.1 80", "192.0.2.999 80"),
         "",
         Balancer,
-        "A balanced service.",
+        "A load-balanced service.",
     ),
 ];
 
@@ -147,7 +139,7 @@ pub(super) const BLOCKS: &[Block] = &[
     Block {
         id: B::LinkbeatInterfaces,
         title: "linkbeat_interfaces",
-        doc: "Interfaces whose link is polled; without a word MII, ETHTOOL and IOCTL are tried.",
+        doc: "Interfaces whose link state is polled. Without a method, MII, ETHTOOL and IOCTL are tried.",
         content: Content::Lines {
             grammar: "INTERFACE [MII | ETHTOOL | IOCTL]",
             options: None,
@@ -158,7 +150,7 @@ pub(super) const BLOCKS: &[Block] = &[
     Block {
         id: B::InterfaceUpDownDelays,
         title: "interface_up_down_delays",
-        doc: "How long a change must last to count, 0 to 255 s; UP is 0 if it is not written.",
+        doc: "How long a state change must last before it takes effect, 0 to 255 s. UP defaults to 0.",
         content: Content::Lines {
             grammar: "INTERFACE DOWN [UP]",
             options: None,
@@ -169,23 +161,23 @@ pub(super) const BLOCKS: &[Block] = &[
     Block {
         id: B::GarpGroup,
         title: "garp_group",
-        doc: "Interfaces that share one pacing of announcements.",
+        doc: "Interfaces that share one rate limit for announcements.",
         content: Content::Keywords(&[&[
-            kw("garp_interval", micros(1, U32_MICROS), "none", "Gap between gratuitous ARPs.")
+            kw("garp_interval", micros(1, U32_MICROS), "none", "Delay between gratuitous ARPs.")
                 .zero(Zero::Default)
-                .fills(&Place(|group: &mut GarpGroup| &mut group.garp_interval)),
+                .fills(&Field(|group: &mut GarpGroup| &mut group.garp_interval)),
             kw(
                 "gna_interval",
                 micros(1, U32_MICROS),
                 "none",
-                "Gap between unsolicited neighbour advertisements.",
+                "Delay between unsolicited neighbour advertisements.",
             )
             .zero(Zero::Default)
-            .fills(&Place(|group: &mut GarpGroup| &mut group.gna_interval)),
-            kw("interface", Value::Interface, "", "The one interface concerned.")
-                .fills(&Place(|group: &mut GarpGroup| &mut group.interfaces)),
-            block("interfaces", B::GarpGroupInterfaces, "The interfaces concerned together.")
-                .fills(&Place(|group: &mut GarpGroup| &mut group.interfaces)),
+            .fills(&Field(|group: &mut GarpGroup| &mut group.gna_interval)),
+            kw("interface", Value::Interface, "", "A single interface.")
+                .fills(&Field(|group: &mut GarpGroup| &mut group.interfaces)),
+            block("interfaces", B::GarpGroupInterfaces, "Interfaces that share the delays.")
+                .fills(&Field(|group: &mut GarpGroup| &mut group.interfaces)),
         ]]),
     },
     Block {
@@ -207,9 +199,9 @@ pub(super) const BLOCKS: &[Block] = &[
             "group",
             Value::Block(B::TrackGroupMembers),
             "",
-            "The instances.",
+            "Member instances.",
         )
-        .fills(&Place(|group: &mut TrackGroup| &mut group.members))]]),
+        .fills(&Field(|group: &mut TrackGroup| &mut group.members))]]),
     },
     Block {
         id: B::TrackGroupMembers,
@@ -220,19 +212,19 @@ pub(super) const BLOCKS: &[Block] = &[
     Block {
         id: B::StaticAddresses,
         title: "static_ipaddress",
-        doc: "Addresses that are held from start to stop, and put back when somebody deletes them.",
+        doc: "Addresses that are present while the daemon runs, and are restored if deleted.",
         content: ADDRESS_LINES,
     },
     Block {
         id: B::StaticRoutes,
         title: "static_routes",
-        doc: "Routes that are held from start to stop.",
+        doc: "Routes that are present while the daemon runs.",
         content: ROUTE_LINES,
     },
     Block {
         id: B::StaticRules,
         title: "static_rules",
-        doc: "Policy rules that are held from start to stop.",
+        doc: "Policy rules that are present while the daemon runs.",
         content: RULE_LINES,
     },
 ];

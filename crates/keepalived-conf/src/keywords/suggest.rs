@@ -1,4 +1,4 @@
-//! "Did you mean": which keyword somebody may have wanted to write.
+//! "Did you mean" suggestions for unknown keywords.
 
 use findings::meant::{Guess, ascii_twin, guess};
 
@@ -18,7 +18,7 @@ pub enum Suggestion {
 }
 
 const DPVS: &str = "it belongs to DPVS, another program with a similar file";
-const REMOVED: &str = "Keepalived dropped it long ago; leave it out";
+const REMOVED: &str = "Keepalived dropped it long ago; remove it";
 
 /// Words that are found in files, and belong to no version that is read here.
 const FOREIGN: &[(&str, &str)] = &[

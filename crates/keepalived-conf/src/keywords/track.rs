@@ -3,7 +3,7 @@
 use super::BlockId as B;
 use super::Role::Failover;
 use super::Value::{Command, Flag, Path};
-use super::{Block, Content, Keyword, Place, U32, U32_SECONDS, Value, Zero, int, micros, special};
+use super::{Block, Content, Field, Keyword, U32, U32_SECONDS, Value, Zero, int, micros, special};
 use crate::model::{TrackFile, TrackProcess, TrackScript};
 
 const fn kw(name: &'static str, value: Value, default: &'static str, doc: &'static str) -> Keyword {
@@ -32,78 +32,78 @@ pub(super) const BLOCKS: &[Block] = &[
     Block {
         id: B::VrrpScript,
         title: "vrrp_script",
-        doc: "A script that is run again and again; its exit status counts.",
+        doc: "A script that runs periodically. Its exit status is tracked.",
         content: Content::Keywords(&[&[
-            kw("script", Command, "", "What to run. Without it the block is void.").fills(&Place(|s: &mut TrackScript| &mut s.script)).lenient(),
-            kw("interval", SCRIPT_TIME, "1", "From start to start.").zero(Zero::One).fills(&Place(|s: &mut TrackScript| &mut s.interval)),
+            kw("script", Command, "", "Command to run. Required.").fills(&Field(|s: &mut TrackScript| &mut s.script)).lenient(),
+            kw("interval", SCRIPT_TIME, "1", "Time from the start of one run to the start of the next.").zero(Zero::One).fills(&Field(|s: &mut TrackScript| &mut s.interval)),
             kw(
                 "timeout",
                 SCRIPT_TIME,
-                "interval", "After which it is terminated and counts as failed; by default at least 1 s.",
-            ).zero(Zero::One).fills(&Place(|s: &mut TrackScript| &mut s.timeout)),
+                "interval", "Time after which the script is terminated and counts as failed; by default at least 1 s.",
+            ).zero(Zero::One).fills(&Field(|s: &mut TrackScript| &mut s.timeout)),
             kw(
                 "weight",
                 Value::Weight { most: 253 },
                 "0", "−253 to 253. 0: failure is FAULT; positive: added while it succeeds; negative: subtracted while it fails.",
-            ).fills(&Place(|s: &mut TrackScript| &mut s.weight)).nearest(),
-            kw("rise", int(1, U32), "1", "Successes in a row that make it good.").fills(&Place(|s: &mut TrackScript| &mut s.rise)).zero(Zero::One),
-            kw("fall", int(1, U32), "1", "Failures in a row that make it bad.").fills(&Place(|s: &mut TrackScript| &mut s.fall)).zero(Zero::One),
+            ).fills(&Field(|s: &mut TrackScript| &mut s.weight)).nearest(),
+            kw("rise", int(1, U32), "1", "Consecutive successes before the script counts as up.").fills(&Field(|s: &mut TrackScript| &mut s.rise)).zero(Zero::One),
+            kw("fall", int(1, U32), "1", "Consecutive failures before the script counts as failed.").fills(&Field(|s: &mut TrackScript| &mut s.fall)).zero(Zero::One),
             kw(
                 "user",
                 special("USER [GROUP]", "root root", ""),
-                "script_user", "Who runs it.",
-            ).fills(&Place(|s: &mut TrackScript| &mut s.script.user)),
-            kw("init_fail", Flag, "", "With a weight it counts as failed until it succeeds.").fills(&Place(|s: &mut TrackScript| &mut s.init_fail)),
+                "script_user", "User and group that run the command.",
+            ).fills(&Field(|s: &mut TrackScript| &mut s.script.user)),
+            kw("init_fail", Flag, "", "With a weight, start as failed until the script succeeds.").fills(&Field(|s: &mut TrackScript| &mut s.init_fail)),
         ]]),
     },
     Block {
         id: B::VrrpTrackProcess,
         title: "vrrp_track_process",
-        doc: "Processes that are counted.",
+        doc: "Tracks the number of matching processes.",
         content: Content::Keywords(&[&[
             kw(
                 "process",
                 special("NAME [ARGUMENT …]", "sleep 10", ""),
-                "", "The program's name, and arguments if `param_match` is to compare them.",
+                "", "Process name, followed by the arguments that `param_match` compares.",
             ).once(),
             kw(
                 "param_match",
                 special("[initial | partial]", "initial", "final"),
-                "", "Compare all arguments, or the leading ones; with `initial` the last may be cut short.",
-            ).fills(&Place(|p: &mut TrackProcess| &mut p.param_match)),
+                "", "Compare all arguments, or only the leading ones; with `initial` the last one may be a prefix.",
+            ).fills(&Field(|p: &mut TrackProcess| &mut p.param_match)),
             kw(
                 "weight",
                 Value::Weight { most: 254 },
                 "0", "−254 to 254, as for a script.",
-            ).fills(&Place(|p: &mut TrackProcess| &mut p.weight)).lenient().once(),
-            kw("quorum", int(1, 65_535), "1", "Least number of processes.").fills(&Place(|p: &mut TrackProcess| &mut p.quorum)),
+            ).fills(&Field(|p: &mut TrackProcess| &mut p.weight)).lenient().once(),
+            kw("quorum", int(1, 65_535), "1", "Minimum number of processes.").fills(&Field(|p: &mut TrackProcess| &mut p.quorum)),
             kw(
                 "quorum_max",
                 int(0, 65_535),
-                "no limit", "Greatest number of processes; 0: none may run.",
-            ).fills(&Place(|p: &mut TrackProcess| &mut p.quorum_max)),
+                "no limit", "Maximum number of processes; 0: none may run.",
+            ).fills(&Field(|p: &mut TrackProcess| &mut p.quorum_max)),
             kw("delay", PROCESS_DELAY, "0", "Sets both delays.").zero(Zero::Ignored),
-            kw("terminate_delay", PROCESS_DELAY, "0", "How long a loss must last.").zero(Zero::Ignored).fills(&Place(|p: &mut TrackProcess| &mut p.terminate_delay)),
-            kw("fork_delay", PROCESS_DELAY, "0", "How long a gain must last.").zero(Zero::Ignored).fills(&Place(|p: &mut TrackProcess| &mut p.fork_delay)),
-            kw("full_command", Flag, "", "Compare the whole path.").fills(&Place(|p: &mut TrackProcess| &mut p.full_command)),
+            kw("terminate_delay", PROCESS_DELAY, "0", "Delay before a lost quorum takes effect.").zero(Zero::Ignored).fills(&Field(|p: &mut TrackProcess| &mut p.terminate_delay)),
+            kw("fork_delay", PROCESS_DELAY, "0", "Delay before a regained quorum takes effect.").zero(Zero::Ignored).fills(&Field(|p: &mut TrackProcess| &mut p.fork_delay)),
+            kw("full_command", Flag, "", "Compare the whole path.").fills(&Field(|p: &mut TrackProcess| &mut p.full_command)),
         ]]),
     },
     Block {
         id: B::TrackFile,
         title: "track_file",
-        doc: "A file whose number counts.",
+        doc: "A file that contains a number to track.",
         content: Content::Keywords(&[&[
-            kw("file", Path, "", "The file. Without it the block is void.").fills(&Place(|f: &mut TrackFile| &mut f.path)).lenient().once(),
+            kw("file", Path, "", "Path of the file. Required.").fills(&Field(|f: &mut TrackFile| &mut f.path)).lenient().once(),
             kw(
                 "weight",
                 Value::Weight { most: 254 },
                 "1", "−254 to 254: multiplies the number; −254 or less is FAULT. 0: any number but 0 is FAULT.",
-            ).fills(&Place(|f: &mut TrackFile| &mut f.weight)).lenient().once(),
+            ).fills(&Field(|f: &mut TrackFile| &mut f.weight)).lenient().once(),
             kw(
                 "init_file",
                 special("[NUMBER] [overwrite]", "1 overwrite", "x"),
-                "", "Write this number (0) at start if the file does not exist, or in any case.",
-            ).fills(&Place(|f: &mut TrackFile| &mut f.init)),
+                "", "Write this number (default 0) on startup if the file does not exist; with `overwrite`, always.",
+            ).fills(&Field(|f: &mut TrackFile| &mut f.init)),
         ]]),
     },
     references(B::TrackInterfaceList, "track_interface", "Interfaces.", "eth1 weight -10"),
@@ -134,9 +134,9 @@ pub(super) const BLOCKS: &[Block] = &[
     Block {
         id: B::TrackOptions,
         title: "options of a tracked thing",
-        doc: "Words after the name.",
+        doc: "Options after the name.",
         content: Content::Options(&[
-            kw("weight", int(-254, 254), "its own", "Weight here instead of its own."),
+            kw("weight", int(-254, 254), "as defined", "Overrides the weight of the definition."),
             kw("reverse", Flag, "", "Swap up and down."),
             kw("noreverse", Flag, "", "Do not swap up and down.").also(&["no_reverse"]).since("2.3"),
         ]),

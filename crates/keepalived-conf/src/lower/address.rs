@@ -1,4 +1,4 @@
-//! Lines of addresses.
+//! Lowers address lines.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -10,7 +10,7 @@ use super::names::NameKind;
 use super::slot::Slot;
 use crate::diagnostic::{IntoDiagnostic, Language};
 use crate::keywords::{BlockId, Keyword, Value, block, similar};
-use crate::model::held::HeldAddress;
+use crate::model::held::ManagedAddress;
 use crate::model::{Address, Family, Name, Network};
 use crate::tree::{Item, Token};
 
@@ -39,7 +39,7 @@ impl Context<'_> {
                 kernel.preferred_lft = 0;
             }
         }
-        let held = HeldAddress {
+        let held = ManagedAddress {
             network,
             prefix_written,
             interface: None,
@@ -127,7 +127,7 @@ impl Context<'_> {
                     "dev" => {
                         if let Some(first) = &address.dev {
                             Language::DuplicateEntry
-                                .error("an address has one `dev`")
+                                .error("an address can have only one `dev`")
                                 .at(value.span, "the line is ignored")
                                 .also(first.span, "the first one")
                                 .report_to(self);

@@ -16,10 +16,10 @@ impl Slot for Vec<Announcement> {
         let name = cx.unique_name(block, keyword, self.iter().map(|it| &it.name))?;
         if let Some(router) = cx.names.named_anywhere(Kind::Instance, &name) {
             Language::Conflict
-                .error(format!("`{name}` is the name of a vrrp_instance too"))
+                .error(format!("`{name}` is also the name of a vrrp_instance"))
                 .at(name.span, "this block is not used")
                 .also(router, "the vrrp_instance")
-                .help("`standfast explain` and `standfast handover` find either by its name")
+                .help("`standfast explain` and `standfast handover` need unique names")
                 .report_to(cx);
             return None;
         }
@@ -56,16 +56,16 @@ impl Context<'_> {
         let (message, label) = if address.network.prefix != whole {
             (format!("{} is announced as a host, /{whole}", address.network), "ignored")
         } else if let Some(dev) = &address.dev {
-            (format!("{} cannot be on {dev}", address.ip()), "it has an interface of its own")
+            (format!("{} cannot be on {dev}", address.ip()), "it has a dedicated interface")
         } else if address.use_vmac {
-            (format!("{} cannot be on a VMAC", address.ip()), "it has an interface of its own")
+            (format!("{} cannot be on a VMAC", address.ip()), "it has a dedicated interface")
         } else {
             return true;
         };
         Language::BadAddress
             .error(message)
             .at(address.span, label)
-            .help(format!("write {} alone", address.ip()))
+            .help(format!("write only {}", address.ip()))
             .report_to(self);
         false
     }
@@ -76,7 +76,7 @@ impl Context<'_> {
             if let (Some(at), true) = (tracked.weight_at.0, tracked.weight.value != 0) {
                 Language::NoEffect
                     .warning(format!(
-                        "`{}` has a weight, and there is no priority here",
+                        "`{}` has a weight, but an announcement has no priority",
                         tracked.name
                     ))
                     .at(at, "ignored")

@@ -27,7 +27,7 @@ impl Context<'_> {
             match keyword.name {
                 "auth_type" => {
                     let known = [("PASS", false), ("AH", true)];
-                    let consequence = "there is no authentication then";
+                    let consequence = "authentication is disabled";
                     auth.ah = self.one_of(token, keyword.name, &known, consequence).or(auth.ah);
                 }
                 // An empty one is none: adverts carry no authentication.
@@ -45,8 +45,8 @@ impl Context<'_> {
         if bytes.len() > 8 {
             // It works, so it stops neither a start nor a reload.
             Language::PasswordTruncated
-                .warning(format!("only 8 of the {} bytes of `auth_pass` count", bytes.len()))
-                .at(token.span, "cut after the eighth byte")
+                .warning(format!("only 8 of the {} bytes of `auth_pass` are used", bytes.len()))
+                .at(token.span, "truncated after the eighth byte")
                 .help("give every node of the group the same first eight bytes")
                 .report_to(self);
         }
@@ -60,9 +60,9 @@ impl Context<'_> {
             return token;
         };
         Language::PasswordTruncated
-            .warning("outside double quotes, `auth_pass` ends before a comment sign")
+            .warning("outside double quotes, `auth_pass` ends before a comment character")
             .unnoticed()
-            .at(token.span, "cut there, as in Keepalived")
+            .at(token.span, "truncated there, as in Keepalived")
             .help("to use all of it, put it in double quotes, without backslashes, on every node")
             .report_to(self);
         &token[..sign]
@@ -86,7 +86,7 @@ impl Context<'_> {
             let Some((key, file)) = cx.hmac_key(item, keyword) else { return };
             if hmac.keys.iter().any(|known| known.id == key.id) {
                 Language::DuplicateEntry
-                    .error(format!("there is a key {} already", key.id))
+                    .error(format!("key {} is already defined", key.id))
                     .at(item.keyword.span, "ignored")
                     .report_to(cx);
                 return;
@@ -114,8 +114,8 @@ impl Context<'_> {
         };
         let Some(bytes) = bytes.filter(|bytes| HmacKey::LENGTHS.contains(&bytes.len())) else {
             Language::OutOfRange
-                .error("a key has 32 to 64 bytes, as text or as hex: and digits")
-                .at(token.span, "not such a key")
+                .error("a key has 32 to 64 bytes, as text or as hex: followed by digits")
+                .at(token.span, "invalid key")
                 .help("the line is ignored")
                 .report_to(self);
             return None;

@@ -307,7 +307,7 @@ impl Context<'_> {
             }
             (name @ ("sorry_server_inhibit" | "sorry_server_lvs_method"), None) => {
                 Language::Conflict
-                    .warning(format!("`{name}` comes without a `sorry_server` above it"))
+                    .warning(format!("`{name}` has no `sorry_server` above it"))
                     .at(item.keyword.span, "ignored")
                     .report_to(self);
             }
@@ -335,9 +335,7 @@ impl Context<'_> {
         if every_port && vs.persistence_timeout.is_none() {
             let title = Title(&vs.service);
             Language::Conflict
-                .warning(format!(
-                    "{title} has no port, and only a persistent service can do without"
-                ))
+                .warning(format!("{title} has no port, which requires persistence"))
                 .at(vs.span.0, "persistence_timeout 360 is used")
                 .report_to(self);
             vs.persistence_timeout = Some(PERSISTENCE_DEFAULT);
@@ -373,7 +371,7 @@ impl Context<'_> {
             Language::FamilyMismatch
                 .warning(format!("{} is IPv6, and a mask is for IPv4", Title(&vs.service)))
                 .at(span, "ignored")
-                .help("write the length of a prefix, such as 64")
+                .help("use a prefix length, such as 64")
                 .report_to(self);
         }
     }
@@ -393,7 +391,7 @@ impl Context<'_> {
             && own != written
         {
             Language::FamilyMismatch
-                .error(format!("`ip_family` says {written}, and the service is {own}"))
+                .error(format!("`ip_family` is {written}, but the service is {own}"))
                 .at(vs.span.0, format!("{own} is used"))
                 .report_to(self);
         }
@@ -405,14 +403,14 @@ impl Context<'_> {
         let marked = matches!(vs.service, Service::FwMark(_));
         if let (true, Some(span)) = (marked, vs.origins.of("protocol").span()) {
             Language::NoEffect
-                .warning("a service by firewall mark has no protocol")
+                .warning("a firewall-mark service has no protocol")
                 .at(span, "ignored")
                 .report_to(self);
             vs.protocol = Protocol::Udp;
         } else if !marked && vs.origins.of("protocol").is_default() {
             let title = Title(&vs.service);
             Language::DefaultUsed
-                .warning(format!("{title} does not say its protocol"))
+                .warning(format!("{title} does not specify its protocol"))
                 .at(vs.span.0, "UDP is used")
                 .help("add `protocol TCP`, `protocol UDP` or `protocol SCTP`")
                 .report_to(self);
@@ -440,7 +438,7 @@ impl Context<'_> {
         if vs.quorum > total {
             let reduced = total.max(1);
             let mut diagnostic = Language::Conflict.warning(format!(
-                "the quorum of {title} is {}, and all real servers together weigh {total}",
+                "the quorum of {title} is {}, but the total weight of its real servers is {total}",
                 vs.quorum
             ));
             if let Some(span) = vs.origins.of("quorum").span() {

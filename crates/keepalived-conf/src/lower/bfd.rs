@@ -54,7 +54,9 @@ impl Context<'_> {
         if let Some(twin) = others.iter().find(|other| are_twins(other, &bfd)) {
             let used = match twin.source == bfd.source {
                 true => "this one is used",
-                false => "this one is used; without `source_ip` a session is for all our addresses",
+                false => {
+                    "this one is used; without `source_ip` a session covers all local addresses"
+                }
             };
             Language::DuplicateEntry
                 .error(format!("`bfd_instance {}` has the same addresses", twin.name))
@@ -82,7 +84,7 @@ impl Context<'_> {
         }
         let Some(&span) = self.names.sessions_of_vrrp.get(&token.text) else { return true };
         Language::UnknownName
-            .error(format!("`bfd_instance {}` is for VRRP alone", &**token))
+            .error(format!("`bfd_instance {}` reports to VRRP only", &**token))
             .at(token.span, "ignored")
             .also(span, "this block has `vrrp`")
             .help("add `checker` to that block")

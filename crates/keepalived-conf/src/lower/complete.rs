@@ -1,5 +1,5 @@
-//! From what is written in a `vrrp_instance` to an instance: what settings demand of one another, strict
-//! mode. [`Context::complete`] lists the rules in their order.
+//! Turns a parsed `vrrp_instance` into a complete instance by applying the constraints between settings and strict
+//! mode. [`Context::complete`] lists the rules in order.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -69,9 +69,9 @@ impl Context<'_> {
         let Instance { name, interface, origins, .. } = &draft.instance;
         let (lacks, help) = if origins.of("virtual_router_id").is_default() {
             let written = block.items().iter().any(|line| &*line.keyword == "virtual_router_id");
-            ("virtual_router_id", written.then_some("the one that is written is wrong"))
+            ("virtual_router_id", written.then_some("the configured value is invalid"))
         } else if interface.is_none() && draft.peers.is_empty() {
-            ("interface", Some("only a router with unicast peers can do without"))
+            ("interface", Some("it is optional only with unicast peers"))
         } else {
             return Some(());
         };
@@ -97,10 +97,10 @@ impl Context<'_> {
             // As Keepalived does: what stands in the instance itself is done.
             Some(span) => {
                 Language::Conflict
-                    .warning("version 2 of the protocol is not made for IPv6")
+                    .warning("VRRP version 2 does not support IPv6")
                     .unnoticed()
-                    .at(span, "sent as Keepalived sends it, which no RFC describes")
-                    .help("other routers do not understand it; write `version 3` on all nodes")
+                    .at(span, "sent in Keepalived's non-standard format")
+                    .help("other routers do not support it; write `version 3` on all nodes")
                     .also(because, "IPv6")
                     .report_to(self);
             }
@@ -119,14 +119,14 @@ impl Context<'_> {
         let rounded = count * unit;
         if rounded != micros {
             let why = match i.version {
-                Version::V2 => "version 2 counts whole seconds",
-                Version::V3 if micros > V3_MAX * unit => "version 3 counts up to 40.95 s",
-                Version::V3 => "version 3 counts hundredths of a second",
+                Version::V2 => "version 2 supports only whole seconds",
+                Version::V3 if micros > V3_MAX * unit => "version 3 supports at most 40.95 s",
+                Version::V3 => "version 3 has a resolution of 0.01 s",
             };
             Language::Rounded
                 .warning(format!("`advert_int` {} cannot be sent: {why}", decimal(micros)))
                 .at(span, format!("{} is used", decimal(rounded)))
-                .help("other nodes with another value ignore our adverts, or we theirs")
+                .help("nodes with different intervals may ignore each other's adverts")
                 .report_to(self);
             i.advert_interval = Duration::from_micros(rounded);
         }
@@ -141,10 +141,7 @@ impl Context<'_> {
     ) -> Transport {
         if let Some(span) = unicast_word {
             Language::Conflict
-                .deprecated(format!(
-                    "`vrrp_instance {}` speaks of unicast and has no peers",
-                    i.name
-                ))
+                .deprecated(format!("`vrrp_instance {}` has unicast settings but no peers", i.name))
                 .at(span, "unicast")
                 .help("multicast is used; list the other nodes under unicast_peer")
                 .help("with unicast_fault_no_peer it stays in FAULT instead")
@@ -163,7 +160,7 @@ impl Context<'_> {
             Transport::Unicast { peers } if !peers.is_empty() => {
                 if let Some(span) = i.origin("mcast_dst_ip").span() {
                     self.conflict(
-                        "a multicast group has no meaning with unicast peers".to_owned(),
+                        "a multicast group has no effect with unicast peers".to_owned(),
                         Some(span),
                         None,
                         "the group is ignored",
@@ -174,7 +171,7 @@ impl Context<'_> {
             Transport::Multicast { .. } => {
                 if let Some(span) = i.origin("unicast_ttl").span() {
                     self.conflict(
-                        "`unicast_ttl` has no meaning without unicast peers".to_owned(),
+                        "`unicast_ttl` has no effect without unicast peers".to_owned(),
                         Some(span),
                         None,
                         "255 is used",
@@ -194,7 +191,7 @@ impl Context<'_> {
         if let Some((hmac, origins, span)) = hmac {
             if let Some(auth) = &auth {
                 self.conflict(
-                    "`authentication` and `auth_hmac` exclude each other".to_owned(),
+                    "`authentication` and `auth_hmac` are mutually exclusive".to_owned(),
                     Some(auth.span),
                     Some((span, "this one is used")),
                     "`authentication` is dropped",
@@ -205,15 +202,15 @@ impl Context<'_> {
         let Some(AuthDraft { ah: Some(ah), password, span }) = auth else { return Auth::None };
         let Some(password) = password else {
             Language::Incomplete
-                .error("`authentication` has a type and no password")
+                .error("`authentication` has a type but no password")
                 .at(span, "dropped")
-                .help("add auth_pass, or leave authentication out")
+                .help("add auth_pass, or remove authentication")
                 .report_to(self);
             return Auth::None;
         };
         if instance.version == Version::V3 {
             self.conflict(
-                "version 3 of the protocol has no authentication".to_owned(),
+                "VRRP version 3 has no authentication".to_owned(),
                 Some(span),
                 instance.origin("version").span().map(|span| (span, "version 3")),
                 "it is dropped; auth_hmac works with version 3",
@@ -247,7 +244,7 @@ impl Context<'_> {
                 Some((Language::UnknownName, format!("there is no key {}", hmac.active_key), at))
             }
             None if hmac.keys.len() > 1 => {
-                let several = "there are several keys, and `active_key` does not choose";
+                let several = "there are several keys, and `active_key` does not select one";
                 Some((Language::Incomplete, several.to_owned(), span))
             }
             _ => None,
@@ -296,7 +293,7 @@ impl Context<'_> {
                 format!("`vrrp_instance {}` uses unicast with a VMAC", instance.name),
                 None,
                 Some((span, "needs vmac_xmit_base")),
-                "vmac_xmit_base is taken as written",
+                "vmac_xmit_base is enabled automatically",
             );
             instance.force("vmac_xmit_base", span).vmac_xmit_base = true;
         }
@@ -308,7 +305,7 @@ impl Context<'_> {
             self.conflict(
                 format!("`vrrp_instance {}` has an interface and a `vrf`", i.name),
                 Some(vrf.span),
-                Some((interface.span, "it speaks here, in the VRF of this interface")),
+                Some((interface.span, "this interface and its VRF are used")),
                 "`vrf` is dropped; it is for unicast without an interface",
             );
             i.vrf = None;
@@ -327,13 +324,13 @@ impl Context<'_> {
                     format!("`nopreempt` of `{name}` cannot work with priority 255"),
                     nopreempt,
                     because,
-                    "it is dropped: the owner of the addresses always takes over",
+                    "it is dropped: the address owner always preempts",
                 );
             } else if master {
                 self.conflict(
                     format!("`nopreempt` of `{name}` cannot work with `state MASTER`"),
                     nopreempt,
-                    state.map(|s| (s, "a node that begins as MASTER preempts")),
+                    state.map(|s| (s, "a node that starts as MASTER preempts")),
                     "it is dropped; write `state BACKUP` on every node to keep it",
                 );
             }
@@ -354,16 +351,16 @@ impl Context<'_> {
             self.conflict(
                 format!("`preempt_delay` of `{name}` cannot work with `state MASTER`"),
                 span,
-                state.map(|s| (s, "a node that begins as MASTER preempts")),
-                "leave it out, or write `state BACKUP`",
+                state.map(|s| (s, "a node that starts as MASTER preempts")),
+                "remove it, or write `state BACKUP`",
             );
             state
         } else if !i.preempt {
             self.conflict(
-                format!("`preempt_delay` of `{name}` has no meaning with `nopreempt`"),
+                format!("`preempt_delay` of `{name}` has no effect with `nopreempt`"),
                 span,
                 nopreempt.map(|s| (s, "it does not preempt")),
-                "leave one of the two out",
+                "remove one of the two",
             );
             nopreempt
         } else {
@@ -381,7 +378,7 @@ impl Context<'_> {
         }
         if let Some(span) = i.origin("state").span() {
             self.conflict(
-                format!("`vrrp_instance {}` cannot begin as MASTER with AH", i.name),
+                format!("`vrrp_instance {}` cannot start as MASTER with AH", i.name),
                 Some(span),
                 None,
                 "BACKUP is used, so that sequence numbers are learnt first",
@@ -405,11 +402,11 @@ impl Context<'_> {
             if let Some(first) = rest.first() {
                 Language::OutOfRange
                     .warning(format!(
-                        "`vrrp_instance {}` has {} addresses, and an advert lists {ADVERT_MAX}",
+                        "`vrrp_instance {}` has {} addresses, but an advert lists at most {ADVERT_MAX}",
                         i.name,
                         ADVERT_MAX + rest.len()
                     ))
-                    .at(first.span, "from here on as if under virtual_ipaddress_excluded")
+                    .at(first.span, "this and later addresses are treated as virtual_ipaddress_excluded")
                     .report_to(self);
             }
             i.excluded.splice(0..0, rest);
@@ -418,7 +415,7 @@ impl Context<'_> {
             return;
         }
         let needed = i.version == Version::V3 || i.strict;
-        let rule = if needed { "at least one is required" } else { "at least one is sensible" };
+        let rule = if needed { "at least one is required" } else { "at least one is recommended" };
         let message = format!("`vrrp_instance {}` has no virtual_ipaddress; {rule}", i.name);
         let mut diagnostic = if needed {
             i.broken = Some("no address to advertise".to_owned());
@@ -426,9 +423,8 @@ impl Context<'_> {
         } else {
             Language::Incomplete.warning(message)
         };
-        diagnostic = diagnostic
-            .at(i.name.span, "")
-            .help("if there is to be none, write no_virtual_ipaddress");
+        diagnostic =
+            diagnostic.at(i.name.span, "").help("if that is intended, add no_virtual_ipaddress");
         diagnostic.report_to(self);
     }
 

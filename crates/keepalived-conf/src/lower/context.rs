@@ -1,5 +1,4 @@
-//! What every part of the lowering shares: the findings, and the reading of plain arguments as the
-//! table declares them.
+//! State shared by all lowering steps: the findings, and parsers for the argument types of the keyword table.
 
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -75,7 +74,7 @@ impl<'a> Context<'a> {
             Language::MissingArgument
                 .error(message)
                 .class(Class::Fatal)
-                .help("Keepalived stops here with status 2")
+                .help("Keepalived exits here with status 2")
         };
         diagnostic.at(item.end(), format!("expected {}", keyword.grammar())).report_to(self);
     }
@@ -227,7 +226,7 @@ impl<'a> Context<'a> {
         let rest = &token[digits.len()..];
         if !digits.is_empty() && rest.starts_with(['#', '!', ';', ',', 's', '%']) {
             diagnostic = diagnostic
-                .help(format!("`{rest}` is glued to the number"))
+                .help(format!("unexpected `{rest}` after the number"))
                 .suggest(token.span, digits);
             // `10,5` may be a fraction, and `5sec` another unit.
             if rest.len() > 1 && !rest.starts_with(['#', '!']) {
@@ -305,7 +304,7 @@ impl<'a> Context<'a> {
             Language::OutOfRange
                 .error(format!("`{what}` cannot be 0"))
                 .at(token.span, "more than 0")
-                .help("the line is ignored; leave it out for the default")
+                .help("the line is ignored; remove it to use the default")
                 .report_to(self);
             return None;
         }
@@ -337,7 +336,7 @@ impl<'a> Context<'a> {
     pub(crate) fn too_long(&mut self, token: &Token, what: &str, max: usize) {
         Language::TooLong
             .error(format!(
-                "`{}` is too long for `{what}`: {} bytes, not {max}",
+                "`{}` is too long for `{what}`: {} bytes, the limit is {max}",
                 &**token,
                 token.len()
             ))
@@ -391,7 +390,7 @@ impl<'a> Context<'a> {
         let surplus = if token.contains('/') { "a mask" } else { "a range" };
         Language::BadAddress
             .warning(format!("`{what}` takes an address, not {surplus}"))
-            .at(token.span, format!("only {ip} counts"))
+            .at(token.span, format!("only {ip} is used"))
             .suggest(token.span, ip.to_string())
             .unnoticed()
             .report_to(self);
@@ -406,7 +405,7 @@ impl<'a> Context<'a> {
         let bare = stripped.split_once('/').map_or(stripped, |(address, _)| address);
         if bare != &**token && bare.parse::<IpAddr>().is_ok() {
             diagnostic =
-                diagnostic.help("only the address is wanted here").suggest(token.span, bare);
+                diagnostic.help("only the address is expected here").suggest(token.span, bare);
         }
         diagnostic.help("the line is ignored").report_to(self);
     }
@@ -432,7 +431,7 @@ impl<'a> Context<'a> {
                 }
                 Language::OutOfRange
                     .error(format!(
-                        "`{}` is no prefix length of an {} address",
+                        "`{}` is not a valid prefix length for an {} address",
                         &token[at..],
                         network.family()
                     ))
@@ -476,7 +475,7 @@ impl<'a> Context<'a> {
         consequence: &str,
     ) {
         let mut diagnostic = Language::UnknownWord
-            .error(format!("`{}` is unknown to `{what}`", &**token))
+            .error(format!("`{}` is not a valid value for `{what}`", &**token))
             .at(token.span, format!("one of {}", known.join(", ")))
             .help(consequence);
         if let Some(guess) = guess(token.trim_end_matches([',', ';']), known.iter().copied()) {
@@ -556,7 +555,7 @@ impl<'a> Context<'a> {
         // Templates repeat a script with each instance, and Keepalived does not mind.
         let class = if kind == "vrrp_script" { Class::Unnoticed } else { Class::Complaint };
         Language::DuplicateName
-            .error(format!("there is a `{kind} {}` already", &**name))
+            .error(format!("`{kind} {}` is already defined", &**name))
             .class(class)
             .at(name.span, "ignored")
             .also(first, "first defined here")

@@ -1,4 +1,4 @@
-//! Interfaces that virtual routers have of their own: their names, and which addresses they hold.
+//! VMAC and ipvlan interfaces of virtual routers: assigns their names and addresses.
 
 use std::collections::{HashMap, HashSet};
 
@@ -84,7 +84,7 @@ fn drop_doubled_names(cx: &mut Context<'_>, instances: &mut [Instance]) {
         }
         if let Some(owner) = owners.get(name) {
             cx.conflict(
-                format!("the interface {name} belongs to `vrrp_instance {owner}` already"),
+                format!("the interface {name} already belongs to `vrrp_instance {owner}`"),
                 None,
                 Some((span, "the name is ignored")),
                 "give the interface of each instance its own name, or none",

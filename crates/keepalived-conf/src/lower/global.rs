@@ -65,9 +65,12 @@ impl GlobalDraft {
         for command in commands.filter(|command| command.user.is_none()) {
             Scripts::OtherInKeepalived
                 .warning(format!("this script runs as {}, unlike in Keepalived", user.as_str()))
-                .at(command.span, "run there as root, or as keepalived_script if that exists")
-                .also(user.span, "counts there only for the lines below")
-                .help("write its user behind the command: `root` if it needs root")
+                .at(
+                    command.span,
+                    "Keepalived runs it as root, or as keepalived_script if that exists",
+                )
+                .also(user.span, "Keepalived applies this only to the lines below")
+                .help("add the user after the command: `root` if it needs root")
                 .report_to(cx);
         }
     }
@@ -165,7 +168,7 @@ fn default_of_instances(
 impl Read for DynamicInterfaces {
     fn read(cx: &mut Context<'_>, item: &Item, _: &Keyword) -> Written<Self> {
         let known = [("allow_if_changes", Self::AllowTypeChanges)];
-        let consequence = "interfaces may appear and vanish, and keep their type";
+        let consequence = "interfaces may appear and disappear, and keep their type";
         let word = item.args.first();
         let types = word.and_then(|w| cx.one_of(w, "dynamic_interfaces", &known, consequence));
         Some((types.unwrap_or(Self::Allow), item.keyword.span))
@@ -198,7 +201,7 @@ impl Read for RxBufsPolicy {
             }
             _ => {
                 let known = ["MTU", "ADVERT", "a number of bytes"];
-                cx.unknown_word(token, keyword.name, &known, "the kernel's default stays");
+                cx.unknown_word(token, keyword.name, &known, "the kernel's default is used");
                 return None;
             }
         };
@@ -278,7 +281,7 @@ fn sync_daemon(
             }
             _ if daemon.id.is_none() && word.parse::<u8>().is_ok() => {
                 Language::Deprecated
-                    .deprecated("the id of `lvs_sync_daemon` stands without its keyword")
+                    .deprecated("the id of `lvs_sync_daemon` is given without its keyword")
                     .at(word.span, "taken as the id")
                     .suggest(word.span, format!("id {}", &**word))
                     .report_to(cx);
@@ -324,7 +327,7 @@ fn umask(cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> Option<u32> {
         Language::OutOfRange
             .error("`umask` takes permission bits")
             .at(token.span, "0 to 0777, or names such as IWGRP|IRWXO")
-            .help("0177 stays")
+            .help("0177 is used")
             .report_to(cx);
     }
     mask

@@ -1,4 +1,4 @@
-//! `vrrp_sync_group`, `track_group`, and what instances must not have in common.
+//! `vrrp_sync_group`, `track_group`, and conflicts between instances.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -106,7 +106,7 @@ impl Context<'_> {
                 }
                 if let Some((other, span)) = taken.get(&member.text) {
                     Language::Conflict
-                        .error(format!("`{member}` belongs to the sync group `{other}` already"))
+                        .error(format!("`{member}` already belongs to the sync group `{other}`"))
                         .at(member.span, "ignored")
                         .also(*span, "listed here first")
                         .report_to(self);
@@ -126,9 +126,9 @@ impl Context<'_> {
             }
             if let [only] = group.members.as_slice() {
                 Language::NoEffect
-                    .warning(format!("`{title}` has one member only"))
+                    .warning(format!("`{title}` has only one member"))
                     .at(only.span, "")
-                    .help("a group of one does nothing")
+                    .help("a group with one member has no effect")
                     .report_to(self);
             }
             self.settle_weights(&mut group, instances);
@@ -157,7 +157,7 @@ impl Context<'_> {
         let mut diagnostic = if let Some(name) = void.iter().find(|name| *name == member) {
             Language::UnknownName
                 .error(format!("`{title}` lists `{member}`, which is not usable"))
-                .also(name.span, "this instance is void")
+                .also(name.span, "this instance is invalid")
         } else {
             Language::UnknownName
                 .error(format!("`{title}` lists `{member}`, and there is no such vrrp_instance"))
@@ -182,7 +182,7 @@ impl Context<'_> {
                 let instance = &mut instances[*index];
                 let name = instance.name.clone();
                 let because = Some(group.name.span);
-                let why = "weights of members of a sync group do not count";
+                let why = "weights of sync group members are ignored";
                 let Tracks { interfaces, scripts, files, bfds, .. } = &mut instance.tracks;
                 // Keepalived lets those of interfaces and processes count all the same.
                 for interface in interfaces {
@@ -199,13 +199,15 @@ impl Context<'_> {
         };
         let because = owner.place("priority");
         let name = group.name.clone();
-        let why = "a member is an owner, whose priority never changes";
+        let why = "a member is an address owner, whose priority never changes";
         for tracked in group.tracks.lists().into_iter().flatten() {
             self.clear_weight(tracked, &name, Some(because), why);
         }
         if let Some(other) = members.iter().map(|i| &instances[*i]).find(|i| !i.is_owner()) {
             Language::Conflict
-                .warning(format!("`vrrp_sync_group {name}` mixes an owner with others"))
+                .warning(format!(
+                    "`vrrp_sync_group {name}` mixes address owners with other instances"
+                ))
                 .at(because, "priority 255")
                 .also(other.place("priority"), "not 255")
                 .help("give all members priority 255, or none")
@@ -219,9 +221,9 @@ impl Context<'_> {
         if interface.weight.value != 0 {
             Language::Conflict
                 .warning(format!("`{}` has a weight in a member of a sync group", interface.name))
-                .at(interface.name.span, "the weight counts")
+                .at(interface.name.span, "the weight applies")
                 .also(group.name.span, "this group")
-                .help("leave the weight out if its failure is to put the group into FAULT")
+                .help("remove the weight if a failure should put the group into FAULT")
                 .report_to(self);
         }
     }
@@ -287,7 +289,7 @@ impl Context<'_> {
             let other = &instances[clash];
             let other_span = other.place("virtual_router_id");
             let message = format!(
-                "`{}` and `{}` both are {family} virtual router {vrid} {place}",
+                "`{}` and `{}` are both {family} virtual router {vrid} {place}",
                 other.name, instance.name
             );
             Language::DuplicateVrid

@@ -1,4 +1,4 @@
-//! `vrrp_instance`: what is written. `complete` makes an instance of it.
+//! Parses a `vrrp_instance` into a draft, which `complete` turns into an instance.
 
 use std::net::IpAddr;
 use std::num::NonZeroU8;
@@ -112,12 +112,12 @@ impl Context<'_> {
         if &**token == number {
             return false;
         }
-        let message = format!("`vrrp_instance {}` speaks version {number} already", i.name);
+        let message = format!("`vrrp_instance {}` already uses version {number}", i.name);
         self.conflict(
             message,
             Some(token.span),
             Some((because, "because of this")),
-            "leave the line out",
+            "remove the line",
         );
         true
     }
@@ -132,8 +132,8 @@ impl Context<'_> {
                     if i.state_master && &**token == "BACKUP" {
                         let first = i.origin("state").span().map(|span| (span, "this one is used"));
                         let message =
-                            format!("`vrrp_instance {}` has `state MASTER` already", i.name);
-                        self.conflict(message, Some(token.span), first, "leave one of the two out");
+                            format!("`vrrp_instance {}` already has `state MASTER`", i.name);
+                        self.conflict(message, Some(token.span), first, "remove one of the two");
                         return true;
                     }
                     i.state_master = &**token == "MASTER";
@@ -184,9 +184,9 @@ impl Context<'_> {
             return true;
         }
         Language::FamilyMismatch
-            .error(format!("{what} is {family}, and the instance is {first}"))
+            .error(format!("{what} is {family}, but the instance is {first}"))
             .at(span, "ignored")
-            .also(decided, "this decides the family")
+            .also(decided, "this determines the family")
             .help("put it under virtual_ipaddress_excluded, or into an instance of its own family")
             .report_to(self);
         false
@@ -283,7 +283,7 @@ impl Context<'_> {
                 let Some(token) = self.argument(item, keyword) else { return true };
                 if &**token == "lo" {
                     Language::NoEffect
-                        .error("a router on the loopback interface would hear nobody")
+                        .error("an instance on the loopback interface cannot receive adverts from other nodes")
                         .at(token.span, "ignored")
                         .report_to(self);
                     return true;
@@ -327,7 +327,10 @@ impl Context<'_> {
                 "netlink_notify_msg" if !ipvlan => Language::NoEffect
                     .warning("`netlink_notify_msg` has no effect")
                     .unnoticed()
-                    .at(word.span, "nobody is told that the interface below is promiscuous")
+                    .at(
+                        word.span,
+                        "no notification is sent that the parent interface is promiscuous",
+                    )
                     .report_to(self),
                 "bridge" if ipvlan => device.mode = IpvlanMode::Bridge,
                 "private" if ipvlan => device.mode = IpvlanMode::Private,
@@ -364,7 +367,7 @@ impl Context<'_> {
         if mac.len() >= 5 && mac[0] & 1 == 1 {
             Language::BadAddress
                 .error(format!("`{}` is a multicast MAC", &**token))
-                .at(token.span, "the virtual router's usual MAC is used")
+                .at(token.span, "the virtual router's default MAC is used")
                 .help("the first octet must be even, as in 02:…")
                 .report_to(self);
         } else {
@@ -375,14 +378,14 @@ impl Context<'_> {
     fn device_name(&mut self, device: &mut Device, token: &Token, what: &str) {
         if device.name.is_some() {
             Language::ExtraWords
-                .error(format!("`{what}` has a name already"))
+                .error(format!("`{what}` already has a name"))
                 .at(token.span, "ignored")
                 .report_to(self);
         } else if token.contains([':', '/', ' ']) || matches!(token.as_str(), "." | "..") {
             Language::UnknownWord
-                .error(format!("no interface can be called `{}`", &**token))
-                .at(token.span, "the usual name is used")
-                .help("a name has no colon, slash or space")
+                .error(format!("`{}` is not a valid interface name", &**token))
+                .at(token.span, "the default name is used")
+                .help("a name cannot contain a colon, slash or space")
                 .report_to(self);
         } else if let Some(name) = self.interface(token, what) {
             device.name = Some(name.text);

@@ -87,7 +87,7 @@ impl Slot for Vec<InterfaceDelay> {
             match self.iter().find(|known| known.interface == delay.interface) {
                 None => self.push(delay),
                 Some(first) => Language::DuplicateEntry
-                    .error(format!("there are delays for `{}` already", delay.interface))
+                    .error(format!("delays for `{}` are already defined", delay.interface))
                     .at(delay.interface.span, "ignored")
                     .also(first.interface.span, "first written here")
                     .report_to(cx),

@@ -1,4 +1,4 @@
-//! Numbers, times, networks: what a single word can say.
+//! Parses single-word literals: numbers, durations and networks.
 
 use std::net::IpAddr;
 

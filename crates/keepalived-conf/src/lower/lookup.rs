@@ -1,5 +1,4 @@
-//! Looks up the words that lines begin with, and their options, and reports those that are unknown,
-//! deprecated or without effect.
+//! Looks up keywords and options, and reports those that are unknown, deprecated or have no effect.
 
 use findings::source::Span;
 
@@ -77,7 +76,7 @@ impl Context<'_> {
         let message = format!("unknown keyword `{word}` {place}");
         let mut diagnostic = Language::UnknownKeyword.error(message).at(item.keyword.span, "");
         if word == "}" {
-            diagnostic = diagnostic.help("a closing brace too many");
+            diagnostic = diagnostic.help("extra closing brace");
         }
         let assigned = word
             .split_once('=')
@@ -97,9 +96,7 @@ impl Context<'_> {
             }
             Some(Suggestion::Homoglyph(name)) => {
                 diagnostic = diagnostic
-                    .help(format!(
-                        "it looks like `{name}`, but has letters of another alphabet in it"
-                    ))
+                    .help(format!("it looks like `{name}`, but contains non-Latin letters"))
                     .suggest(item.keyword.span, name);
             }
             Some(Suggestion::Foreign(why)) => {
@@ -115,7 +112,7 @@ impl Context<'_> {
                     .collect();
                 titles.truncate(4);
                 diagnostic = diagnostic.help(format!(
-                    "it belongs {}; is a brace missing or too many above?",
+                    "it belongs {}; check for a missing or extra brace above",
                     titles.join(" or ")
                 ));
             }

@@ -1,8 +1,8 @@
-//! From the tree to the model: reads every line by the table of keywords, reports what is wrong,
+//! Lowers the syntax tree to the model: interprets each line with the keyword table, reports problems,
 //! and resolves defaults.
 //!
 //! ```text
-//!  Tree ─► global_defs ─► blocks from top to bottom ─► what needs all of them ─► Model
+//!  Tree ─► global_defs ─► blocks from top to bottom ─► cross-block checks ─────► Model
 //!                          (a name must be defined       (sync groups, duplicate
 //!                           above its use)                router ids, VMAC names)
 //! ```

@@ -1,4 +1,4 @@
-//! Lines of routes.
+//! Lowers route lines.
 
 use std::net::IpAddr;
 
@@ -98,7 +98,7 @@ impl Context<'_> {
             .find(|ip| Family::of(ip) != family);
         if let Some(ip) = mixed {
             Language::FamilyMismatch
-                .error(format!("{ip} does not fit an {family} route"))
+                .error(format!("{ip} has the wrong family for an {family} route"))
                 .at(item.line_span, "ignored")
                 .report_to(self);
             return None;
@@ -124,17 +124,19 @@ impl Context<'_> {
         let diagnostic = if route.source.is_some() {
             Language::BadSyntax
                 .error("only an IPv6 route can have `from`")
-                .help("for IPv4 a rule chooses a table by the source")
+                .help("for IPv4, use a rule to select a table by source address")
         } else if written != network {
             let host = written.address;
             Language::BadAddress
-                .warning(format!("{written} is no network: the kernel takes no route to it"))
+                .warning(format!(
+                    "{written} is not a network address: the kernel rejects a route to it"
+                ))
                 .help(format!("write {network} for the network, or {host} for the host"))
                 .unnoticed()
         } else {
             return true;
         };
-        diagnostic.at(route.span, "ignored, as by Keepalived").report_to(self);
+        diagnostic.at(route.span, "ignored, as in Keepalived").report_to(self);
         false
     }
 
@@ -289,7 +291,7 @@ impl Context<'_> {
     /// Reports `track_group` in a line of a virtual router.
     pub(super) fn only_static(&mut self, word: &Token) {
         Language::UnknownOption
-            .error(format!("`{}` is an option of static lines only", &**word))
+            .error(format!("`{}` is valid only in static blocks", &**word))
             .at(word.span, "ignored")
             .report_to(self);
     }
@@ -316,8 +318,8 @@ impl Context<'_> {
             Err(NetworkError::Prefix { .. }) => self.network(token, "the route").map(|(n, _)| n),
             Err(NetworkError::Address) => {
                 Language::BadAddress
-                    .error(format!("`{}` is no destination of a route", &**token))
-                    .at(token.span, "not IP[/PREFIX] nor default")
+                    .error(format!("`{}` is not a route destination", &**token))
+                    .at(token.span, "expected IP[/PREFIX] or default")
                     .help("the line is ignored")
                     .report_to(self);
                 None
@@ -347,7 +349,7 @@ impl Context<'_> {
             Language::OutOfRange
                 .warning(format!("`{what} {}` is {means}", &**token))
                 .at(token.span, format!("{} ms is used", used / scale))
-                .help("a number without unit is in the kernel's: write `ms` or `s`")
+                .help("a number without a unit is in kernel units: add `ms` or `s`")
                 .report_to(self);
         }
         u32::try_from(used).ok()
@@ -390,7 +392,7 @@ impl Context<'_> {
         let Some(word) = words.peek().filter(|it| it.as_str() != "nexthop") else { return };
         words.for_each(drop);
         Language::ExtraWords
-            .warning("no options of a route are read behind a `nexthop`")
+            .warning("route options after a `nexthop` are ignored")
             .at(word.span, "the rest of the line is ignored, as in Keepalived")
             .help("remove them, or write them before the first `nexthop`")
             .unnoticed()
@@ -433,7 +435,7 @@ impl Context<'_> {
     fn encap(&mut self, words: &mut Words<'_>, word: &Token) -> Option<Encap> {
         let Some(kind) = words.next() else {
             Language::MissingArgument
-                .error("`encap` needs a kind")
+                .error("`encap` needs a type")
                 .at(word.span, "ip, ip6, mpls or ila")
                 .report_to(self);
             return None;
@@ -458,7 +460,7 @@ impl Context<'_> {
         });
         if groups.len() != 4 || value.is_none() {
             Language::BadSyntax
-                .error(format!("`{}` is no locator", &**token))
+                .error(format!("`{}` is not an ILA locator", &**token))
                 .at(token.span, "four groups of hexadecimal digits")
                 .report_to(self);
             return None;
@@ -474,7 +476,7 @@ impl Context<'_> {
                 Some(label) => labels.push(label),
                 None => {
                     Language::BadSyntax
-                        .error(format!("`{label}` is no MPLS label"))
+                        .error(format!("`{label}` is not an MPLS label"))
                         .at(token.span, "20 bits")
                         .report_to(self);
                     return None;

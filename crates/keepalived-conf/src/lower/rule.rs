@@ -1,4 +1,4 @@
-//! Lines of policy rules.
+//! Lowers policy rule lines.
 
 use std::ops::RangeInclusive;
 
@@ -49,7 +49,7 @@ impl Context<'_> {
         rule.family = family.or(first).unwrap_or(Family::V4);
         if let Some(net) = nets.find(|n| n.family() != rule.family) {
             Language::FamilyMismatch
-                .error(format!("{net} does not fit an {} rule", rule.family))
+                .error(format!("{net} has the wrong family for an {} rule", rule.family))
                 .at(item.line_span, "ignored")
                 .report_to(self);
             return None;
@@ -57,12 +57,12 @@ impl Context<'_> {
         let refused = match (action, rule.l3mdev) {
             (Some(RuleAction::Lookup(_)), true) => Some(
                 Language::Conflict
-                    .error("a rule looks up a table or that of the device, not both")
+                    .error("a rule can look up a table or the table of its VRF device, not both")
                     .at(item.line_span, "ignored"),
             ),
             (None, false) => Some(
                 Language::BadSyntax
-                    .error("the rule does not say what to do")
+                    .error("the rule has no action")
                     .at(item.line_span, "ignored")
                     .help("add `table N`, or blackhole, unreachable, prohibit, goto N"),
             ),
@@ -71,7 +71,7 @@ impl Context<'_> {
             {
                 Some(
                     Language::Conflict
-                        .error("`goto` leads forward only")
+                        .error("`goto` can only jump forward")
                         .at(item.line_span, "ignored"),
                 )
             }
@@ -88,8 +88,8 @@ impl Context<'_> {
             rule.priority = Some(priority);
             Language::AssignedPriority
                 .warning("the rule has no priority")
-                .at(item.line_span, format!("gets {priority}"))
-                .help("write `priority N`: the order of rules decides what they do")
+                .at(item.line_span, format!("assigned {priority}"))
+                .help("add `priority N`: the order of rules determines their effect")
                 .report_to(self);
         }
         Some(rule)
@@ -195,8 +195,8 @@ impl Context<'_> {
             }
             Err(NetworkError::Address) => {
                 Language::BadAddress
-                    .error(format!("`{}` is no network", &**token))
-                    .at(token.span, "not IP[/PREFIX]")
+                    .error(format!("`{}` is not a network", &**token))
+                    .at(token.span, "expected IP[/PREFIX]")
                     .help("the line is ignored")
                     .report_to(self);
                 None

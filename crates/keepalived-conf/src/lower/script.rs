@@ -22,14 +22,14 @@ impl Context<'_> {
             Language::ExtraWords
                 .error(format!("`{}` takes a command, a user and a group", keyword.name))
                 .at(extra.span, "ignored")
-                .help("a command with arguments stands in quotes, arguments and all")
+                .help("put the command and its arguments in one pair of quotes")
                 .unnoticed()
                 .report_to(self);
         } else if let Some(word) = words.get(1).filter(|w| w.starts_with(['-', '/', '$', '.'])) {
             Language::ExtraWords
-                .warning(format!("`{}` is taken for the user that runs the script", &**word))
+                .warning(format!("`{}` is read as the user that runs the script", &**word))
                 .at(word.span, "a user?")
-                .help("a command with arguments stands in quotes, arguments and all")
+                .help("put the command and its arguments in one pair of quotes")
                 .unnoticed()
                 .report_to(self);
         }
@@ -55,7 +55,7 @@ impl Context<'_> {
     /// Reports a line of which the first counts.
     pub(crate) fn repeated(&mut self, item: &Item, keyword: &Keyword, first: Span) {
         Language::DuplicateEntry
-            .error(format!("there is a `{}` already", keyword.name))
+            .error(format!("`{}` is already set", keyword.name))
             .at(item.line_span, "ignored")
             .also(first, "this one is used")
             .report_to(self);
@@ -70,7 +70,7 @@ impl Context<'_> {
             Language::ExtraWords
                 .warning(format!("`{}` takes one word; the others are ignored", keyword.name))
                 .at(extra.span.to(last.span), "ignored")
-                .help("a command with arguments stands in quotes, arguments and all")
+                .help("put the command and its arguments in one pair of quotes")
                 .unnoticed()
                 .report_to(self);
         }
@@ -132,9 +132,9 @@ impl Context<'_> {
         let is_no_name = |word: &&Token| word.contains(':') || word.parse::<u32>().is_ok();
         let Some(word) = words.iter().find(is_no_name) else { return };
         Scripts::OtherInKeepalived
-            .warning("Keepalived 2.2 and 2.3 know users and groups by their names only")
-            .at(word.span, "they leave the script or FIFO out; here it is used")
-            .help("try it before the first node changes; both programs know `USER GROUP`")
+            .warning("Keepalived 2.2 and 2.3 accept users and groups only by name")
+            .at(word.span, "they ignore the script or FIFO; Standfast uses it")
+            .help("test it before you migrate the first node; both programs accept `USER GROUP`")
             .report_to(self);
     }
 }

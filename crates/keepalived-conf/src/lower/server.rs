@@ -132,8 +132,8 @@ impl Context<'_> {
             let Some(to) = destination(target, host) else { continue };
             if let Some(ours) = target.bind_address.filter(|it| it.is_ipv4() != to.is_ipv4()) {
                 Language::FamilyMismatch
-                    .error(format!("`bindto {ours}` is of another family than {to}"))
-                    .at(at, "this check goes on without it")
+                    .error(format!("`bindto {ours}` and {to} have different address families"))
+                    .at(at, "this check runs without it")
                     .report_to(self);
             }
         }
@@ -186,7 +186,7 @@ impl Context<'_> {
         {
             Language::FamilyMismatch
                 .error(format!(
-                    "the real server {} is {family}, and {title} is {}",
+                    "the real server {} is {family}, but {title} is {}",
                     server.host, vs.family
                 ))
                 .at(server.span.0, "not used")
@@ -232,13 +232,13 @@ impl Context<'_> {
         }
         Language::Conflict
             .warning(format!(
-                "the port of {} {} is not that of {}",
+                "the port of {} {} differs from that of {}",
                 server.host,
                 server.port,
                 Title(service)
             ))
             .at(server.span.0, format!("{port} is used"))
-            .help(format!("only NAT can change the port; checks go to port {} still", server.port))
+            .help(format!("only NAT can change the port; checks still go to port {}", server.port))
             .report_to(self);
         port
     }

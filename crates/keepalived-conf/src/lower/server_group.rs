@@ -19,7 +19,7 @@ impl Context<'_> {
             let Some(entry) = self.group_entry(line) else { continue };
             if entries.contains(&entry) {
                 Language::DuplicateEntry
-                    .warning("the line is there twice")
+                    .warning("duplicate line")
                     .at(line.line_span, "ignored")
                     .unnoticed()
                     .report_to(self);
@@ -62,7 +62,7 @@ impl Context<'_> {
     fn address_range(&mut self, token: &Token) -> Option<(IpAddr, IpAddr)> {
         let wrong = |cx: &mut Self, why: &str| {
             Language::BadAddress
-                .error(format!("`{}` is no range of addresses: {why}", &**token))
+                .error(format!("`{}` is not an address range: {why}", &**token))
                 .at(token.span, "the line is ignored")
                 .report_to(cx);
             None
@@ -72,13 +72,13 @@ impl Context<'_> {
         }
         if token.contains('/') {
             let Ok((net, _)) = parse_network(token) else {
-                return wrong(self, "no IP/PREFIX");
+                return wrong(self, "expected IP/PREFIX");
             };
             let bits: u8 = if net.address.is_ipv4() { 32 } else { 128 };
             let host = u128::MAX.checked_shr(128 - u32::from(bits - net.prefix)).unwrap_or(0);
             let number = as_number(net.address);
             if number & host != 0 {
-                return wrong(self, "bits of the host are set");
+                return wrong(self, "host bits are set");
             }
             return Some((net.address, like(net.address, number | host)));
         }
@@ -87,7 +87,7 @@ impl Context<'_> {
             return None;
         };
         let Ok(start) = first.parse::<IpAddr>() else {
-            return wrong(self, "it does not begin with an address");
+            return wrong(self, "it does not start with an address");
         };
         let end = match last.parse::<IpAddr>() {
             // Keepalived takes a range of one address in this form only.
@@ -101,7 +101,7 @@ impl Context<'_> {
                     IpAddr::V6(_) => (u128::from_str_radix(last, 16).ok(), 0xffff),
                 };
                 let Some(part) = part.filter(|p| *p <= most) else {
-                    return wrong(self, "its end is too large or no number");
+                    return wrong(self, "its end is too large or not a number");
                 };
                 like(start, as_number(start) & !most | part)
             }
@@ -188,9 +188,11 @@ fn check_sorry_server(
     };
     if apart && !matches!(sorry.forwarding, Forwarding::Tunnel(_)) {
         Language::FamilyMismatch
-            .error(format!("the sorry server is {family}, and the service is of the other family"))
-            .at(vs.span.0, "it is not used there: the servers that are up go on")
-            .help("only a tunnel leads from one to the other: sorry_server_lvs_method TUN")
+            .error(format!(
+                "the sorry server is {family}, but the service has the other address family"
+            ))
+            .at(vs.span.0, "it is not used for that service: the servers that are up keep serving")
+            .help("only a tunnel can change the family: sorry_server_lvs_method TUN")
             .report_to(cx);
     }
 }
@@ -216,7 +218,7 @@ pub(super) fn settle_services(cx: &mut Context<'_>, model: &mut Model) {
         {
             Language::NoEffect
                 .warning(format!(
-                    "the group `{name}` holds firewall marks only, which have no protocol"
+                    "the group `{name}` contains only firewall marks, which have no protocol"
                 ))
                 .at(span, "ignored")
                 .report_to(cx);
@@ -225,8 +227,7 @@ pub(super) fn settle_services(cx: &mut Context<'_>, model: &mut Model) {
         if vs.persistence_timeout.is_none() && group.entries.iter().any(portless) {
             Language::Conflict
                 .warning(format!(
-                    "the group `{name}` has a member without a port, and only a persistent \
-                         service can do without"
+                    "the group `{name}` has a member without a port, which requires persistence"
                 ))
                 .at(vs.span.0, "persistence_timeout 360 is used")
                 .report_to(cx);
@@ -244,7 +245,7 @@ pub(super) fn settle_services(cx: &mut Context<'_>, model: &mut Model) {
             };
             Language::Conflict
                 .warning(format!(
-                    "the port of {} {} is not that of a member of the group `{name}`",
+                    "the port of {} {} differs from that of a member of the group `{name}`",
                     server.host, server.port
                 ))
                 .at(server.span.0, format!("{used} is used there"))

@@ -1,5 +1,5 @@
-//! Places in the model that plain keywords fill. The type of a place says how its value is read, the
-//! row of the keyword what it may be: whoever adds a keyword writes a field and a row.
+//! Model fields that simple keywords set. The field's type determines how the value is parsed, and the keyword's table
+//! row gives its range. A new keyword needs only a field and a row.
 
 use std::any::Any;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -10,7 +10,7 @@ use std::time::Duration;
 use findings::source::Span;
 
 use super::context::{Context, Written, whole};
-use crate::keywords::{BlockId, Keyword, Place, Target, Value};
+use crate::keywords::{BlockId, Field, Keyword, Target, Value};
 use crate::model::vrrp::{GarpExtra, Version};
 use crate::model::{Command, Name, Origins, ScriptUser, Secret, Weight};
 use crate::tree::{Item, Token};
@@ -38,7 +38,7 @@ impl Context<'_> {
         let slot = match keyword.target {
             Target::Global(place) => place((block as &mut dyn Any).downcast_mut()?),
             Target::Instance(place) => place((block as &mut dyn Any).downcast_mut()?),
-            Target::Place(place) => (place.downcast_ref::<Place<T>>()?.0)(block),
+            Target::Field(place) => (place.downcast_ref::<Field<T>>()?.0)(block),
             Target::DefaultOf(_) | Target::Lowering => return None,
         };
         Some(slot.fill(self, item, keyword))

@@ -1,4 +1,4 @@
-//! What strict mode demands: the letter of the RFC.
+//! Applies the RFC requirements that strict mode enforces.
 
 use std::time::Duration;
 
@@ -28,18 +28,18 @@ impl Context<'_> {
         let own = |i: &Instance, keyword: &str| i.origin(keyword).span().filter(|s| *s != because);
         if i.no_vips {
             let at = i.origin("no_virtual_ipaddress").span();
-            self.strict_says(i, at, "there are addresses", "ignored");
+            self.strict_says(i, at, "virtual addresses are required", "ignored");
             i.no_vips = false;
         }
         let owner = i.is_owner();
         if i.state_master != owner {
-            let rule = "`state MASTER` belongs to the owner (priority 255), and only to it";
+            let rule = "the address owner (priority 255) must have `state MASTER`, and other nodes must not";
             let label = if owner { "MASTER is used" } else { "BACKUP is used" };
             self.strict_says(i, own(i, "state"), rule, label);
             i.force("state", because).state_master = owner;
         }
         if !i.preempt_delay.is_zero() {
-            self.strict_says(i, own(i, "preempt_delay"), "there is no preempt_delay", "dropped");
+            self.strict_says(i, own(i, "preempt_delay"), "preempt_delay is not allowed", "dropped");
             i.force("preempt_delay", because).preempt_delay = Duration::ZERO;
         }
         if i.down_timer_adverts != 3 {
@@ -54,39 +54,54 @@ impl Context<'_> {
         ] {
             let at = i.origin(keyword).written_at();
             if counts && at.is_some() {
-                self.strict_says(i, at, "a lower priority is not answered by ARP", "0 is used");
+                self.strict_says(
+                    i,
+                    at,
+                    "a lower-priority advert triggers no gratuitous ARP",
+                    "0 is used",
+                );
             }
         }
         i.force("garp_lower_prio_repeat", because).garp.lower_prio_repeat = 0;
         i.force("garp_lower_prio_delay", because).garp.lower_prio_delay = Duration::ZERO;
         if i.higher_prio_send_advert {
             let at = own(i, "higher_prio_send_advert");
-            self.strict_says(i, at, "a higher priority is not answered", "off is used");
+            self.strict_says(
+                i,
+                at,
+                "no advert is sent in response to a higher priority",
+                "off is used",
+            );
             i.force("higher_prio_send_advert", because).higher_prio_send_advert = false;
         }
         if !i.lower_prio_no_advert {
             if !i.origin("lower_prio_no_advert").is_default() {
                 let at = own(i, "lower_prio_no_advert");
-                self.strict_says(i, at, "a lower priority is not answered", "on is used");
+                self.strict_says(
+                    i,
+                    at,
+                    "no advert is sent in response to a lower priority",
+                    "on is used",
+                );
             }
             i.force("lower_prio_no_advert", because).lower_prio_no_advert = true;
         }
         if i.vmac_xmit_base && !i.transport.is_unicast() {
             let at = own(i, "vmac_xmit_base");
-            self.strict_says(i, at, "adverts go by the VMAC", "dropped");
+            self.strict_says(i, at, "adverts must be sent from the VMAC", "dropped");
             i.force("vmac_xmit_base", because).vmac_xmit_base = false;
         }
         if let Some(OwnDevice::Vmac { mac: mac @ Some(_), .. }) = &mut i.own_device {
             *mac = None;
             let at = i.origin("use_vmac").span();
-            self.strict_says(i, at, "the MAC is the one of the RFC", "dropped");
+            self.strict_says(i, at, "the MAC must be the one that the RFC defines", "dropped");
         }
         if i.accept && !owner {
             let at = i.origin("accept").span();
             if at.is_none() {
                 i.force("accept", because).accept = false;
             } else if i.version == Version::V2 {
-                self.strict_says(i, at, "version 2 knows no accept mode", "dropped");
+                self.strict_says(i, at, "version 2 has no accept mode", "dropped");
                 i.force("accept", because).accept = false;
             }
         }

@@ -130,7 +130,7 @@ impl Context<'_> {
             Language::UnknownName
                 .error(format!("`{keyword} {}` is not usable", &**token))
                 .at(token.span, "ignored")
-                .also(*span, "this block is void")
+                .also(*span, "this block is invalid")
         } else if let Some(span) = names.anywhere.get(&key) {
             Language::DefinedLater
                 .error(format!("`{keyword} {}` is defined further down", &**token))
@@ -417,7 +417,7 @@ impl Context<'_> {
         }
         Language::BadNumber
             .error(format!("`weight` needs a number, not `{}`", &**token))
-            .at(token.span, "0 is used: a failure is FAULT")
+            .at(token.span, "0 is used: a failure causes FAULT")
             .report_to(self);
         Some((0, token.span))
     }
@@ -442,9 +442,9 @@ impl Context<'_> {
             let is_own = own.as_deref() == Some(&*t.name);
             if is_own {
                 Language::NoEffect
-                    .warning(format!("`{}` is the own interface of `{name}`", t.name))
+                    .warning(format!("`{}` is already the interface of `{name}`", t.name))
                     .at(t.name.span, "ignored")
-                    .help("an instance follows its own interface anyway")
+                    .help("an instance tracks its own interface automatically")
                     .report_to(self);
             }
             !is_own
@@ -472,7 +472,7 @@ impl Context<'_> {
             if t.weight.value == 0 {
                 return true;
             }
-            let help = "track it with weight 0, so that its failure is a FAULT";
+            let help = "track it with weight 0, so that a failure causes FAULT";
             self.report_unused_weight(t, (because, why), format!("ignored in `{name}`"), help);
             false
         });
@@ -503,8 +503,8 @@ impl Context<'_> {
         if tracked.weight.value == 0 {
             return;
         }
-        let becomes = format!("counts without weight in `{name}`");
-        self.report_unused_weight(tracked, (because, why), becomes, "its failure is a FAULT");
+        let becomes = format!("tracked without a weight in `{name}`");
+        self.report_unused_weight(tracked, (because, why), becomes, "its failure causes FAULT");
         (tracked.weight.value, tracked.weight_at) = (0, NotCompared(None));
     }
 
@@ -519,7 +519,7 @@ impl Context<'_> {
         let is_default = tracked.weight_at.0.is_none() && tracked.weight.value == 1;
         let weight = if is_default { "the default weight 1" } else { "a weight" };
         let mut diagnostic = Language::Conflict
-            .warning(format!("`{}` has {weight}, and {why}", tracked.name))
+            .warning(format!("`{}` has {weight}, but {why}", tracked.name))
             .at(tracked.name.span, becomes)
             .help(help);
         if let Some(span) = because {

@@ -1,5 +1,4 @@
-//! Addresses, routes and rules to be held: the lines of `virtual_ipaddress`, `static_routes` and their
-//! like.
+//! Managed addresses, routes and rules: the entries of `virtual_ipaddress`, `static_routes` and similar blocks.
 
 use std::net::IpAddr;
 use std::ops::{Deref, DerefMut};
@@ -25,7 +24,7 @@ pub struct Line<T> {
 }
 
 /// A line of an address.
-pub type Address = Line<HeldAddress>;
+pub type Address = Line<ManagedAddress>;
 /// A line of a route.
 pub type Route = Line<routing::Route>;
 /// A line of a policy rule.
@@ -61,7 +60,7 @@ impl<T: PartialEq> PartialEq for Line<T> {
 
 /// An address to be held on an interface.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct HeldAddress {
+pub struct ManagedAddress {
     /// The address and its prefix length (default: host).
     pub network: Network,
     /// Whether the prefix length was written.

@@ -1,5 +1,5 @@
-//! Commands that only ask whether a process runs, such as `killall -0 haproxy`. They can be answered
-//! without starting them.
+//! Recognises commands that only test whether a process is running, such as `killall -0 haproxy`. They can be
+//! evaluated without starting them.
 
 use super::command::Command;
 

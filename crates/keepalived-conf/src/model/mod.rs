@@ -1,4 +1,4 @@
-//! The checked model: what a configuration means, with every default resolved.
+//! The validated model of a configuration, with every default resolved.
 //!
 //! ```text
 //!  global_defs ──┐
@@ -6,9 +6,8 @@
 //!  own keyword ──┘
 //! ```
 //!
-//! Once a [`Model`] exists no role can find it invalid: what was wrong in the file has become a
-//! diagnostic and a default. Every named thing knows where it was written. Whether a value was written,
-//! inherited or is a default, [`Origins`] knows.
+//! A [`Model`] is always valid: each error in the file has become a diagnostic and a default value. Every named
+//! item carries its source location. [`Origins`] records whether a value was explicit, inherited or a default.
 
 pub mod announcement;
 pub mod balancer;

@@ -1,9 +1,7 @@
-//! What the machine says about the names and files of a configuration: users, groups, the way to each
-//! script, keys.
+//! A snapshot of the host data that a configuration refers to: users, groups, script paths and keys.
 //!
-//! The supervisor has it asked once for each configuration and passes it on with the model. So no role
-//! waits for a name service or looks for a file, and a checked model stays valid whatever happens to
-//! the machine meanwhile.
+//! The supervisor collects it once per configuration and passes it to the roles with the model. Roles therefore never
+//! block on a name service or a file lookup, and a validated model stays valid when the host changes.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -49,7 +47,7 @@ impl Outside {
     pub fn key(&self, path: &Path) -> Result<&Secret, &str> {
         match self.keys.get(path) {
             Some(found) => found.as_ref().map_err(String::as_str),
-            None => Err("it was not read in time"),
+            None => Err("reading it timed out"),
         }
     }
 }

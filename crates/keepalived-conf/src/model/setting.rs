@@ -1,4 +1,4 @@
-//! The small wrappers that carry where a value came from: names, settings, secrets.
+//! Wrappers that record the source location of names, settings and secrets.
 
 use std::borrow::Borrow;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! Things that VRRP can depend on, and the references to them.
+//! Items that VRRP instances can track, and the references to them.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Webhooks: HTTP servers that are told what happens.
+//! Webhooks: HTTP endpoints that receive events.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -38,7 +38,7 @@ impl Url {
         let (is_secure, rest) = match text.split_once("://") {
             Some(("https", rest)) => (true, rest),
             Some(("http", rest)) => (false, rest),
-            _ => return Err("it does not begin with https:// or http://"),
+            _ => return Err("it does not start with https:// or http://"),
         };
         if !text.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err("a character in it must be written as %XX");
@@ -46,7 +46,7 @@ impl Url {
         let path = rest.find(['/', '?']).unwrap_or(rest.len());
         let (authority, path) = rest.split_at(path);
         if authority.contains('@') {
-            return Err("it may not contain a password; use `webhook_secret`");
+            return Err("it must not contain a password; use `webhook_secret`");
         }
         let (host, port) = match authority.strip_prefix('[') {
             Some(rest) => rest.split_once(']').ok_or("a ] is missing")?,
@@ -67,7 +67,7 @@ impl Url {
                 Ok(port) if port > 0 => port,
                 _ => return Err("its port is not a number from 1 to 65535"),
             },
-            None => return Err("there is something between its host and its path"),
+            None => return Err("it has unexpected characters between the host and the path"),
         };
         let slash = if path.starts_with('/') { "" } else { "/" };
         Ok(Self { is_secure, host: host.to_owned(), port, path: format!("{slash}{path}") })

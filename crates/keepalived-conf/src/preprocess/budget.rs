@@ -1,5 +1,5 @@
-//! One budget for all work that the size of the files does not bound: what definitions, sequences and
-//! includes make, and what it will cost to read that. The unit is about the work for one byte of a line.
+//! One budget for all work that the file size does not bound: expanding definitions, sequences and includes, and
+//! parsing the result. One unit is roughly the work for one byte of a line.
 
 use findings::limits::Limit;
 use findings::source::Span;
@@ -72,7 +72,7 @@ impl Preprocessor<'_> {
         let mut diagnostic = Preprocess::ExpansionLimit
             .error("definitions, sequences and includes produce too much text")
             .class(Class::CannotRun)
-            .help("nothing behind this point is read");
+            .help("nothing after this point is read");
         if let Some(span) = at {
             diagnostic = diagnostic.at(self.sources.outermost(span), "from here");
         }

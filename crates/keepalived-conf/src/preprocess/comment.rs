@@ -1,4 +1,4 @@
-//! Takes comments off a line as it stands in its file.
+//! Strips comments from a source line.
 
 use std::ops::Range;
 

@@ -63,8 +63,8 @@ impl Preprocessor<'_> {
                     let used_at = line.span(reference.range.clone(), &self.sources);
                     if self.recursive(line.trail_at(reference.range.start), &name) {
                         Preprocess::Recursion
-                            .error(format!("${name} leads back to itself"))
-                            .at(used_at, "left as it is")
+                            .error(format!("${name} refers to itself"))
+                            .at(used_at, "left unexpanded")
                             .also(defined, "defined here")
                             .report_to(self);
                         at = reference.range.end;
@@ -73,7 +73,7 @@ impl Preprocessor<'_> {
                     if lines.len() > 1 && reference.range.end < line.text().len() {
                         let rest = line.span(reference.range.end..line.text().len(), &self.sources);
                         Preprocess::MultiLine
-                            .error(format!("text follows ${name}, a definition of several lines"))
+                            .error(format!("text follows ${name}, a multi-line definition"))
                             .at(rest, "nothing may follow it")
                             .also(defined, "defined here")
                             .help("put what follows on a line of its own")
@@ -137,7 +137,7 @@ impl Preprocessor<'_> {
                     _ => {
                         let span = line.span(reference.range.clone(), &self.sources);
                         Preprocess::RandomRange.error("not a range of numbers")
-                                .at(span, "left as it is")
+                                .at(span, "left unexpanded")
                                 .help("`${_RANDOM}`, `${_RANDOM MIN}` or `${_RANDOM MIN MAX}`; without limits 0 to 32767").report_to(self);
                         return None;
                     }

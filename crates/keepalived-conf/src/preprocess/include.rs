@@ -1,4 +1,4 @@
-//! `include` and its kin: which files a pattern means, and what must hold for it.
+//! `include` and its variants: pattern matching, and the checks that apply to the matches.
 
 use std::path::{Path, PathBuf};
 

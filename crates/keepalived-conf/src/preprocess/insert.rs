@@ -1,4 +1,4 @@
-//! Follows `include` lines and keeps `include_check`.
+//! Processes `include` lines and tracks the `include_check` setting.
 
 use std::path::Path;
 
@@ -25,9 +25,9 @@ impl Preprocessor<'_> {
         for range in words {
             if !self.checks.set(&text[range.clone()]) {
                 let span = line.span(range.clone(), &self.sources);
-                Preprocess::IncludeCheck.error(format!("include_check knows no `{}`", &text[range]))
+                Preprocess::IncludeCheck.error(format!("`{}` is not a valid value for include_check", &text[range]))
                     .at(span, "ignored")
-                    .help("it takes read, match, wildcard_match and brace_match, each with + or - if need be").report_to(self);
+                    .help("it takes read, match, wildcard_match and brace_match, each with an optional + or -").report_to(self);
             }
         }
     }
@@ -54,13 +54,12 @@ impl Preprocessor<'_> {
                 format!("no file matches `{}`", found.empty.join("`, `"))
             };
             let mut diagnostic = missing(failed, message).at(span, "").help(if failed {
-                "this include insists that files are found; plain `include` goes on without them"
+                "this include requires a match; plain `include` continues without one"
             } else {
-                "Keepalived goes on without it; includea makes a missing file an error"
+                "Keepalived continues without it; includea makes a missing file an error"
             });
             if pattern.starts_with(['"', '\'']) {
-                diagnostic =
-                    diagnostic.help("quotes are taken as part of the name: leave them out");
+                diagnostic = diagnostic.help("quotes are read as part of the name: remove them");
             }
             diagnostic.report_to(self);
         }

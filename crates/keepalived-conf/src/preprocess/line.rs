@@ -1,4 +1,4 @@
-//! A line of text that knows, byte by byte, where it came from.
+//! A line of text with the source location of each byte.
 
 use findings::source::{FileId, SourceMap, Span, TrailId, offset};
 

@@ -7,9 +7,9 @@
 //!   ~SEQ ──┘                  └──────── a line that came from one ─────┘
 //! ```
 //!
-//! Lines are pulled one at a time ([`Preprocessor::next_line`]; those that none of this concerns, by
-//! [`Preprocessor::plain_line`]). What is open is a stack of frames:
-//! files, the lines of a definition, the rounds of a sequence, the rest behind a brace. Text is never copied ahead, and a
+//! Lines are pulled one at a time with [`Preprocessor::next_line`], or with [`Preprocessor::plain_line`] if they need
+//! no preprocessing. Open inputs form a stack of frames: files, the lines of a definition, the iterations of a
+//! sequence, and the text after a brace. Text is never copied ahead, and a
 //! [`budget`] bounds the work that definitions, sequences and includes can cause.
 
 pub(crate) mod budget;
@@ -234,8 +234,7 @@ impl<'a> Preprocessor<'a> {
                             .warning("this defines nothing")
                             .at(span, "a definition is written `$NAME=VALUE`")
                             .help(
-                                "leave no space before the equals sign; a name is made of \
-                                     letters, digits and `_`, no digit first",
+                                "put no space before the equals sign; a name consists of letters, digits and `_`, and does not start with a digit",
                             )
                             .report_to(self);
                     }
@@ -314,7 +313,7 @@ impl<'a> Preprocessor<'a> {
             Preprocess::UnusedCondition
                 .advice("no configuration id follows the `@`")
                 .at(span, if negative { "always true" } else { "never true" })
-                .help("write the id directly behind it: `@main`, or `@^main` for all others")
+                .help("write the id directly after it: `@main`, or `@^main` for all others")
                 .report_to(self);
             let text = line.text();
             let rest = comment::trim(text, end..text.len());

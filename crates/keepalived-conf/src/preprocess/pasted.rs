@@ -29,7 +29,7 @@ impl Preprocessor<'_> {
         for mut finding in found {
             if finding.code == Syntax::OddSpace.into() {
                 finding =
-                    finding.help("Keepalived takes it for part of a word: fix it on all nodes");
+                    finding.help("Keepalived treats it as part of a word: fix it on all nodes");
             }
             if finding.severity == Severity::Warning {
                 finding = finding.unnoticed();

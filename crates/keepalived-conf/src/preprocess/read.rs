@@ -1,4 +1,4 @@
-//! Opens files and takes lines from whatever is open.
+//! Opens files and reads lines from the current input frame.
 
 use std::path::Path;
 use std::rc::Rc;
@@ -86,8 +86,8 @@ impl Preprocessor<'_> {
             Syntax::NotUtf8
                 .warning("the file is not UTF-8 text")
                 .unnoticed()
-                .at(span, "the first byte that is not")
-                .help("save the file as UTF-8; a password with such bytes is then another one")
+                .at(span, "first invalid byte")
+                .help("save the file as UTF-8; this changes any password that contains such bytes")
                 .report_to(self);
         }
         let whole = self.files.current_dir().join(path);
@@ -241,7 +241,7 @@ impl Preprocessor<'_> {
             Syntax::UnclosedQuote
                 .error("this quote is not closed on its line")
                 .at(span, "all of this is taken as the quoted text")
-                .help("close it with a second `\"`; a quoted text cannot reach over several lines")
+                .help("close it with a second `\"`; quoted text cannot span lines")
                 .report_to(self);
         }
         if stripped.text.end > LONGEST_LINE {
@@ -249,7 +249,7 @@ impl Preprocessor<'_> {
             let span = Span::new(id, offset(start + cut), offset(start + stripped.text.end));
             Preprocess::LongLine
                 .warning(format!("this line is longer than {LONGEST_LINE} characters"))
-                .at(span, "Keepalived takes this for a new line")
+                .at(span, "Keepalived reads this as a new line")
                 .help("break the line; within a definition a `\\` at the end continues it")
                 .report_to(self);
         }
@@ -259,12 +259,11 @@ impl Preprocessor<'_> {
             let span = Span::new(id, offset(start + word), offset(start + range.end));
             let rest = Span::new(id, offset(start + sign), offset(end));
             Syntax::GluedComment
-                .advice("a comment starts directly behind a value")
+                .advice("a comment starts directly after a value")
                 .at(span, "the value ends here")
                 .also(rest, "this is a comment")
                 .help(
-                    "write a space before the comment; if the sign belongs to the value, put \
-                         the value in double quotes",
+                    "add a space before the comment; if the character is part of the value, put the value in double quotes",
                 )
                 .report_to(self);
         }
@@ -301,12 +300,12 @@ impl Preprocessor<'_> {
             let stays = line.text().bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_');
             let consequence = if stays {
                 line.push_source("\\", *id, backslash);
-                "a part of the word before it, as in Keepalived"
+                "part of the preceding word, as in Keepalived"
             } else {
-                "left out; Keepalived takes it for a part of the line"
+                "ignored; Keepalived treats it as part of the line"
             };
             Preprocess::Backslash
-                .warning("a line goes on only within a definition")
+                .warning("line continuation works only within a definition")
                 .unnoticed()
                 .at(span, consequence)
                 .help("write all of it on one line")

@@ -1,4 +1,4 @@
-//! `~SEQ`, `~SEQx` and `~LST`: what they say, and the rounds that follow from it.
+//! Parses `~SEQ`, `~SEQx` and `~LST`, and computes their iterations.
 
 use std::ops::Range;
 
@@ -49,11 +49,13 @@ impl Wrong {
         match self {
             Self::NoClose => "its parenthesis is not closed",
             Self::Form => "it takes a variable and one to three numbers",
-            Self::Name => "a variable's name is letters, digits and underscores, no digit first",
+            Self::Name => {
+                "a variable name consists of letters, digits and underscores, and does not start with a digit"
+            }
             Self::Number => "this is not a number",
             Self::Step => "the step leads away from the end",
-            Self::Negative => "hexadecimal counting does not go below zero",
-            Self::Space => "white space cannot stand in a value",
+            Self::Negative => "a hexadecimal sequence cannot go below zero",
+            Self::Space => "a value cannot contain white space",
             Self::NoValue => "there is no value",
         }
     }

@@ -1,4 +1,4 @@
-//! Runs `~SEQ`, `~SEQx` and `~LST`: sets the variables round by round.
+//! Runs `~SEQ`, `~SEQx` and `~LST`: sets the variables for each iteration.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -42,11 +42,11 @@ impl Preprocessor<'_> {
                     let text = format!("{} variables", repeat.variables.len());
                     let names = line.span(0..end, &self.sources);
                     Preprocess::LoopValues
-                        .warning("not as many values as there are variables")
+                        .warning("the number of values differs from the number of variables")
                         .unnoticed()
                         .at(span, "")
                         .also(names, text)
-                        .help("missing values are empty, surplus ones are ignored")
+                        .help("missing values are empty, extra ones are ignored")
                         .report_to(self);
                 }
                 let used_at = line.span(0..end, &self.sources);
@@ -64,7 +64,7 @@ impl Preprocessor<'_> {
     fn bad_repeat(&mut self, line: &Line, wrong: repeat::Wrong, at: Range<usize>) {
         let span = line.span(at, &self.sources);
         Preprocess::Sequence
-            .error("this sequence cannot be read")
+            .error("invalid sequence")
             .at(span, wrong.text())
             .help("`~SEQ(NAME, END)`, `~SEQ(NAME, START, END)` or `~SEQ(NAME, START, STEP, END)`")
             .help("`~LST(NAME, A, B, …)` or `~LST({X, Y}, {A, B}, {C, D}, …)`")
@@ -109,7 +109,7 @@ impl Preprocessor<'_> {
                 if !old.variable {
                     let old = old.at;
                     Preprocess::ShadowedName
-                        .advice(format!("the sequence changes ${name}, which is a definition"))
+                        .advice(format!("the sequence overwrites the definition ${name}"))
                         .at(at, "the same name")
                         .also(old, "defined here")
                         .help("use another name for the variable of the sequence")

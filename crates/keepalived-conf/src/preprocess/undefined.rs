@@ -1,4 +1,4 @@
-//! Names that stay in the text: never defined, defined too late, or not followed by white space.
+//! Reports names that were not expanded: undefined, defined too late, or not followed by white space.
 
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
@@ -71,7 +71,7 @@ pub(super) fn diagnose(
             meant.insert(name);
             said.push(
                 Preprocess::NotExpanded
-                    .warning(format!("${name} is defined, and not expanded here"))
+                    .warning(format!("${name} is defined, but not expanded here"))
                     .unnoticed()
                     .at(*span, "no white space follows it")
                     .help(format!("write `${{{name}}}` where something else follows"))
@@ -92,7 +92,7 @@ pub(super) fn diagnose(
             // As a password, the text itself would be known to everybody.
             let variable = sources.text(*span).trim_start_matches("${_ENV").trim_end_matches('}');
             let message = format!("the environment has no variable {}", variable.trim());
-            said.push(Preprocess::UndefinedName.error(message).at(*span, "stays as it is"));
+            said.push(Preprocess::UndefinedName.error(message).at(*span, "left unexpanded"));
             continue;
         }
         let shown = if *braces { format!("${{{name}}}") } else { format!("${name}") };
@@ -100,19 +100,16 @@ pub(super) fn diagnose(
         let mut diagnostic = if *braces && !*quoted {
             Preprocess::UndefinedName
                 .error(message)
-                .at(*span, "stays as it is: its `}` ends the block, as in Keepalived")
+                .at(*span, "left unexpanded: its `}` closes the block, as in Keepalived")
         } else {
-            Preprocess::UndefinedName
-                .warning(message)
-                .unnoticed()
-                .at(*span, "stays in the text as it is")
+            Preprocess::UndefinedName.warning(message).unnoticed().at(*span, "left unexpanded")
         };
         match (late, near) {
             (Some((_, later)), _) => {
                 meant.insert(name);
-                diagnostic = diagnostic.also(later.at, "defined only here").help(
-                    "a definition counts from its line downwards: move it above its first use",
-                );
+                diagnostic = diagnostic
+                    .also(later.at, "defined only here")
+                    .help("a definition applies only to later lines: move it above its first use");
             }
             (None, Some((other, definition))) => {
                 meant.insert(other);

@@ -1,5 +1,5 @@
-//! Three nodes, each with Apache, a proxy and a share in the virtual IP. A browser stays on the server that
-//! its cookie names, and moves when that one dies; the address moves when a proxy is stopped.
+//! Three nodes share a virtual IP, and each runs Apache and a proxy. A cookie keeps a browser on
+//! one server until that server dies. The address moves when a proxy is stopped.
 
 use std::time::Duration;
 
@@ -8,8 +8,8 @@ use nix::sys::signal::Signal;
 use super::start_node;
 use crate::cluster::{Cluster, LIMIT};
 use crate::demo::VIP;
+use crate::narrator::{Narrator, span};
 use crate::subject::{Ready, Subject};
-use crate::teller::{Teller, span};
 use crate::visitor::{Browser, Visitor};
 use crate::{LabError, packages};
 
@@ -46,18 +46,20 @@ pub(super) fn build(subjects: [&Subject; 2]) -> Result<Cluster, LabError> {
     Ok(cluster)
 }
 
-pub(super) fn play(cluster: &mut Cluster, teller: &mut Teller<'_>) -> Result<(), LabError> {
-    teller.step("A browser comes")?;
+pub(super) fn play(cluster: &mut Cluster, narrator: &mut Narrator<'_>) -> Result<(), LabError> {
+    narrator.step("A browser connects")?;
     let started = cluster.program(1, "keepalived")?.started();
     let held = cluster.wait_holder(1, VIP.into(), started)?;
     let mut browser = Browser::new((VIP, 80).into());
     let visitor =
         Visitor::start(cluster.lab(), cluster.lab().client(), PAUSE, move || browser.page());
     let own = stays(cluster, &visitor, held)?;
-    teller.line(&format!("{VIP} is on n1, which sends the browser to {own}. There it stays:"))?;
-    teller.line(&format!("{MANY} more pages came from {own}."))?;
+    narrator.line(&format!(
+        "{VIP} is on n1, which sends the browser to {own}. The cookie keeps it there:"
+    ))?;
+    narrator.line(&format!("{MANY} more pages came from {own}."))?;
 
-    teller.step(&format!("Apache on {own} is killed"))?;
+    narrator.step(&format!("Apache on {own} is killed"))?;
     let number = number(&own)?;
     let killed = cluster.lab().now();
     cluster.program(number, "apache2")?.kill_tree();
@@ -66,27 +68,28 @@ pub(super) fn play(cluster: &mut Cluster, teller: &mut Teller<'_>) -> Result<(),
     }
     let next = stays(cluster, &visitor, cluster.lab().now())?;
     let noticed = visitor.noticed(killed);
-    teller.line(&format!(
-        "Three checks fail, then the browser moves to {next} and stays there. It was",
+    narrator.line(&format!(
+        "After three failed checks the browser moves to {next} and stays there.",
     ))?;
-    teller.line(&format!("without a page for {}.", span(noticed.longest)))?;
+    narrator.line(&format!("The outage lasted {}.", span(noticed.longest)))?;
     cluster.restart(number, "apache2")?;
 
-    teller.step("The proxy on n1 is stopped")?;
+    narrator.step("The proxy on n1 is stopped")?;
     let stopped = cluster.lab().now();
     cluster.program(1, "haproxy")?.stop(LIMIT);
     let taken = cluster.wait_holder(2, VIP.into(), stopped)?;
     same(cluster, &next, &stays(cluster, &visitor, taken)?)?;
-    teller
-        .line(&format!("Priority 101 of n1 is less than 100 and 3 for the proxy: {VIP} is on",))?;
-    teller.line(&format!("n2 after {}. The browser is still on {next}.", span(taken - stopped)))?;
+    narrator
+        .line(&format!("n2 (priority 100 + 3 for its proxy) now beats n1 (101): {VIP} is on",))?;
+    narrator
+        .line(&format!("n2 after {}. The browser is still on {next}.", span(taken - stopped)))?;
 
-    teller.step("The proxy on n1 is started again")?;
+    narrator.step("The proxy on n1 is restarted")?;
     let begun = cluster.lab().now();
     cluster.restart(1, "haproxy")?;
     let back = cluster.wait_holder(1, VIP.into(), begun)?;
     same(cluster, &next, &stays(cluster, &visitor, back)?)?;
-    teller.line(&format!("n1 takes the address back. The browser is still on {next}."))
+    narrator.line(&format!("n1 takes the address back. The browser is still on {next}."))
 }
 
 /// The server from which all pages come that are asked for after `since`.
@@ -104,7 +107,7 @@ fn same(cluster: &Cluster, wanted: &str, page: &str) -> Result<(), LabError> {
     if wanted == page {
         return Ok(());
     }
-    Err(cluster.late(&format!("the browser stays on {wanted}, and does not go to {page}")))
+    Err(cluster.late(&format!("the browser stays on {wanted} instead of moving to {page}")))
 }
 
 /// 2 for `n2`.

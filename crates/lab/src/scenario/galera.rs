@@ -1,6 +1,5 @@
-//! Three MariaDB servers in a Galera cluster; two of the nodes share an address and have a proxy. An
-//! application that writes all the time goes on when a database, a proxy or a node dies, and finds every row
-//! that it was told is there.
+//! Three MariaDB servers in a Galera cluster; two of the nodes share an address and run a proxy. An
+//! application keeps writing while a database, a proxy or a node dies, and loses no committed row.
 
 use std::collections::HashSet;
 use std::process::Command;
@@ -10,8 +9,8 @@ use super::start_node;
 use crate::cluster::{Cluster, LIMIT};
 use crate::demo::VIP;
 use crate::journal::wait_slowly;
+use crate::narrator::{Narrator, span};
 use crate::subject::{Ready, Subject};
-use crate::teller::{Teller, span};
 use crate::visitor::{Browser, Visitor};
 use crate::{LabError, packages};
 
@@ -88,8 +87,8 @@ fn query(cluster: &Cluster, number: usize, sql: &str) -> Result<String, LabError
     cluster.lab().node(number).feed(&["mariadb", "--socket=/var/lib/mysql/mysqld.sock", "-NB"], sql)
 }
 
-pub(super) fn play(cluster: &mut Cluster, teller: &mut Teller<'_>) -> Result<(), LabError> {
-    teller.step("An application writes")?;
+pub(super) fn play(cluster: &mut Cluster, narrator: &mut Narrator<'_>) -> Result<(), LabError> {
+    narrator.step("An application writes")?;
     let started = cluster.program(1, "keepalived")?.started();
     let held = cluster.wait_holder(1, VIP.into(), started)?;
     let application = Visitor::start(cluster.lab(), cluster.lab().client(), PAUSE, write);
@@ -97,56 +96,58 @@ pub(super) fn play(cluster: &mut Cluster, teller: &mut Teller<'_>) -> Result<(),
     used.iter_mut().for_each(|it| it.truncate(2));
     used.sort();
     used.dedup();
-    teller
-        .line(&format!("mysql -h {VIP} -P 3030: the proxy on n1 leads to {}.", used.join(", ")))?;
-    teller.line(&told(&application, held))?;
+    narrator.line(&format!(
+        "mysql -h {VIP} -P 3030: the proxy on n1 forwards to {}.",
+        used.join(", ")
+    ))?;
+    narrator.line(&told(&application, held))?;
     let mut browser = Browser::new((VIP, 9000).into()).at("/stats");
     let page = cluster.lab().client().run(move || browser.page());
     if !page.as_ref().is_ok_and(|page| page.contains("mariadb")) {
-        return Err(cluster.late(&format!("the statistics tell of mariadb, and not {page:?}")));
+        return Err(cluster.late(&format!("the stats page lists mariadb, but it is {page:?}")));
     }
-    teller.line(&format!("Its statistics: http://{VIP}:9000/stats"))?;
+    narrator.line(&format!("Stats page: http://{VIP}:9000/stats"))?;
 
-    teller.step("The database on n3 is killed")?;
+    narrator.step("The database on n3 is killed")?;
     let killed = cluster.lab().now();
     cluster.program(3, "mariadbd")?.kill_tree();
     goes_on(cluster, &application, killed)?;
-    teller.line("The others wait until they are sure that it is gone, and go on.")?;
-    teller.line(&told(&application, killed))?;
+    narrator.line("The other databases detect the failure and continue.")?;
+    narrator.line(&told(&application, killed))?;
     cluster.restart(3, "mariadbd")?;
     synced(cluster, 3)?;
 
-    teller.step("The proxy on n1 is killed")?;
+    narrator.step("The proxy on n1 is killed")?;
     let killed = cluster.lab().now();
     cluster.program(1, "haproxy")?.kill_tree();
     let taken = cluster.wait_holder(2, VIP.into(), killed)?;
     goes_on(cluster, &application, taken)?;
-    teller
-        .line("`killall -0 haproxy` fails twice: n1 has 20 points less than before, and n2 the")?;
-    teller.line(&format!("address, {} after the kill.", span(taken - killed)))?;
-    teller.line(&told(&application, killed))?;
+    narrator
+        .line("`killall -0 haproxy` fails twice, so n1's priority drops by 20. n2 takes the")?;
+    narrator.line(&format!("address {} after the kill.", span(taken - killed)))?;
+    narrator.line(&told(&application, killed))?;
     let begun = cluster.lab().now();
     cluster.restart(1, "haproxy")?;
     let back = cluster.wait_holder(1, VIP.into(), begun)?;
     goes_on(cluster, &application, back)?;
 
-    teller.step("n1 is switched off, with its database")?;
+    narrator.step("n1 is powered off, with its database")?;
     let off = cluster.power_off(1)?;
     let taken = cluster.wait_holder(2, VIP.into(), off)?;
     goes_on(cluster, &application, taken)?;
-    teller.line(&format!("n2 has the address after {}.", span(taken - off)))?;
-    teller.line(&told(&application, off))?;
+    narrator.line(&format!("n2 has the address after {}.", span(taken - off)))?;
+    narrator.line(&told(&application, off))?;
 
-    teller.step("Is every row there?")?;
+    narrator.step("Was any row lost?")?;
     let rows = application.answers();
     drop(application);
     let all = query(cluster, 2, "SELECT CONCAT(node, ' ', id) FROM shop.orders")?;
     let all: HashSet<&str> = all.lines().collect();
     let lost: Vec<&String> = rows.iter().filter(|row| !all.contains(row.as_str())).collect();
     if !lost.is_empty() {
-        return Err(cluster.late(&format!("{} rows are there: {lost:?}", lost.len())));
+        return Err(cluster.late(&format!("all {} rows exist; missing: {lost:?}", lost.len())));
     }
-    teller.line(&format!("All {} that the application was told are written.", rows.len()))
+    narrator.line(&format!("No: all {} committed rows exist.", rows.len()))
 }
 
 /// Waits until the application has written for a while after `since`; returns its answers.
@@ -168,7 +169,7 @@ fn told(application: &Visitor, since: Duration) -> String {
         1 => "1 write failed".to_owned(),
         many => format!("{many} writes failed"),
     };
-    format!("{failed}; the longest time without one was {}.", span(noticed.longest))
+    format!("{failed}; the longest gap between writes was {}.", span(noticed.longest))
 }
 
 /// What the application does: a row, and which database took it as which number.

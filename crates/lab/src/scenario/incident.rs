@@ -1,5 +1,5 @@
-//! Ten incidents that everybody with two load balancers gets to know. Each is a play for the test that
-//! demands a good answer (`crates/e2e/tests/incidents.rs`), and for whoever wants to see it: `standfast lab --scenario`.
+//! Ten common incidents of a load balancer pair. `crates/e2e/tests/incidents.rs` checks that each
+//! is diagnosed correctly, and `standfast lab --scenario` shows them.
 
 mod machines;
 mod network;
@@ -74,5 +74,5 @@ fn settled(cluster: &Cluster) -> Result<(), LabError> {
         let explained = lab.node(2).told(&["/run/lab/standfast", "explain", "WEB"]).ok()?;
         (!lab.holds(2, VIP.into()) && explained.contains("master       198.51.100.1")).then_some(())
     };
-    wait_slowly(LIMIT, only).ok_or_else(|| cluster.late("n2 hears n1"))
+    wait_slowly(LIMIT, only).ok_or_else(|| cluster.late("n2 receives adverts from n1"))
 }

@@ -1,5 +1,5 @@
-//! Whose turn it is in an interpreter. Scripts keep what belongs to one request in global variables, and count on
-//! HAProxy to let no other one in unless they have to wait.
+//! Exclusive access to an interpreter. Scripts keep per-request data in global variables, and rely on HAProxy not
+//! running another request until they wait.
 
 use std::cell::RefCell;
 use std::future::poll_fn;

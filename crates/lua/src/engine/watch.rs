@@ -1,4 +1,4 @@
-//! How long a script computes: others have their turn in between, and one without end is ended.
+//! Limits a script's running time: it yields to other scripts periodically, and an endless script is terminated.
 
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -63,7 +63,7 @@ impl Watch {
     }
 
     /// Whether what begins now may go on: to be asked now and then by what the interpreter cannot stop.
-    pub(super) fn patience(self: &Arc<Self>) -> impl FnMut() -> Result<(), String> + use<> {
+    pub(super) fn deadline_check(self: &Arc<Self>) -> impl FnMut() -> Result<(), String> + use<> {
         let watch = Arc::clone(self);
         let own = *watch.until.lock().unwrap_or_else(PoisonError::into_inner);
         let until = own.unwrap_or_else(|| Instant::now() + LONGEST);

@@ -21,7 +21,7 @@ end
 
 function TCP:send(text) return await("send", text_of(text, 1, "send")) end
 
--- As in HAProxy these two do nothing once the response has begun.
+-- As in HAProxy these two do nothing once the response has already started.
 function HTTP:set_status(status, reason)
     if not tonumber(status) then error("bad argument #1 to 'set_status' (number expected)", 2) end
     self.response.status, self.response.reason = status, reason
@@ -35,13 +35,13 @@ end
 
 function HTTP:start_response()
     local response = self.response
-    if response.begun then error("the response has begun", 2) end
+    if response.begun then error("the response has already started", 2) end
     response.begun = true
     await("head", response.status, response.reason, response.headers)
 end
 
 function HTTP:send(text)
-    if not self.response.begun then error("'start_response' comes before 'send'", 2) end
+    if not self.response.begun then error("call 'start_response' before 'send'", 2) end
     return await("send", text_of(text, 1, "send"))
 end
 

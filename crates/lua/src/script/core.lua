@@ -37,7 +37,7 @@ local PLACES = {
 function core.register_action(name, places, func, arguments)
     for _, place in ipairs(places) do
         if not PLACES[place] then
-            error("'" .. tostring(place) .. "' is none of 'tcp-req', 'tcp-res', 'http-req', 'http-res', 'http-after-res'", 2)
+            error("'" .. tostring(place) .. "' is not one of 'tcp-req', 'tcp-res', 'http-req', 'http-res', 'http-after-res'", 2)
         end
         register("action", place .. " " .. name, func, { places = { place }, arguments = arguments })
     end

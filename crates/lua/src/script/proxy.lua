@@ -173,7 +173,7 @@ function CertCache.set(parts)
     local function expect(wanted, answer)
         if (answer or ""):find(wanted) then return end
         order("abort", "ssl", "cert", name)
-        error("'CertCache.set': " .. (answer or "no answer"), 3)
+        error("'CertCache.set': " .. (answer or "no response"), 3)
     end
     for _, part in ipairs { "crt", "key", "ocsp" } do
         if parts[part] then

@@ -102,20 +102,20 @@ pub fn drift(set: &Table, found: &Table, held: &HeldServices) -> Vec<Drift> {
 impl fmt::Display for Drift {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::ServiceRemoved(key) => write!(f, "{key}: somebody removed the service"),
+            Self::ServiceRemoved(key) => write!(f, "{key}: another program removed the service"),
             Self::ServiceChanged { key, set, found } => {
-                write!(f, "{key}: somebody changed {}", Changes(service_changes(set, found)))
+                write!(f, "{key}: another program changed {}", Changes(service_changes(set, found)))
             }
             Self::DestinationRemoved { key, address } => {
-                write!(f, "{key}: somebody removed {address}")
+                write!(f, "{key}: another program removed {address}")
             }
             Self::DestinationChanged { key, address, set, found } => {
                 let changes = Changes(destination_changes(set, found));
-                write!(f, "{key}: somebody changed {changes} of {address}")
+                write!(f, "{key}: another program changed {changes} of {address}")
             }
             Self::DestinationAdded { key, address, found } => {
                 let Destination { forwarding, weight, .. } = found;
-                write!(f, "{key}: somebody added {address} ({forwarding}, weight {weight})")
+                write!(f, "{key}: another program added {address} ({forwarding}, weight {weight})")
             }
         }
     }

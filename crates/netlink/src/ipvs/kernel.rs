@@ -6,7 +6,7 @@ use std::time::Duration;
 use nix::errno::Errno;
 use nix::sys::socket::SockProtocol;
 
-use super::message::{self, Depth, Question};
+use super::message::{self, Depth, Query};
 use super::{
     DestinationState, Info, IpvsKernel, ModuleError, Request, ServiceKey, ServiceState, SyncDaemon,
     Table, Timeouts, load_module,
@@ -59,7 +59,7 @@ impl OpenError {
                 "run as root, or with CAP_NET_ADMIN (in a container: --cap-add NET_ADMIN)"
             }
             Self::Namespace(_) => "create it with `ip netns add`; entering it needs CAP_SYS_ADMIN",
-            Self::Kernel(_) => "look into the kernel's log (dmesg)",
+            Self::Kernel(_) => "check the kernel log (dmesg)",
         }
     }
 }
@@ -109,11 +109,11 @@ impl Ipvs {
     /// # Errors
     /// The kernel's error, or a timeout.
     pub fn info(&mut self) -> Result<Info, KernelError> {
-        self.ask_one(Question::Info, message::parse_info)
+        self.ask_one(Query::Info, message::parse_info)
     }
 
     fn read_services(&mut self, depth: Depth) -> Result<Vec<ServiceState>, KernelError> {
-        self.ask(Question::Services, |message| message::parse_service(message, depth))
+        self.ask(Query::Services, |message| message::parse_service(message, depth))
     }
 
     fn read_destinations(
@@ -122,7 +122,7 @@ impl Ipvs {
         depth: Depth,
     ) -> Result<Vec<DestinationState>, KernelError> {
         let read = |message: &Message<'_>| message::parse_destination(message, key, depth);
-        self.ask(Question::Destinations(key), read)
+        self.ask(Query::Destinations(key), read)
     }
 
     /// Reads the settings of the destinations of these services.
@@ -159,17 +159,17 @@ impl Ipvs {
     /// Sends a query with a single answer.
     fn ask_one<T>(
         &mut self,
-        question: Question<'_>,
+        question: Query<'_>,
         read: impl Fn(&Message<'_>) -> Option<T>,
     ) -> Result<T, KernelError> {
         let all = self.ask(question, read)?;
-        all.into_iter().next().ok_or(KernelError::Malformed("answer of IPVS"))
+        all.into_iter().next().ok_or(KernelError::Malformed("IPVS response"))
     }
 
     /// Sends a query and reads the whole answer.
     fn ask<T>(
         &mut self,
-        question: Question<'_>,
+        question: Query<'_>,
         read: impl Fn(&Message<'_>) -> Option<T>,
     ) -> Result<Vec<T>, KernelError> {
         let dump = question.is_dump();
@@ -226,7 +226,7 @@ impl IpvsKernel for Ipvs {
 
     fn service(&mut self, key: &ServiceKey) -> Result<Option<ServiceState>, KernelError> {
         let read = |message: &Message<'_>| message::parse_service(message, Depth::Counters);
-        match self.ask_one(Question::Service(key), read) {
+        match self.ask_one(Query::Service(key), read) {
             Ok(state) => Ok(Some(state)),
             Err(error) if error.errno() == Some(Errno::ESRCH) => Ok(None),
             Err(error) => Err(error),
@@ -238,11 +238,11 @@ impl IpvsKernel for Ipvs {
     }
 
     fn timeouts(&mut self) -> Result<Timeouts, KernelError> {
-        self.ask_one(Question::Config, message::parse_config)
+        self.ask_one(Query::Config, message::parse_config)
     }
 
     fn daemons(&mut self) -> Result<Vec<SyncDaemon>, KernelError> {
-        self.ask(Question::Daemons, message::parse_daemon)
+        self.ask(Query::Daemons, message::parse_daemon)
     }
 
     fn interface_index(&mut self, name: &str) -> Option<u32> {

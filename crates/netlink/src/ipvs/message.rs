@@ -127,7 +127,7 @@ const NO_SCHEDULER: &str = "none";
 
 /// A query.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Question<'a> {
+pub(super) enum Query<'a> {
     Services,
     Service(&'a ServiceKey),
     Destinations(&'a ServiceKey),
@@ -136,7 +136,7 @@ pub(super) enum Question<'a> {
     Info,
 }
 
-impl Question<'_> {
+impl Query<'_> {
     /// Whether the answer is a dump: any number of messages and an end.
     pub(super) const fn is_dump(self) -> bool {
         matches!(self, Self::Services | Self::Destinations(_) | Self::Daemons)
@@ -201,24 +201,24 @@ pub(super) fn parse_family(message: &Message<'_>) -> Option<u16> {
 
 /// Writes a question.
 pub(super) fn put_question(
-    question: Question<'_>,
+    question: Query<'_>,
     (family, flags, seq): (u16, u16, u32),
     writer: &mut Writer,
 ) -> bool {
     writer.begin(family, flags, seq);
     match question {
-        Question::Services => header(cmd::GET_SERVICE, writer),
-        Question::Service(key) => {
+        Query::Services => header(cmd::GET_SERVICE, writer),
+        Query::Service(key) => {
             header(cmd::GET_SERVICE, writer);
             writer.nest(top::SERVICE, |writer| put_key(key, writer));
         }
-        Question::Destinations(key) => {
+        Query::Destinations(key) => {
             header(cmd::GET_DEST, writer);
             writer.nest(top::SERVICE, |writer| put_key(key, writer));
         }
-        Question::Daemons => header(cmd::GET_DAEMON, writer),
-        Question::Config => header(cmd::GET_CONFIG, writer),
-        Question::Info => header(cmd::GET_INFO, writer),
+        Query::Daemons => header(cmd::GET_DAEMON, writer),
+        Query::Config => header(cmd::GET_CONFIG, writer),
+        Query::Info => header(cmd::GET_INFO, writer),
     }
     writer.end()
 }

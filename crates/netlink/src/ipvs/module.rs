@@ -25,7 +25,7 @@ pub enum ModuleError {
         kind: io::ErrorKind,
     },
     /// The program timed out and was killed.
-    #[error("{program} ip_vs did not end within {} s", limit.as_secs_f32())]
+    #[error("{program} ip_vs did not exit within {} s", limit.as_secs_f32())]
     TimedOut {
         /// Its path.
         program: String,

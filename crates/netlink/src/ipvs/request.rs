@@ -88,17 +88,17 @@ impl Request {
     }
 }
 
-const MIXED: &str = "the kernel synchronises no connections while a service has servers of the \
-                     other address family, and takes no such servers while it does";
+const MIXED: &str = "the kernel cannot combine connection synchronisation with real servers of the other address \
+ family";
 
 fn why_invalid(key: &ServiceKey, address: &SocketAddr, destination: &Destination) -> &'static str {
     match destination.forwarding {
         Forwarding::Tunnel(Tunnel::Gue { port: 0, .. }) => "a gue tunnel needs a port",
         Forwarding::Tunnel(_) if Family::of(&address.ip()) != key.family() => MIXED,
         _ if Family::of(&address.ip()) != key.family() => {
-            "a server of the other address family is reached by a tunnel only"
+            "a server of the other address family can only be reached through a tunnel"
         }
-        _ => "the address is not one that packets can be sent to",
+        _ => "the address is not a valid destination",
     }
 }
 
@@ -129,7 +129,7 @@ impl fmt::Display for Request {
             }
             Self::DelDestination(key, address) => write!(f, "{key}: remove server {address}"),
             Self::SetTimeouts(Timeouts { tcp, tcp_fin, udp }) => {
-                write!(f, "set time-outs tcp {tcp} s, tcpfin {tcp_fin} s, udp {udp} s")
+                write!(f, "set timeouts tcp {tcp} s, tcpfin {tcp_fin} s, udp {udp} s")
             }
             Self::StartDaemon(SyncDaemon { role, interface, sync_id, .. }) => {
                 write!(f, "start {role} sync daemon on {interface}, id {sync_id}")
@@ -192,11 +192,15 @@ mod tests {
             (add(four, Destination { lower: 5, ..nat }), Errno::ERANGE, "threshold 5 is above"),
             (add(four, Destination { weight: 1 << 31, ..nat }), Errno::ERANGE, "weight"),
             (add(four, Destination::new(gue, 1)), Errno::EINVAL, "needs a port"),
-            (add(six, nat), Errno::EINVAL, "by a tunnel only"),
-            (add(six, ipip), Errno::EINVAL, "synchronises no connections"),
-            (add("224.0.0.1:80", nat), Errno::EINVAL, "packets can be sent to"),
+            (add(six, nat), Errno::EINVAL, "only be reached through a tunnel"),
+            (add(six, ipip), Errno::EINVAL, "cannot combine connection synchronisation"),
+            (add("224.0.0.1:80", nat), Errno::EINVAL, "not a valid destination"),
             (Request::StartDaemon(daemon.clone()), Errno::ENODEV, "no interface eth0"),
-            (Request::StartDaemon(daemon), Errno::EINVAL, "synchronises no connections"),
+            (
+                Request::StartDaemon(daemon),
+                Errno::EINVAL,
+                "cannot combine connection synchronisation",
+            ),
             (Request::Flush, Errno::EPERM, "CAP_NET_ADMIN"),
         ] {
             let hint = request.hint(&refused(errno)).unwrap();

@@ -118,7 +118,7 @@ impl fmt::Display for ServiceKey {
 
 /// A text that is not a [`ServiceKey`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("not a virtual service: wanted like `TCP 198.51.100.1:80` or `FWM 5`")]
+#[error("not a virtual service: expected a form like `TCP 198.51.100.1:80` or `FWM 5`")]
 pub struct NotAService;
 
 impl FromStr for ServiceKey {

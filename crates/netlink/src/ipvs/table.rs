@@ -164,14 +164,14 @@ impl Table {
 
     /// Adds a service, or replaces its settings; destinations stay.
     pub fn insert(&mut self, key: ServiceKey, service: Service) -> &mut Entry {
-        use std::collections::btree_map::Entry as Place;
+        use std::collections::btree_map::Entry as MapEntry;
         match self.services.entry(key.plain()) {
-            Place::Occupied(place) => {
+            MapEntry::Occupied(place) => {
                 let entry = Arc::make_mut(place.into_mut());
                 entry.service = service;
                 entry
             }
-            Place::Vacant(place) => Arc::make_mut(place.insert(Arc::new(Entry::new(service)))),
+            MapEntry::Vacant(place) => Arc::make_mut(place.insert(Arc::new(Entry::new(service)))),
         }
     }
 

@@ -144,7 +144,7 @@ fn put_hop(family: Family, hop: &NextHop, writer: &mut Writer) -> Result<(), Ker
             }
         }),
         Some(IpAddr::V4(_)) => {
-            return Err(KernelError::Unsupported("IPv6 route by an IPv4 gateway"));
+            return Err(KernelError::Unsupported("IPv6 route via an IPv4 gateway"));
         }
         None => {}
     }
@@ -179,7 +179,7 @@ fn put_encap(encap: &Encap, writer: &mut Writer) -> Result<(), KernelError> {
         Encap::Ip { family, id, destination, source, ttl, tos, flags } => {
             let ends = [(2, destination), (3, source)];
             if ends.iter().filter_map(|(_, end)| **end).any(|ip| Family::of(&ip) != *family) {
-                return Err(KernelError::Unsupported("tunnel with an end of another family"));
+                return Err(KernelError::Unsupported("tunnel endpoint of another address family"));
             }
             let kind = if *family == Family::V4 { ENCAP_IP } else { ENCAP_IP6 };
             writer.attr_u16(RTA_ENCAP_TYPE, kind);
@@ -209,7 +209,7 @@ fn put_metrics(metrics: &Metrics, writer: &mut Writer) -> Result<(), KernelError
         return Ok(());
     }
     if metrics.congestion_control.as_ref().is_some_and(|name| name.len() > 15) {
-        return Err(KernelError::Unsupported("congestion control name beyond 15 bytes"));
+        return Err(KernelError::Unsupported("congestion control name longer than 15 bytes"));
     }
     writer.nest(RTA_METRICS, |inner| {
         let lock = metrics.locked.iter().fold(0, |bits, metric| bits | 1_u32 << *metric as u16);

@@ -1,5 +1,5 @@
-//! What the rules do to a packet, without sending it. Where a rule asks for something that is not known
-//! here (a mark, a limit, a set that changes), both answers are followed.
+//! Evaluates a ruleset for a packet without sending it. If a rule depends on something unknown (a mark, a limit, a
+//! dynamic set), both outcomes are followed.
 
 use super::listing::{Chain, Element, Expression, Rule, Ruleset, Verdict};
 use crate::Family;
@@ -46,12 +46,12 @@ pub enum Fate {
     /// That depends on what is not known here.
     Unknown,
     /// It is dropped.
-    Dropped(Place),
+    Dropped(RuleLocation),
 }
 
 /// Where it is decided.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Place {
+pub struct RuleLocation {
     /// `ip`, `ip6`, `inet`
     pub family: &'static str,
     /// The table.
@@ -62,7 +62,7 @@ pub struct Place {
     pub rule: Option<u64>,
 }
 
-impl std::fmt::Display for Place {
+impl std::fmt::Display for RuleLocation {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { family, table, chain, rule } = self;
         match rule {
@@ -77,7 +77,7 @@ impl std::fmt::Display for Place {
 #[derive(Debug, Default)]
 struct Ends {
     accepts: bool,
-    drops: Option<Place>,
+    drops: Option<RuleLocation>,
     /// It goes on behind the rule that led here.
     returns: bool,
 }
@@ -91,7 +91,7 @@ impl Ends {
     }
 }
 
-enum Answer {
+enum Evaluation {
     Yes,
     No,
     Maybe,
@@ -186,7 +186,7 @@ impl Ruleset {
         let mut registers = Registers([None; REGISTERS]);
         let mut answers =
             rule.expressions[..end].iter().map(|it| self.ask(chain, it, packet, &mut registers));
-        !answers.any(|answer| matches!(answer, Answer::No))
+        !answers.any(|answer| matches!(answer, Evaluation::No))
     }
 
     /// What a rule decides, and whether that is sure.
@@ -195,11 +195,11 @@ impl Ruleset {
         let mut sure = true;
         for expression in &rule.expressions {
             match self.ask(chain, expression, packet, &mut registers) {
-                Answer::Yes => {}
-                Answer::No => return (true, Vec::new()),
-                Answer::Maybe => sure = false,
-                Answer::Decides(verdict) => return (sure, vec![verdict]),
-                Answer::MayDecide(verdicts) => return (false, verdicts),
+                Evaluation::Yes => {}
+                Evaluation::No => return (true, Vec::new()),
+                Evaluation::Maybe => sure = false,
+                Evaluation::Decides(verdict) => return (sure, vec![verdict]),
+                Evaluation::MayDecide(verdicts) => return (false, verdicts),
             }
         }
         (true, Vec::new())
@@ -211,11 +211,11 @@ impl Ruleset {
         expression: &Expression,
         packet: &Packet<'_>,
         registers: &mut Registers,
-    ) -> Answer {
+    ) -> Evaluation {
         let holds = |known: Option<bool>| match known {
-            Some(true) => Answer::Yes,
-            Some(false) => Answer::No,
-            None => Answer::Maybe,
+            Some(true) => Evaluation::Yes,
+            Some(false) => Evaluation::No,
+            None => Evaluation::Maybe,
         };
         match expression {
             Expression::Payload { to, base, offset, len } => {
@@ -224,21 +224,21 @@ impl Ruleset {
                     2 => packet.transport,
                     _ => {
                         registers.forget(*to, *len);
-                        return Answer::Yes;
+                        return Evaluation::Yes;
                     }
                 };
                 for at in 0..(*len).min(REGISTERS) {
                     let byte = header.get(offset.saturating_add(at));
                     registers.set(to + at, byte.copied().flatten());
                 }
-                Answer::Yes
+                Evaluation::Yes
             }
             Expression::Meta { to, key } => {
                 match meta(*key, packet) {
                     Some(value) => registers.store(*to, &value),
                     None => registers.forget(*to, 16),
                 }
-                Answer::Yes
+                Evaluation::Yes
             }
             Expression::Conntrack { to, key } => {
                 match key {
@@ -247,18 +247,18 @@ impl Ruleset {
                     2 if packet.is_new => registers.store(*to, &[0; 4]),
                     _ => registers.forget(*to, 16),
                 }
-                Answer::Yes
+                Evaluation::Yes
             }
             Expression::Bitwise { from, to, mask, xor } => {
                 for (at, (mask, xor)) in mask.iter().zip(xor).enumerate() {
                     let byte = registers.byte(from + at).or((*mask == 0).then_some(0));
                     registers.set(to + at, byte.map(|byte| byte & mask ^ xor));
                 }
-                Answer::Yes
+                Evaluation::Yes
             }
             Expression::Store { to, value } => {
                 registers.store(*to, value);
-                Answer::Yes
+                Evaluation::Yes
             }
             Expression::Compare { from, how, value } => {
                 let order = registers.load(*from, value.len()).map(|it| it.cmp(value));
@@ -287,23 +287,23 @@ impl Ruleset {
             Expression::Lookup { from, set, inverted, maps } => {
                 let key = (chain.family, chain.table.clone(), set.clone());
                 // What a map that was not read decides may be anything.
-                let anything = || Answer::MayDecide(vec![Verdict::Accept]);
+                let anything = || Evaluation::MayDecide(vec![Verdict::Accept]);
                 let Some(elements) = self.sets.get(&key) else {
-                    return if *maps { anything() } else { Answer::Maybe };
+                    return if *maps { anything() } else { Evaluation::Maybe };
                 };
                 let len = elements.iter().map(|it| it.key.len()).max().unwrap_or(0);
                 let verdicts = || elements.iter().filter_map(|it| it.verdict.clone()).collect();
                 match (registers.load(*from, len).map(|key| within(elements, &key)), maps) {
-                    (None | Some(None), true) => Answer::MayDecide(verdicts()),
-                    (None | Some(None), false) => Answer::Maybe,
+                    (None | Some(None), true) => Evaluation::MayDecide(verdicts()),
+                    (None | Some(None), false) => Evaluation::Maybe,
                     (Some(Some(found)), false) => holds(Some(found.is_some() != *inverted)),
-                    (Some(Some(None)), true) => Answer::No,
+                    (Some(Some(None)), true) => Evaluation::No,
                     (Some(Some(Some(found))), true) => {
-                        found.verdict.clone().map_or_else(anything, Answer::Decides)
+                        found.verdict.clone().map_or_else(anything, Evaluation::Decides)
                     }
                 }
             }
-            Expression::Verdict(verdict) => Answer::Decides(verdict.clone()),
+            Expression::Verdict(verdict) => Evaluation::Decides(verdict.clone()),
             // Their ports are not read.
             Expression::Match { name, .. }
                 if matches!(
@@ -311,25 +311,25 @@ impl Ruleset {
                     (TCP, "tcp") | (UDP, "udp") | (TCP | UDP, "multiport")
                 ) =>
             {
-                Answer::Maybe
+                Evaluation::Maybe
             }
             Expression::Match { name, info } => holds(matches(name, info, packet.is_new)),
-            Expression::Harmless | Expression::Untracks => Answer::Yes,
+            Expression::Harmless | Expression::Untracks => Evaluation::Yes,
             Expression::Unknown => {
                 *registers = Registers([None; REGISTERS]);
-                Answer::Maybe
+                Evaluation::Maybe
             }
         }
     }
 }
 
-fn place(chain: &Chain, rule: Option<u64>) -> Place {
+fn place(chain: &Chain, rule: Option<u64>) -> RuleLocation {
     let family = match chain.family {
         IPV4 => "ip",
         IPV6 => "ip6",
         _ => "inet",
     };
-    Place { family, table: chain.table.clone(), chain: chain.name.clone(), rule }
+    RuleLocation { family, table: chain.table.clone(), chain: chain.name.clone(), rule }
 }
 
 /// What `meta` says of a packet; `None`: that is not known here.

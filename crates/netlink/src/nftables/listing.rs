@@ -1,5 +1,5 @@
-//! Reads the firewall rules of others: chains, rules and sets of all tables, those of `iptables-nft` among
-//! them. [`Ruleset::fate`] tells what becomes of a packet.
+//! Reads the whole firewall: chains, rules and sets of all tables, including those of `iptables-nft`.
+//! [`Ruleset::fate`] evaluates them for a packet.
 
 use std::collections::HashMap;
 

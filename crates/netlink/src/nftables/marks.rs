@@ -1,4 +1,4 @@
-//! Rules that mark packets by where they go, so that one IPVS service by mark serves many addresses.
+//! Rules that mark packets by destination, so that one fwmark IPVS service serves many addresses.
 //!
 //! ```text
 //! table ip T {                                       table ip6 T { likewise }

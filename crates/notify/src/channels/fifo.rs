@@ -305,7 +305,7 @@ fn open(config: &FifoConfig) -> Result<(Pipe, bool), String> {
         Err(nix::Error::EEXIST) => false,
         Err(error) => return Err(named("create FIFO", error.into())),
     };
-    let no_fifo = || format!("{} is no FIFO: remove it, or name another path", path.display());
+    let no_fifo = || format!("{} is not a FIFO: remove it, or use another path", path.display());
     if !created && identity(path).is_err_and(|error| error.kind() == io::ErrorKind::Other) {
         return Err(no_fifo());
     }
@@ -323,14 +323,14 @@ fn open(config: &FifoConfig) -> Result<(Pipe, bool), String> {
         // It may have been replaced since it was created: do not change the owner of another's
         // file.
         if metadata.uid() != geteuid().as_raw() {
-            return Err(format!("{} was replaced while it was created", path.display()));
+            return Err(format!("{} was replaced while it was being created", path.display()));
         }
         set_access(&file, config.owner, config);
     }
     let ours = (metadata.dev(), metadata.ino());
     // Another process may have removed it since we opened it, or is about to.
     if sharing::join(&file).is_err() || identity(path).ok() != Some(ours) {
-        return Err(format!("{} was removed while it was opened", path.display()));
+        return Err(format!("{} was removed while it was being opened", path.display()));
     }
     Ok((Pipe { identity: ours, file }, created))
 }

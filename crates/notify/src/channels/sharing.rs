@@ -43,14 +43,14 @@ pub(crate) fn lead(fifo: &File) -> bool {
 /// Lets another process run the reader.
 pub(crate) fn step_down(fifo: &File) {
     if let Err(error) = lock(fifo, Byte::Leader, libc::F_UNLCK) {
-        log::debug!("cannot let go of a FIFO's reader: {error}");
+        log::debug!("cannot release the reader lock of a FIFO: {error}");
     }
 }
 
 /// Tells the others that one of us created it.
 pub(crate) fn mark_made(fifo: &File) {
     if let Err(error) = lock(fifo, Byte::Made, libc::F_RDLCK) {
-        log::debug!("cannot mark a FIFO as ours: {error}");
+        log::debug!("cannot mark a FIFO as created by Standfast: {error}");
     }
 }
 

@@ -1,4 +1,5 @@
-//! This host's name with its domain, where only DNS has it. Many mail servers refuse a greeting or a sender without.
+//! Looks up this host's fully qualified name in DNS. Many mail servers reject a greeting or sender without a
+//! domain.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -6,7 +7,7 @@ use std::time::Duration;
 use super::settings::MailConfig;
 
 /// How long an alert waits for the name. A later answer serves the next one.
-pub(super) const PATIENCE: Duration = Duration::from_secs(1);
+pub(super) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The same at a stop or an upgrade: the mail server needs the little time that is left.
 pub(super) const HURRIED: Duration = Duration::from_millis(100);
 

@@ -4,11 +4,11 @@
 //! ```text
 //!  role                          mail thread
 //!  ────                          ──────────────────────────────────────────────────────────
-//!   Mailer::send ──► orders ──► queue: joins, repeats, gives up ──► message ──► mail server
+//!   Mailer::send ──► channel ─► queue: merge, retry, expire ──────► message ──► mail server
 //!   Mailer::try_report ◄─────── MailReport ◄────────── result ◄───────────────────┘
 //! ```
 //!
-//! Alerts within a short time share a message. If the server does not answer, delivery is retried
+//! Alerts within a short time share a message. If the server does not respond, delivery is retried
 //! with backoff for a day ([`Pace`](crate::Pace)); the configured security (`smtp_security`) is never reduced.
 //! [`text`] has the text of every alert.
 
@@ -147,30 +147,33 @@ impl fmt::Display for MailReport {
                 plural(*recipients)
             ),
             Self::Refused { alerts, recipient: Some(to), why } => {
-                write!(f, "the mail server refuses {to} ({alerts} alert{}): {why}", plural(*alerts))
+                write!(
+                    f,
+                    "the mail server rejected {to} ({alerts} alert{}): {why}",
+                    plural(*alerts)
+                )
             }
             Self::Refused { alerts, recipient: None, why } => {
-                write!(f, "the mail server refuses {alerts} alert{}: {why}", plural(*alerts))
+                write!(f, "the mail server rejected {alerts} alert{}: {why}", plural(*alerts))
             }
             Self::Deferred { alerts, recipient, why, again_in } => write!(
                 f,
-                "the mail server puts {recipient} off ({alerts} alert{}): {why}; again in \
-                 {again_in:.1?}",
+                "the mail server deferred {recipient} ({alerts} alert{}): {why}; retrying in {again_in:.1?}",
                 plural(*alerts)
             ),
             Self::Failed { alerts, why, again_in } => write!(
                 f,
-                "the mail server did not take {alerts} alert{}: {why}; again in {again_in:.1?}",
+                "the mail server did not accept {alerts} alert{}: {why}; retrying in {again_in:.1?}",
                 plural(*alerts)
             ),
             Self::GivenUp { alerts, why } => {
-                write!(f, "{alerts} alert{} waited too long and were lost: {why}", plural(*alerts))
+                write!(f, "{alerts} alert{} expired in the mail queue: {why}", plural(*alerts))
             }
             Self::Overflow { waiting } => {
-                write!(f, "{waiting} alerts wait to be mailed, more are not kept: the oldest go")
+                write!(f, "the mail queue is full ({waiting} alerts): dropping the oldest")
             }
             Self::Flushed { unsent: 0 } | Self::Stopped { unsent: 0 } => {
-                f.write_str("no alert is left to be mailed")
+                f.write_str("the mail queue is empty")
             }
             Self::Flushed { unsent } | Self::Stopped { unsent } => {
                 write!(f, "{unsent} alert{} not mailed", plural(*unsent))
@@ -179,7 +182,7 @@ impl fmt::Display for MailReport {
     }
 }
 
-enum Order {
+enum MailCommand {
     Send(Alert),
     Configure(Box<MailConfig>),
     Flush(Duration),
@@ -189,7 +192,7 @@ enum Order {
 /// The handle to the queue. Its methods only send a message to the thread and do not block, except
 /// [`Mailer::join`]. Dropping it ends the queue at once.
 pub struct Mailer {
-    orders: UnboundedSender<Order>,
+    orders: UnboundedSender<MailCommand>,
     reports: Receiver<MailReport>,
     thread: JoinHandle<()>,
 }
@@ -224,23 +227,23 @@ impl Mailer {
 
     /// Queues an alert with the current time.
     pub fn send(&self, mail: Mail) {
-        self.order(Order::Send(Alert { mail, at: SystemTime::now() }));
+        self.order(MailCommand::Send(Alert { mail, at: SystemTime::now() }));
     }
 
     /// Applies new settings, also to queued alerts and to those that are being sent.
     pub fn reload(&self, config: MailConfig) {
-        self.order(Order::Configure(Box::new(config)));
+        self.order(MailCommand::Configure(Box::new(config)));
     }
 
     /// Tries to send queued alerts at once, and reports [`MailReport::Flushed`] within a limited time.
     pub fn flush(&self, within: Duration) {
-        self.order(Order::Flush(within));
+        self.order(MailCommand::Flush(within));
     }
 
     /// Stops the queue: sends queued alerts at once, within a limited time and with few retries.
     /// [`MailReport::Stopped`] is the last report.
     pub fn stop(&self, within: Duration) {
-        self.order(Order::Stop(within));
+        self.order(MailCommand::Stop(within));
     }
 
     /// The next report, if any.
@@ -259,12 +262,12 @@ impl Mailer {
         let Self { orders, reports, thread } = self;
         drop(orders);
         if thread.join().is_err() {
-            log::error!("the mail thread ended with a panic");
+            log::error!("the mail thread panicked");
         }
         reports.try_iter().collect()
     }
 
-    fn order(&self, order: Order) {
+    fn order(&self, order: MailCommand) {
         // Fails only if the thread has ended.
         let _ = self.orders.send(order);
     }
@@ -306,9 +309,9 @@ impl MailThread {
         }
     }
 
-    async fn run(mut self, mut inbox: UnboundedReceiver<Order>) {
+    async fn run(mut self, mut inbox: UnboundedReceiver<MailCommand>) {
         // So that the name is known by the first alert.
-        tokio::spawn(self.host.clone().complete(self.config.clone(), host::PATIENCE));
+        tokio::spawn(self.host.clone().complete(self.config.clone(), host::LOOKUP_TIMEOUT));
         let mut delivery: Option<Delivery> = None;
         let mut attended = true;
         loop {
@@ -344,10 +347,10 @@ impl MailThread {
         self.tell();
     }
 
-    fn handle(&mut self, order: Order, delivery: &mut Option<Delivery>, now: Instant) {
+    fn handle(&mut self, order: MailCommand, delivery: &mut Option<Delivery>, now: Instant) {
         match order {
-            Order::Send(alert) => self.queue.push(alert, now, &mut self.reports),
-            Order::Configure(config) => {
+            MailCommand::Send(alert) => self.queue.push(alert, now, &mut self.reports),
+            MailCommand::Configure(config) => {
                 // An attempt with the old settings may hang for minutes, and its alerts are for the new recipients.
                 if delivery.take_if(|_| *config != self.config).is_some() {
                     self.queue.call_off(&mut self.reports);
@@ -355,11 +358,11 @@ impl MailThread {
                 self.queue.configure(config.window, config.pace, &config.recipients, now);
                 self.config = *config;
             }
-            Order::Flush(within) => {
+            MailCommand::Flush(within) => {
                 self.flush = Some(now + within);
                 self.queue.flush(now);
             }
-            Order::Stop(within) => {
+            MailCommand::Stop(within) => {
                 if self.stop.is_none() {
                     self.stop = Some(now + within);
                     self.queue.hurry(now);
@@ -370,7 +373,7 @@ impl MailThread {
 
     fn deliver(&self, parcel: MessageContent) -> Delivery {
         let is_hurried = self.stop.is_some() || self.flush.is_some();
-        let patience = if is_hurried { host::HURRIED } else { host::PATIENCE };
+        let patience = if is_hurried { host::HURRIED } else { host::LOOKUP_TIMEOUT };
         let config = self.host.clone().complete(self.config.clone(), patience);
         Box::pin(async move {
             let config = config.await;
@@ -378,7 +381,7 @@ impl MailThread {
             let delivery = smtp::deliver(&config, &parcel.to, &message);
             let attempt = match tokio::time::timeout(config.pace.attempt, delivery).await {
                 Ok(attempt) => attempt,
-                Err(_) => Attempt::Failed("it takes too long".to_owned()),
+                Err(_) => Attempt::Failed("delivery timed out".to_owned()),
             };
             let (host, port) = &config.server;
             match attempt {

@@ -3,7 +3,7 @@
 //! ```text
 //!  push ──► waiting ── window over, server not resting ──► take: one parcel at a time ──► attempt
 //!              ▲                                                                            │
-//!              └──────────── deferred recipients, a server that did not answer ◄── finish ──┘
+//!              └──────────── deferred recipients, an unresponsive mail server  ◄── finish ──┘
 //! ```
 
 use std::collections::VecDeque;

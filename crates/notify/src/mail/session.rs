@@ -1,5 +1,5 @@
-//! A connection to a mail server: commands and their answers. Only an answer's code must be in order. Its text may be
-//! missing, or in any encoding.
+//! An SMTP connection: commands and replies. Only the reply code must be valid; the text may be missing or in any
+//! encoding.
 
 use std::io;
 use std::time::Duration;
@@ -20,7 +20,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
 /// Why a step failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Fault {
-    #[error("it did not answer in time")]
+    #[error("it did not respond in time")]
     Late,
     /// The connection has ended, or does not speak SMTP.
     #[error("{0}")]

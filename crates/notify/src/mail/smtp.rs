@@ -42,7 +42,7 @@ pub(crate) async fn deliver(config: &MailConfig, to: &[String], message: &[u8]) 
 
 /// Tries the addresses of the name one after the other, until a server is ready for a message.
 async fn connect(config: &MailConfig) -> Result<Session, String> {
-    let (mut refused, mut unreached) = (None, "its name has no address".to_owned());
+    let (mut refused, mut unreached) = (None, "its name resolves to no address".to_owned());
     for address in look_up(config.server.0.as_str(), config.server.1).await? {
         match dial(address, config.timeout).await {
             Ok(stream) => match introduce(config, address, stream).await {
@@ -81,9 +81,10 @@ async fn introduce(
     let mut extensions = answer.map_err(named)?;
     if config.security == MailSecurity::StartTls {
         if !extensions.iter().any(|line| line.eq_ignore_ascii_case("STARTTLS")) {
-            return Err("it does not offer STARTTLS, which smtp_security demands; \
-                        nothing was sent"
-                .to_owned());
+            return Err(
+                "it does not offer STARTTLS, which smtp_security requires; nothing was sent"
+                    .to_owned(),
+            );
         }
         session.command("STARTTLS").await.map_err(named)?;
         session = secure(config, peer, session.into_stream()).await?;
@@ -91,15 +92,17 @@ async fn introduce(
     }
     if let Some((user, secret)) = &config.login {
         if config.security == MailSecurity::None && !is_this_host(peer) {
-            return Err("smtp_login would go in clear: write `smtp_security starttls` or `tls`; \
-                        nothing was sent"
-                .to_owned());
+            return Err(
+                "smtp_login would be sent unencrypted: set `smtp_security starttls` or `tls`; \
+             nothing was sent"
+                    .to_owned(),
+            );
         }
         for line in login(&extensions, user, secret.bytes())? {
             // Only the code: the server's text could repeat the credentials.
             session.command(&line).await.map_err(|fault| match fault {
-                Fault::Refused { code, .. } => format!("it refuses smtp_login ({code})"),
-                Fault::Broken(_) => "it broke off at smtp_login".to_owned(),
+                Fault::Refused { code, .. } => format!("it rejected smtp_login ({code})"),
+                Fault::Broken(_) => "it closed the connection during smtp_login".to_owned(),
                 Fault::Late => Fault::Late.to_string(),
             })?;
             if !session.wants_more {
@@ -107,7 +110,7 @@ async fn introduce(
             }
         }
         if session.wants_more {
-            return Err("it asks for more than smtp_login has".to_owned());
+            return Err("it requests more credentials than smtp_login provides".to_owned());
         }
     }
     Ok(session)
@@ -160,8 +163,8 @@ async fn secure(
 async fn look_up(host: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
     match tokio::time::timeout(LOOK_UP, sys::blocking::look_up(host, port)).await {
         Ok(Ok(addresses)) => Ok(addresses),
-        Ok(Err(error)) => Err(format!("its name: {}", one_line(&error.to_string()))),
-        Err(_) => Err("its name was not resolved in time".to_owned()),
+        Ok(Err(error)) => Err(format!("cannot resolve its name: {}", one_line(&error.to_string()))),
+        Err(_) => Err("resolving its name timed out".to_owned()),
     }
 }
 
@@ -236,11 +239,11 @@ fn mailbox(text: &str) -> Result<&str, &'static str> {
     }
     .trim();
     if address.is_empty() {
-        Err("there is no address in it")
+        Err("it contains no address")
     } else if address.chars().all(|c| c.is_ascii_graphic() && !matches!(c, '<' | '>')) {
         Ok(address)
     } else {
-        Err("it is no mail address")
+        Err("it is not an e-mail address")
     }
 }
 

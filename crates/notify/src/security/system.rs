@@ -1,4 +1,4 @@
-//! What the running system says about files, users and groups.
+//! Looks up files, users and groups on the running system.
 
 use std::io::{self, Read as _};
 use std::os::unix::fs::MetadataExt;

@@ -1,5 +1,5 @@
-//! All file trackers, on a thread of their own: a file server that does not answer holds up neither scripts nor
-//! notifications. What was read last stays until it answers.
+//! Runs all file trackers on a separate thread, so that a hung file server delays neither scripts nor
+//! notifications. The last value stays in effect until the server responds.
 
 use std::io;
 use std::os::fd::AsFd as _;
@@ -28,19 +28,19 @@ const SETTLE: Duration = Duration::from_millis(50);
 const STACK: usize = 128 * 1024;
 
 /// New definitions, their occasion, and the states of an earlier process.
-type Order = (Vec<TrackFile>, Occasion, KnownTrackers);
+type Reconfiguration = (Vec<TrackFile>, Occasion, KnownTrackers);
 
 /// The handle to the thread, which runs while there are files.
 #[derive(Debug, Default)]
 pub(super) struct Files {
     thread: Option<Thread>,
     /// What waits for a thread that could not be started, and when that is tried again.
-    waiting: Option<(Order, Instant)>,
+    waiting: Option<(Reconfiguration, Instant)>,
 }
 
 #[derive(Debug)]
 struct Thread {
-    orders: Sender<Order>,
+    orders: Sender<Reconfiguration>,
     // Dropped after the queue, so that the thread sees the closed queue when it wakes.
     bell: Bell,
 }
@@ -70,7 +70,7 @@ impl Files {
         } else if let Err(error) =
             self.send((configs.to_vec(), occasion, earlier.clone()), outbox, now)
         {
-            log::error!("track_file: {error}; it is tried again");
+            log::error!("track_file: {error}; retrying");
         }
     }
 
@@ -85,7 +85,7 @@ impl Files {
         }
     }
 
-    fn send(&mut self, order: Order, outbox: &Outbox, now: Instant) -> io::Result<()> {
+    fn send(&mut self, order: Reconfiguration, outbox: &Outbox, now: Instant) -> io::Result<()> {
         match self.thread.take().map_or_else(|| Thread::start(outbox.another()), Ok) {
             Ok(thread) => {
                 // Both fail only if the thread has ended.
@@ -117,7 +117,7 @@ impl Thread {
 }
 
 /// Runs until the queue of orders closes.
-fn run(inbox: &Receiver<Order>, bell: &EventFd, mut outbox: Outbox) {
+fn run(inbox: &Receiver<Reconfiguration>, bell: &EventFd, mut outbox: Outbox) {
     let mut files = Slots::default();
     loop {
         let now = Instant::now();
@@ -204,7 +204,7 @@ impl Slots {
             self.watch = FileWatch::new()
                 .inspect_err(|error| {
                     log::warn!(
-                        "track_file: inotify is not to be had ({error}), files are looked at every \
+                        "track_file: inotify is not available ({error}), polling files every \
                          second instead; raise fs.inotify.max_user_instances"
                     );
                 })

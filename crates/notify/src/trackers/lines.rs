@@ -1,5 +1,5 @@
-//! Reads command lines of processes on a thread of its own. They are in the memory of the process, which may be on
-//! a file server that does not answer, and any user can make the memory of his own one unreadable.
+//! Reads process command lines on a separate thread. They are in the memory of each process, so a read can block on
+//! a hung file server, and any user can make reads of their own process block.
 
 use std::io;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 /// How long one of them may take, if no other one hangs.
-const PATIENCE: Duration = Duration::from_secs(1);
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// Stack of the thread, bytes.
 const STACK: usize = 64 * 1024;
 
@@ -43,7 +43,7 @@ impl Default for Lines {
             Ok(line) => line.map_or(Line::Gone, Line::Read),
             Err(_) => Line::Unread,
         };
-        Self { read, patience: PATIENCE, thread: None, hanging: Vec::new() }
+        Self { read, patience: READ_TIMEOUT, thread: None, hanging: Vec::new() }
     }
 }
 
@@ -72,7 +72,7 @@ impl Lines {
         let reader = match self.thread.take().map_or_else(|| Reader::start(self.read), Ok) {
             Ok(reader) => reader,
             Err(error) => {
-                log::debug!("track_process: no thread: {error}");
+                log::debug!("track_process: cannot start a thread: {error}");
                 let line = |&pid: &u32| match self.hanging.is_empty() {
                     true => (self.read)(pid),
                     false => Line::Unread,

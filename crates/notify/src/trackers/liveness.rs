@@ -1,4 +1,4 @@
-//! Scripts that only ask whether a process runs: answered from what is known of processes.
+//! Evaluates scripts that only test whether a process is running, from the process table and without running them.
 
 use std::collections::BTreeSet;
 
@@ -88,7 +88,7 @@ impl Answers {
     pub(crate) fn refusal(&self, may_signal: impl Fn(Option<u32>, u32) -> bool) -> Option<String> {
         let process = &self.check.process;
         (!self.matching.is_empty() && !self.succeeds(may_signal)).then(|| {
-            format!("{process} runs as another user, whom the script's user may not signal")
+            format!("{process} runs as another user, so the script's user may not signal it")
         })
     }
 
@@ -99,9 +99,9 @@ impl Answers {
     pub(crate) fn run(&self, may_signal: impl Fn(Option<u32>, u32) -> bool) -> Option<Run> {
         let process = &self.check.process;
         let (status, reason) = if self.succeeds(may_signal) {
-            (0, format!("{process} runs"))
+            (0, format!("{process} is running"))
         } else if self.matching.is_empty() && self.check.program != Program::Pidof {
-            (1, format!("no process {process} runs"))
+            (1, format!("no process {process} is running"))
         } else {
             return None;
         };

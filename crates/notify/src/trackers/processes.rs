@@ -1,6 +1,6 @@
-//! All process trackers, and answers for scripts that only ask whether a process runs, updated by
-//! kernel events. Processes are also scanned: often without events, and rarely with them, as a
-//! safeguard. Without events, a descriptor for each process tells at least of its end.
+//! Runs all process trackers and liveness checks, driven by kernel process events. Processes are also scanned:
+//! often without events, and rarely with them as a safeguard. Without events, a descriptor per process still
+//! reports its exit.
 
 use std::collections::BTreeSet;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -157,7 +157,7 @@ impl Processes {
                 Ok(Some(event)) => self.apply(event),
                 Ok(None) => break,
                 Err(error) => {
-                    log::warn!("track_process: no more events from the kernel: {error}");
+                    log::warn!("track_process: kernel process events have stopped: {error}");
                     self.events = None;
                     self.scan(now, outbox);
                     return;
@@ -176,8 +176,7 @@ impl Processes {
         match ProcEvents::open(buffer) {
             Ok(events) => self.events = Some(events),
             Err(error) => log::info!(
-                "track_process: the kernel tells nothing of processes here ({error}); they are \
-                 looked at every {} s",
+                "track_process: kernel process events are not available ({error}); polling every {} s",
                 POLL_INTERVAL.as_secs()
             ),
         }
@@ -191,7 +190,9 @@ impl Processes {
             Ok(all) => all,
             Err(error) => {
                 if !std::mem::replace(&mut self.is_blind, true) {
-                    log::error!("tracked processes stay as they are: /proc: {error}");
+                    log::error!(
+                        "tracked processes keep their last state: cannot read /proc: {error}"
+                    );
                 }
                 self.next_scan = Some(now + POLL_INTERVAL);
                 return;

@@ -1,5 +1,5 @@
-//! The sockets of this machine's proxies, for `track_proxy`: finds them, listens to them, and answers
-//! them. What follows is decided by [`ProxyTrackers`].
+//! The I/O of `track_proxy`: finds the sockets of the local proxies and exchanges messages with them.
+//! [`ProxyTrackers`] makes the decisions.
 
 use std::fs;
 use std::io::{self, Read as _, Write as _};
@@ -151,6 +151,7 @@ impl Proxies {
                     outbox.put(Report::ProxyLeaves { parts });
                 }
                 Action::HandedOver => outbox.put(Report::ProxyLeft),
+                Action::CrashLoop(active) => outbox.put(Report::ProxyCrashLoop { active }),
                 Action::Release(peer) => self.ask(peer, &ProxyRequest::Release),
                 Action::Ask(peer) => {
                     let parts = self.config.parts.clone();
@@ -179,7 +180,7 @@ impl Proxies {
         if let Err(error) = watched.and(self.find(now)) {
             if !std::mem::replace(&mut self.complained, true) {
                 let directory = self.config.directory.display();
-                log::warn!("track_proxy: {directory}: {error}; tried again every second");
+                log::warn!("track_proxy: {directory}: {error}; retrying every second");
             }
             self.watch = None;
             self.next_look = Some(now + RETRY);

@@ -1,17 +1,20 @@
-//! `track_proxy`: decides which parts of the proxies on this machine can serve. No I/O.
+//! `track_proxy`: decides which parts of the local proxies can serve. No I/O.
 //!
-//! ```text
-//!  connected ──► silent ──told──► serving ──told to stop──► leaving ──► released ──► closed
-//!                  │ for at most the grace: what was up stays up      │
-//!                                                         somebody else serves the same, or
-//!                                                         the VRRP role has handed over
-//! ```
+//! A connection passes through these states:
 //!
-//! Each is asked again every second. One that owes an answer for [`PATIENCE`] seconds hangs.
+//! 1. Silent: no report yet. Parts that were up stay up for at most the grace period.
+//! 2. Serving: the proxy has reported its parts.
+//! 3. Leaving: the proxy is stopping, and waits to be released.
+//! 4. Released: another proxy serves the same parts, or the VRRP role has handed over.
 //!
-//! A part that is lost while a notify script runs has the grace to come back, and nothing is handed over. Many
-//! such scripts restart the proxy: each transition would cause the next one, and no node would stay MASTER.
-//! It has the grace too after a handover in which nobody took over: a FAULT would add an election to a restart.
+//! Each proxy is polled every second, and counts as hung after [`MAX_MISSED_BEATS`] seconds without a response.
+//!
+//! A part that is lost while a notify script runs gets the grace period to recover, without a handover. Many such
+//! scripts restart the proxy, so each transition would otherwise cause the next one. The grace period also applies
+//! after a handover in which no node took over, because a FAULT would add an election to a restart.
+//!
+//! The grace period hides the crash of a worker that is replaced in time. [`CRASH_LOOP_COUNT`] such crashes within
+//! [`CRASH_LOOP_WINDOW`] are reported as a crash loop, which makes the node unfit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -29,10 +32,14 @@ pub(crate) type Peer = u64;
 const BEAT: Duration = Duration::from_secs(1);
 /// So many beats later one that has not answered hangs. Beats are counted instead of time: if we were
 /// held up ourselves, it has had no chance to answer.
-const PATIENCE: u8 = 4;
+const MAX_MISSED_BEATS: u8 = 4;
 /// The longest grace after a handover in which nobody took over: about an election. Another node may be ready a
 /// moment later, which a MASTER does not hear, and this proxy may never come back.
 const LONGEST_IN_VAIN: Duration = Duration::from_secs(4);
+/// This many worker crashes within [`CRASH_LOOP_WINDOW`] are a crash loop.
+const CRASH_LOOP_COUNT: usize = 3;
+/// A crash loop ends after this time without a crash.
+const CRASH_LOOP_WINDOW: Duration = Duration::from_secs(60);
 
 /// What has to be done.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,6 +54,38 @@ pub(crate) enum Action {
     Release(Peer),
     /// Ask this proxy again what it can serve.
     Ask(Peer),
+    /// A crash loop has started (`true`) or ended.
+    CrashLoop(bool),
+}
+
+/// Counts the worker crashes that the grace period hides.
+#[derive(Debug, Default)]
+struct Crashes {
+    /// A serving worker has exited without announcing it, and its replacement has not reported yet.
+    awaits_replacement: bool,
+    /// A replacement has reported since the last call of [`Crashes::settle`].
+    was_replaced: bool,
+    /// The times of the crashes within [`CRASH_LOOP_WINDOW`].
+    recent: Vec<Instant>,
+    /// When the current crash loop ends.
+    loop_until: Option<Instant>,
+}
+
+impl Crashes {
+    /// Returns the start or end of a crash loop.
+    fn settle(&mut self, now: Instant) -> Option<Action> {
+        let was_looping = self.loop_until.is_some();
+        self.loop_until.take_if(|until| *until <= now);
+        if std::mem::take(&mut self.was_replaced) {
+            self.recent.retain(|at| now < *at + CRASH_LOOP_WINDOW);
+            self.recent.push(now);
+            if self.loop_until.is_some() || self.recent.len() >= CRASH_LOOP_COUNT {
+                self.loop_until = Some(now + CRASH_LOOP_WINDOW);
+            }
+        }
+        let is_looping = self.loop_until.is_some();
+        (is_looping != was_looping).then_some(Action::CrashLoop(is_looping))
+    }
 }
 
 /// A proxy, as far as it is known.
@@ -108,6 +147,7 @@ pub(crate) struct ProxyTrackers {
     script_until: Option<Instant>,
     /// Until when such a loss is not reported, or one for which nobody took over.
     excused_until: Option<Instant>,
+    crashes: Crashes,
 }
 
 impl ProxyTrackers {
@@ -165,6 +205,9 @@ impl ProxyTrackers {
         let Some(Proxy { state, owes }) = self.peers.get_mut(&peer) else { return };
         *owes = None;
         self.outdated.remove(&peer);
+        if matches!(state, State::Silent { .. }) {
+            self.crashes.was_replaced |= std::mem::take(&mut self.crashes.awaits_replacement);
+        }
         *state = match state {
             State::Released { told } => State::Released { told: *told },
             State::Leaving { asked, .. } => State::Leaving { parts, asked: *asked },
@@ -195,7 +238,8 @@ impl ProxyTrackers {
 
     /// A proxy has ended.
     pub(crate) fn closed(&mut self, peer: Peer) {
-        self.peers.remove(&peer);
+        let state = self.peers.remove(&peer).map(|proxy| proxy.state);
+        self.crashes.awaits_replacement |= matches!(state, Some(State::Serving(_)));
         self.outdated.remove(&peer);
     }
 
@@ -218,7 +262,10 @@ impl ProxyTrackers {
 
     /// When to call [`ProxyTrackers::settle`] again.
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        [self.silent_until(), self.next_beat, self.excused_until].into_iter().flatten().min()
+        [self.silent_until(), self.next_beat, self.excused_until, self.crashes.loop_until]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Begins or ends the grace for parts that were up, and that nobody stays to serve. It is not prolonged.
@@ -248,7 +295,7 @@ impl ProxyTrackers {
                     (State::Released { .. }, _) => {}
                     (_, Some(beats)) => {
                         *beats = beats.saturating_add(1);
-                        if *beats >= PATIENCE && !matches!(state, State::Silent { .. }) {
+                        if *beats >= MAX_MISSED_BEATS && !matches!(state, State::Silent { .. }) {
                             *state = State::Hanging;
                         }
                     }
@@ -275,6 +322,9 @@ impl ProxyTrackers {
                 *state = State::Hanging;
             }
         }
+        // Without a replacement within the grace period, the parts are reported as down instead.
+        self.crashes.awaits_replacement &= self.silent_until().is_some();
+        actions.extend(self.crashes.settle(now));
         let mut outdated = self.outdated.iter().filter_map(|peer| self.peers.get(peer));
         let awaits = self.silent_until().is_some() || outdated.any(|it| it.state.speaks());
         let stays = |part: &Part| {
@@ -392,6 +442,7 @@ mod tests {
             Action::HandedOver => "handed over".to_owned(),
             Action::Release(peer) => format!("release {peer}"),
             Action::Ask(peer) => format!("ask {peer}"),
+            Action::CrashLoop(is_looping) => format!("crash loop {is_looping}"),
         };
         trackers.settle(now).into_iter().map(short).collect()
     }
@@ -445,6 +496,50 @@ mod tests {
         trackers.connected(3, now);
         assert_eq!(decide(&mut trackers, now + GRACE - TICK), [""; 0]);
         assert_eq!(decide(&mut trackers, now + GRACE), ["-haproxy", "-backend app"]);
+    }
+
+    /// Worker `peer` exits, and the next one reports within the grace period. Polls are left out of the result.
+    fn replace(trackers: &mut ProxyTrackers, peer: Peer, now: Instant) -> Vec<String> {
+        trackers.closed(peer);
+        trackers.connected(peer + 1, now);
+        let mut actions = decide(trackers, now);
+        trackers.told(peer + 1, both(), false);
+        actions.extend(decide(trackers, now));
+        actions.retain(|it| !it.starts_with("ask"));
+        actions
+    }
+
+    #[test]
+    fn three_crashes_in_a_minute_are_a_crash_loop_until_a_minute_passes_without_one() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let mut trackers = serving(start);
+        // No three of these are within a minute.
+        for (peer, second) in [(1, 0), (2, 30), (3, 60)] {
+            assert_eq!(replace(&mut trackers, peer, at(second)), [""; 0]);
+        }
+        assert_eq!(replace(&mut trackers, 4, at(89)), ["crash loop true"]);
+        // A single further crash extends it.
+        assert_eq!(replace(&mut trackers, 5, at(140)), [""; 0]);
+        assert_eq!(decide(&mut trackers, at(200) - TICK), ["ask 6"]);
+        assert_eq!(trackers.deadline(), Some(at(200)));
+        assert_eq!(decide(&mut trackers, at(200)), ["crash loop false"]);
+        assert_eq!(replace(&mut trackers, 6, at(201)), [""; 0]);
+    }
+
+    #[test]
+    fn planned_replacements_and_reported_failures_are_not_a_crash_loop() {
+        let now = Instant::now();
+        let mut trackers = serving(now);
+        for peer in 1..=5 {
+            trackers.told(peer, both(), true);
+            assert_eq!(replace(&mut trackers, peer, now), [""; 0]);
+        }
+        for peer in 6..=10 {
+            trackers.closed(peer);
+            assert_eq!(decide(&mut trackers, now), ["-haproxy", "-backend app"]);
+            assert_eq!(replace(&mut trackers, peer, now), ["+haproxy", "+backend app"]);
+        }
     }
 
     #[test]
@@ -585,7 +680,7 @@ mod tests {
             trackers.told(1, both(), false);
         }
         assert_eq!(beat(&mut trackers), ["ask 1"]);
-        for _ in 1..PATIENCE {
+        for _ in 1..MAX_MISSED_BEATS {
             assert_eq!(beat(&mut trackers), [""; 0]);
         }
         assert_eq!(beat(&mut trackers), ["-haproxy", "-backend app"]);

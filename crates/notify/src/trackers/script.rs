@@ -360,7 +360,7 @@ impl ScriptTrackers {
                     if error.obstacle == Obstacle::Shortage
                         && !std::mem::replace(&mut self.told_shortage, true)
                     {
-                        log::error!("checks stay as they are: {}", error.reason);
+                        log::error!("checks keep their last state: {}", error.reason);
                     }
                     if let Some(report) = slot.tracker.not_started(error, now) {
                         outbox.put(Report::Tracker(report));

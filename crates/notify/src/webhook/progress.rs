@@ -1,4 +1,4 @@
-//! Which events the servers have: a small file that the next process reads.
+//! Records the last event delivered to each server, in a small file that the next process reads.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,6 +1,6 @@
-//! The webhooks that a daemon has in force, in a file for the proxies of its machine, which are not its children.
+//! Publishes the daemon's active webhooks in a file for the local proxies, which are not its child processes.
 //!
-//! keepalived.conf itself would not do: it may be half edited, or refused. Without webhooks there is no file.
+//! The proxies cannot use keepalived.conf, which may be half edited or rejected. Without webhooks there is no file.
 
 use std::fs;
 use std::io::{self, ErrorKind};

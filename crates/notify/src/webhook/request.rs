@@ -1,4 +1,4 @@
-//! One request: connects, sends an event, and judges the answer.
+//! One webhook request: connects, sends an event, and classifies the response.
 
 use std::fmt::Write as _;
 use std::os::fd::{AsFd as _, OwnedFd};
@@ -38,8 +38,8 @@ pub(super) async fn send(common: &Common, queue: &Queue, post: &Post) -> Result<
     let request = request(&settings, url, post)?;
     let mut addresses = match timeout(LOOK_UP, sys::blocking::look_up(&url.host, url.port)).await {
         Ok(Ok(addresses)) => addresses,
-        Ok(Err(error)) => return Err(later(format!("its name: {error}"))),
-        Err(_) => return Err(later("its name is not resolved in time")),
+        Ok(Err(error)) => return Err(later(format!("cannot resolve its name: {error}"))),
+        Err(_) => return Err(later("resolving its name timed out")),
     };
     let proven = queue.proven.take();
     queue.tried.borrow_mut().retain(|it| addresses.contains(it));
@@ -47,7 +47,7 @@ pub(super) async fn send(common: &Common, queue: &Queue, post: &Post) -> Result<
         let turn = queue.tried.borrow().iter().position(|it| it == address);
         (Some(*address) != proven, turn)
     });
-    let mut failure = later("its name has no address");
+    let mut failure = later("its name resolves to no address");
     for address in addresses {
         queue.tried.borrow_mut().retain(|it| *it != address);
         queue.tried.borrow_mut().push(address);
@@ -74,7 +74,7 @@ pub(super) async fn send(common: &Common, queue: &Queue, post: &Post) -> Result<
         } else {
             timeout(pace.attempt, exchange(stream, &socket, &request)).await
         };
-        answered.map_err(|_| later("it does not answer in time"))??;
+        answered.map_err(|_| later("it did not respond in time"))??;
         queue.proven.set(Some(address));
         return Ok(());
     }
@@ -145,7 +145,7 @@ fn judge(head: &str) -> Result<(), Failure> {
     let first = lines.next().unwrap_or_default();
     let status = first.strip_prefix("HTTP/1.").and_then(|rest| rest.split(' ').nth(1));
     let Some(status) = status.and_then(|status| status.parse::<u16>().ok()) else {
-        return Err(later("it does not answer with HTTP/1.1"));
+        return Err(later("its response is not HTTP/1.1"));
     };
     let field = |wanted: &str| {
         head.lines().skip(1).filter_map(|line| line.split_once(':')).find_map(|(name, value)| {
@@ -159,9 +159,8 @@ fn judge(head: &str) -> Result<(), Failure> {
             Err(Failure::Later(format!("status {status}"), wanted.map(Duration::from_secs)))
         }
         300..=399 => Err(Failure::Refused(format!(
-            "status {status}: write the URL that it leads to{}",
-            field("location")
-                .map_or_else(String::new, |_| ", which is in its field Location".into())
+            "status {status}: redirects are not followed, so configure the target URL{}",
+            field("location").map_or_else(String::new, |_| " from the Location header".into())
         ))),
         _ => Err(Failure::Refused(format!("status {status}"))),
     }

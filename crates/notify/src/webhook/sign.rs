@@ -18,13 +18,15 @@ const PREFIX: &str = "whsec_";
 pub(super) fn signature(secret: &str, post: &Post, at: u64) -> Result<String, &'static str> {
     let secret = secret.trim();
     let key = match secret.strip_prefix(PREFIX) {
-        Some(text) => STANDARD.decode(text).map_err(|_| "there is no Base64 after whsec_")?,
+        Some(text) => {
+            STANDARD.decode(text).map_err(|_| "the text after whsec_ is not valid Base64")?
+        }
         None => secret.as_bytes().to_vec(),
     };
     if key.is_empty() {
         return Err("the file is empty");
     }
-    let mut mac = <Hmac<Sha256>>::new_from_slice(&key).map_err(|_| "it is no key")?;
+    let mut mac = <Hmac<Sha256>>::new_from_slice(&key).map_err(|_| "it is not a valid key")?;
     mac.update(format!("{}.{at}.", post.id).as_bytes());
     mac.update(&post.body);
     Ok(format!("v1,{}", STANDARD.encode(mac.finalize().into_bytes())))

@@ -13,7 +13,7 @@ use standfast_notify::event::{
 use standfast_notify::settings::{ScriptCommand, WorkerConfig};
 
 /// Longer than anything here takes, even on a busy machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const WAIT_LIMIT: Duration = Duration::from_secs(30);
 
 pub(crate) struct Harness {
     pub(crate) worker: Worker,
@@ -33,7 +33,7 @@ impl Harness {
 
     /// The next report.
     pub(crate) fn report(&self) -> Report {
-        self.report_within(PATIENCE).expect("no report came")
+        self.report_within(WAIT_LIMIT).expect("no report came")
     }
 
     pub(crate) fn report_within(&self, patience: Duration) -> Option<Report> {
@@ -51,7 +51,7 @@ impl Harness {
 
     /// The next report that the function picks; others are passed over.
     pub(crate) fn pick<T>(&self, mut picks: impl FnMut(&Report) -> Option<T>) -> T {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + WAIT_LIMIT;
         loop {
             let left = until.saturating_duration_since(Instant::now());
             let report = self.report_within(left).expect("the awaited report did not come");
@@ -127,7 +127,7 @@ pub(crate) fn script(command: ScriptCommand) -> NotifyScript {
 
 /// Looks again and again until the condition holds.
 pub(crate) fn await_true(what: &str, mut condition: impl FnMut() -> bool) {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + WAIT_LIMIT;
     while !condition() {
         assert!(Instant::now() < until, "in vain: {what}");
         std::thread::sleep(Duration::from_millis(2));

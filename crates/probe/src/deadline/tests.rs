@@ -1,4 +1,4 @@
-//! Time that is lost, by a clock that is told how late it is and by a runtime that stands still.
+//! Tests for timeouts during stalls, with a simulated late clock and with a blocked runtime.
 
 use super::*;
 

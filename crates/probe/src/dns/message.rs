@@ -1,4 +1,4 @@
-//! Questions and answers of DNS (RFC 1035 §4.1): no I/O.
+//! DNS queries and responses (RFC 1035 §4.1). No I/O.
 
 use std::net::IpAddr;
 
@@ -56,10 +56,10 @@ pub enum Stray {
     #[error("of {0} bytes")]
     Short(usize),
     /// The id differs.
-    #[error("with another id")]
+    #[error("with the wrong ID")]
     OtherId,
     /// A question.
-    #[error("that is itself a question")]
+    #[error("that is a query")]
     Question,
 }
 

@@ -1,4 +1,4 @@
-//! Questions as they are on the wire, and name servers that do as they please.
+//! Tests for the wire format of queries, and against misbehaving name servers.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, UdpSocket};
@@ -138,7 +138,7 @@ fn an_answer_without_an_error_will_do() {
     assert_eq!(meeting(cut, None, &[], LONG), "DNS NOERROR, answers: 3");
     assert_eq!(
         meeting(cut, None, &["198.51.100.7"], LONG),
-        "the records of the DNS answer cannot be read"
+        "cannot parse the records of the DNS response"
     );
 }
 
@@ -149,7 +149,7 @@ fn errors_have_names() {
             answer.metadata.response_code = hickory_proto::op::ResponseCode::ServFail;
         })]
     };
-    assert_eq!(meeting(servfail, None, &[], LONG), "DNS SERVFAIL, wanted NOERROR");
+    assert_eq!(meeting(servfail, None, &[], LONG), "DNS SERVFAIL, expected NOERROR");
 }
 
 #[test]
@@ -159,11 +159,11 @@ fn records_may_be_expected() {
     assert_eq!(meeting(full, None, &all, LONG), "DNS NOERROR, answers: 3");
     assert_eq!(
         meeting(full, None, &["198.51.100.7", "198.51.100.8"], LONG),
-        "the DNS answer lacks 198.51.100.8; \
-         it has 198.51.100.7, 10 mail.example.net., v=spf1 -all"
+        "the DNS response lacks 198.51.100.8; it has 198.51.100.7, 10 mail.example.net., v=spf1 \
+         -all"
     );
     let empty: Reply = |question| vec![answer(question, |_| {})];
-    assert_eq!(meeting(empty, None, &["a"], LONG), "the DNS answer lacks a; it is empty");
+    assert_eq!(meeting(empty, None, &["a"], LONG), "the DNS response lacks a; it is empty");
 }
 
 #[test]
@@ -182,9 +182,9 @@ fn what_does_not_fit_the_question_is_passed_over() {
     };
     assert_eq!(
         meeting(strange, None, &[], 2000),
-        "no answer within 2 s, only 2 that did not fit, the last with another id"
+        "no valid response within 2 s; ignored 2, the last one with the wrong ID"
     );
-    assert_eq!(meeting(|_| Vec::new(), None, &[], 100), "no answer within 0.1 s");
+    assert_eq!(meeting(|_| Vec::new(), None, &[], 100), "no response within 0.1 s");
 }
 
 #[test]
@@ -198,16 +198,16 @@ fn what_does_not_fit_a_packet_is_asked_for_over_tcp() {
     );
     assert_eq!(
         meeting(truncated, Some(|_| Vec::new()), &[], LONG),
-        "DNS NOERROR, answers: 0, cut off",
+        "DNS NOERROR, answers: 0, truncated",
         "nothing more is wanted"
     );
     assert_eq!(
         meeting(truncated, Some(|_| Vec::new()), &["198.51.100.7"], LONG),
-        "connection closed before the DNS answer over TCP"
+        "connection closed before the DNS response over TCP"
     );
     assert_eq!(
         meeting(truncated, Some(|_| vec![vec![0; 3]]), &["198.51.100.7"], LONG),
-        "a DNS answer over TCP of 3 bytes"
+        "a DNS response over TCP of 3 bytes"
     );
 }
 

@@ -10,8 +10,8 @@ fn words(line: &str) -> Vec<String> {
     line.split_whitespace().map(str::to_owned).collect()
 }
 
-fn order(line: &str) -> Order {
-    Order::parse(&words(line)).expect("no complaint").expect("no help")
+fn order(line: &str) -> Options {
+    Options::parse(&words(line)).expect("no complaint").expect("no help")
 }
 
 /// Answers one connection with these bytes and returns the port.

@@ -1,4 +1,4 @@
-//! Checks an answer against what is expected of a page.
+//! Checks a response against the expected status, digest and regex.
 
 use std::fmt;
 use std::time::Duration;
@@ -48,7 +48,7 @@ impl fmt::Display for Answer {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HttpFailure {
     /// Another status.
-    #[error("HTTP {came}, wanted {}", Ranges(.wanted))]
+    #[error("HTTP {came}, expected {}", Ranges(.wanted))]
     Status {
         /// The status code.
         came: u16,
@@ -56,7 +56,7 @@ pub enum HttpFailure {
         wanted: Box<[(u16, u16)]>,
     },
     /// Another body.
-    #[error("digest {}, wanted {}", Hex(.came), Hex(.wanted))]
+    #[error("digest {}, expected {}", Hex(.came), Hex(.wanted))]
     Digest {
         /// MD5 of the body.
         came: [u8; 16],
@@ -70,13 +70,13 @@ pub enum HttpFailure {
         bytes: u64,
     },
     /// The expression matches and must not.
-    #[error("a match for the regex, wanted none, in {}", SearchedBytes(*.bytes))]
+    #[error("unexpected match for the regex in {}", SearchedBytes(*.bytes))]
     Match {
         /// Bytes of the body.
         bytes: u64,
     },
     /// The search did not run.
-    #[error("the regex could not be tried: {reason}")]
+    #[error("cannot evaluate the regex: {reason}")]
     Search {
         /// Why.
         reason: SearchFailure,
@@ -93,7 +93,7 @@ pub enum HttpFailure {
     #[error(transparent)]
     Malformed(#[from] Malformed),
     /// The server stopped sending before the answer was complete.
-    #[error("nothing more within {} after {} bytes", Seconds(*.within), Thousands(*.bytes))]
+    #[error("no more data within {} after {} bytes", Seconds(*.within), Thousands(*.bytes))]
     Stalled {
         /// The configured timeout.
         within: Duration,

@@ -2,7 +2,7 @@
 //! until the connection closes (RFC 9112 §4 to §7).
 //!
 //! ```text
-//!   bytes, in any portions ──► Response ──► Piece::Head (once), Piece::Body, Piece::Framing
+//!   bytes, in any chunks ────► Response ──► Piece::Head (once), Piece::Body, Piece::Framing
 //!   the connection closed  ──►     │
 //!                                  └──────► Progress, End or Malformed
 //! ```
@@ -113,7 +113,7 @@ pub enum Malformed {
     #[error("headers of more than {MAX_HEAD} bytes")]
     HeadTooLong,
     /// The chunk framing is invalid.
-    #[error("a badly framed chunk")]
+    #[error("invalid chunked encoding")]
     BadChunk,
 }
 

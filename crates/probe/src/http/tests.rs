@@ -1,4 +1,4 @@
-//! Responses, however they are portioned, and what is made of them.
+//! Tests for parsing and checking responses, however the input is split.
 
 use std::time::Duration;
 
@@ -176,10 +176,10 @@ fn bad_framing_is_told() {
         read.end.expect("an end").expect_err("a fault").to_string()
     };
     let chunk = |text: &str| bad(&format!("Transfer-Encoding: chunked\r\n\r\n{text}"));
-    assert_eq!(chunk("-5\r\n"), "a badly framed chunk");
-    assert_eq!(chunk("\r\n"), "a badly framed chunk");
-    assert_eq!(chunk("2\r\nhello"), "a badly framed chunk");
-    assert_eq!(chunk("10000000000000000\r\n"), "a badly framed chunk");
+    assert_eq!(chunk("-5\r\n"), "invalid chunked encoding");
+    assert_eq!(chunk("\r\n"), "invalid chunked encoding");
+    assert_eq!(chunk("2\r\nhello"), "invalid chunked encoding");
+    assert_eq!(chunk("10000000000000000\r\n"), "invalid chunked encoding");
     assert_eq!(
         whole(b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\ncontent-length: 5\r\n\r\nhello").body,
         b"hello"
@@ -238,10 +238,10 @@ fn status_is_2xx_or_what_is_written() {
         |status: u16| format!("HTTP/1.1 {status} X\r\nContent-Length: 0\r\n\r\n").into_bytes();
     assert_eq!(says(&Page::default(), &answer(200)), "HTTP 200, 0 bytes");
     assert_eq!(says(&Page::default(), &answer(299)), "HTTP 299, 0 bytes");
-    assert_eq!(says(&Page::default(), &answer(503)), "HTTP 503, wanted 200-299");
+    assert_eq!(says(&Page::default(), &answer(503)), "HTTP 503, expected 200-299");
     let written = Page { status: vec![(404, 404), (500, 502)], ..Page::default() };
     assert_eq!(says(&written, &answer(501)), "HTTP 501, 0 bytes");
-    assert_eq!(says(&written, &answer(200)), "HTTP 200, wanted 404 or 500-502");
+    assert_eq!(says(&written, &answer(200)), "HTTP 200, expected 404 or 500-502");
 }
 
 const HELLO: [u8; 16] = [
@@ -254,7 +254,7 @@ fn digest_of_the_body() {
     assert_eq!(says(&hello, b"HTTP/1.0 200 OK\r\n\r\nhello"), "HTTP 200, 5 bytes");
     assert_eq!(
         says(&hello, b"HTTP/1.0 200 OK\r\n\r\nHello"),
-        "digest 8b1a9953c4611296a827abf8c47804d7, wanted 5d41402abc4b2a76b9719d911017c592"
+        "digest 8b1a9953c4611296a827abf8c47804d7, expected 5d41402abc4b2a76b9719d911017c592"
     );
     assert_eq!(
         says(&hello, b"HTTP/1.0 200 OK\r\nContent-Length: 5120\r\n\r\nhell"),
@@ -285,7 +285,7 @@ fn text_in_the_answer() {
     assert_eq!(says(&looking("X-Mood: good"), body), "HTTP 200, 13 bytes");
     let mut avoiding = looking("fine");
     avoiding.negate = true;
-    assert_eq!(says(&avoiding, body), "a match for the regex, wanted none, in 13 bytes");
+    assert_eq!(says(&avoiding, body), "unexpected match for the regex in 13 bytes");
     assert_eq!(says(&avoiding, b"HTTP/1.0 200 OK\r\n\r\nbad"), "HTTP 200, 3 bytes");
     // Half an answer proves nothing.
     let half = b"HTTP/1.0 200 OK\r\nContent-Length: 20\r\n\r\nstatus:";
@@ -352,7 +352,7 @@ fn a_server_may_pause_but_not_for_long() {
         let _ = stream.read_to_end(&mut Vec::new()).await;
     });
     let text = result.expect_err("it stalls").to_string();
-    assert_eq!((&*text, seconds), ("nothing more within 3 s after 41 bytes", 3));
+    assert_eq!((&*text, seconds), ("no more data within 3 s after 41 bytes", 3));
 
     let (result, seconds) = conversation(|mut stream| async move {
         let _ = stream.read_to_end(&mut Vec::new()).await;
@@ -381,7 +381,7 @@ fn an_unwanted_status_is_told_at_once() {
         let _ = stream.read_to_end(&mut Vec::new()).await;
     });
     let text = result.expect_err("it is busy").to_string();
-    assert_eq!((&*text, seconds), ("HTTP 503, wanted 200-299", 0));
+    assert_eq!((&*text, seconds), ("HTTP 503, expected 200-299", 0));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Searches that may take long, and expressions that are compiled once.
+//! Tests for slow searches and for sharing compiled expressions.
 
 use super::*;
 

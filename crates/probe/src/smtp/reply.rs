@@ -13,7 +13,7 @@ pub enum Malformed {
     #[error("not SMTP")]
     Line,
     /// A line or a reply that does not end.
-    #[error("a reply without an end")]
+    #[error("an unterminated reply")]
     TooLong,
 }
 

@@ -1,4 +1,4 @@
-//! Replies however they are portioned, and mail servers that do as they please.
+//! Tests for parsing replies, however the input is split, and against misbehaving mail servers.
 
 use std::io::{Read, Write};
 use std::net::TcpListener;
@@ -127,13 +127,13 @@ fn a_mail_server_that_is_not() {
     let helo = "HELO check.example\r\n".to_owned();
     assert_eq!(
         meeting(&["554 no\r\n"]),
-        ("SMTP 554 as greeting, wanted 220".to_owned(), String::new())
+        ("SMTP 554 as greeting, expected 220".to_owned(), String::new())
     );
     assert_eq!(
         meeting(&["220 hi\r\n", "502 what?\r\n"]),
-        ("SMTP 502 to HELO, wanted 250".to_owned(), helo.clone())
+        ("SMTP 502 to HELO, expected 250".to_owned(), helo.clone())
     );
-    assert_eq!(meeting(&["HTTP/1.0 400 Bad\r\n"]).0, "not SMTP as greeting, wanted 220");
+    assert_eq!(meeting(&["HTTP/1.0 400 Bad\r\n"]).0, "not SMTP as greeting, expected 220");
     assert_eq!(meeting(&[""]).0, "connection closed instead of 220 as greeting");
     assert_eq!(meeting(&["220 hi\r\n", "250-half"]).0, "connection closed instead of 250 to HELO");
 }
@@ -154,6 +154,6 @@ fn all_hosts_must_be_well() {
     let place = ill.to;
     let failure = check(vec![well, ill]).expect_err("one is ill");
     assert_eq!(failure.from, Some(place));
-    assert_eq!(failure.cause.to_string(), "SMTP 421 as greeting, wanted 220");
+    assert_eq!(failure.cause.to_string(), "SMTP 421 as greeting, expected 220");
     one.join().and(two.join()).expect("the servers");
 }

@@ -35,18 +35,20 @@ impl fmt::Debug for Password {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
     /// There is none in it.
-    #[error("there is no private key in PEM")]
+    #[error("no private key in PEM format")]
     Missing,
     /// It needs a password.
     #[error(
-        "it is encrypted, and there is no `password`; `openssl pkey -in OLD -out NEW` decrypts it"
+        "it is encrypted, and no `password` is set; `openssl pkey -in OLD -out NEW` decrypts it"
     )]
     NoPassword,
     /// The password does not open it.
     #[error("the password is wrong")]
     WrongPassword,
     /// It is encrypted in a way that is not known here.
-    #[error("it is not encrypted with AES-CBC; `openssl pkey -aes256 -in OLD -out NEW` does that")]
+    #[error(
+        "it is not encrypted with AES-CBC; `openssl pkey -aes256 -in OLD -out NEW` converts it"
+    )]
     Unknown,
 }
 

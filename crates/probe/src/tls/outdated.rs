@@ -1,6 +1,6 @@
-//! Recognises servers that work but speak only what rustls does not: TLS 1.0 and 1.1, RSA key
-//! exchange, CBC. A ClientHello that offers everything shows what the server chooses; one that offers
-//! only what rustls speaks shows whether it has to.
+//! Recognises working servers that support only what rustls does not: TLS 1.0 and 1.1, RSA key
+//! exchange, CBC. A ClientHello that offers everything shows what the server prefers; one limited
+//! to rustls's offer shows whether it supports anything else.
 
 use rustls::CipherSuite;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -1,5 +1,6 @@
-//! The key exchange on the curve P-521, which aws-lc has and rustls does not offer. Hardened servers insist on it, and
-//! with TLS 1.2 a server may use a certificate on that curve only if the client has named it.
+//! Key exchange on the curve P-521, which aws-lc has and rustls does not offer. Some hardened
+//! servers require it, and with TLS 1.2 a server may use a P-521 certificate only if the client
+//! offers that curve.
 
 use aws_lc_rs::agreement::{self, ECDH_P521, EphemeralPrivateKey, PublicKey, UnparsedPublicKey};
 use aws_lc_rs::rand::SystemRandom;

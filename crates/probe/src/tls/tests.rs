@@ -1,4 +1,4 @@
-//! What becomes of a client when its files change.
+//! Tests for reloading a client's files when they change.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! A look at a web server that wants nothing but an answer.
+//! An HTTP probe that accepts any response.
 
 use standfast_probe::Target;
 use standfast_probe::http::{Http, Page, Version};

@@ -1,4 +1,4 @@
-//! Against servers that do as they please.
+//! Tests against misbehaving servers.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -69,7 +69,7 @@ fn a_probe_from_a_fixed_port_does_not_close_first() {
 #[test]
 fn silence() {
     let (to, server) = serve(linger);
-    assert_eq!(get(to, "/").within(200).says(), "no answer within 0.2 s");
+    assert_eq!(get(to, "/").within(200).says(), "no response within 0.2 s");
     server.join().expect("the server");
 }
 
@@ -127,7 +127,7 @@ fn an_unwanted_status_is_not_read_further() {
         stream.write_all(b"HTTP/1.0 503 Busy\r\n\r\n").expect("sent");
         linger(stream);
     });
-    assert_eq!(get(to, "/").says(), "HTTP 503, wanted 200-299");
+    assert_eq!(get(to, "/").says(), "HTTP 503, expected 200-299");
     server.join().expect("the server");
 }
 
@@ -139,9 +139,6 @@ fn an_expression_that_cannot_be_used_is_our_own_fault() {
     });
     let failure = get(to, "/").regex("(?R)").run().expect_err("it cannot be tried");
     assert!(failure.cause.is_ours());
-    assert_eq!(
-        failure.cause.to_string(),
-        "the regex could not be tried: recursion is not supported"
-    );
+    assert_eq!(failure.cause.to_string(), "cannot evaluate the regex: recursion is not supported");
     server.join().expect("the server");
 }

@@ -1,5 +1,5 @@
-//! Looks at web pages, and genhash, against a real web server (nginx) and against servers that do
-//! as they please. Needs `nginx`, `openssl` and `genhash`, which `tools/deps test` installs.
+//! Tests of HTTP probes and genhash against nginx and misbehaving servers. Needs `nginx`, `openssl`
+//! and `genhash`, which `tools/deps test` installs.
 
 mod certificates;
 mod hostile;

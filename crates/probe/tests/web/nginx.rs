@@ -141,9 +141,9 @@ fn plain() {
         assert_eq!(get("/page").regex("ill").says(), "no match for the regex in 26 bytes");
         assert_eq!(get("/big").regex("x$").says(), "HTTP 200, 300,000 bytes");
         assert_eq!(get("/empty").says(), "HTTP 204, 0 bytes");
-        assert_eq!(get("/broken").says(), "HTTP 503, wanted 200-299");
+        assert_eq!(get("/broken").says(), "HTTP 503, expected 200-299");
         assert_eq!(get("/moved").status(301, 302).says(), "HTTP 301, 169 bytes");
-        assert_eq!(get("/none").says(), "HTTP 404, wanted 200-299");
+        assert_eq!(get("/none").says(), "HTTP 404, expected 200-299");
         assert_eq!(get("/cut").says(), "connection closed without a response");
         // A page with server-side includes comes in chunks to those who speak HTTP/1.1.
         let named = get("/page.shtml").virtualhost("www.example.com");
@@ -156,7 +156,7 @@ fn plain() {
         "{text}"
     );
     let text = get(to, "/broken").run().expect_err("it is broken").to_string();
-    let place = format!("HTTP 503, wanted 200-299, from {to} after ");
+    let place = format!("HTTP 503, expected 200-299, from {to} after ");
     assert!(text.starts_with(&place) && text.ends_with(" ms"), "{text}");
 }
 
@@ -191,7 +191,7 @@ fn digests_are_those_of_keepalived_s_genhash() {
     let wrong = WRONG.repeat(4);
     assert_eq!(
         get(plain, "/page").digest(&wrong).says(),
-        format!("digest {}, wanted {wrong}", digest.trim())
+        format!("digest {}, expected {wrong}", digest.trim())
     );
     // What Keepalived's genhash prints for a page in chunks is in somebody's configuration.
     let chunked = [&host[..], &["-P", "1.1"]].concat();
@@ -229,11 +229,11 @@ fn tls() {
     assert!(says.starts_with("TLS: invalid peer certificate: "), "{says}");
 
     let asked = || get(nginx.at(CLIENTS), "/page").tls();
-    assert_eq!(asked().says(), "HTTP 400, wanted 200-299");
+    assert_eq!(asked().says(), "HTTP 400, expected 200-299");
     let shown = asked().certificate(file("client.pem"), file("client.key"));
     assert_eq!(shown.says(), "HTTP 200, 26 bytes");
     // HTTP to a port that speaks TLS, and the reverse.
-    assert_eq!(get(nginx.at(TLS), "/page").says(), "HTTP 400, wanted 200-299");
+    assert_eq!(get(nginx.at(TLS), "/page").says(), "HTTP 400, expected 200-299");
     let says = get(nginx.at(PLAIN), "/page").tls().says();
     assert!(says.starts_with("TLS: "), "{says}");
 }

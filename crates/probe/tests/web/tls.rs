@@ -1,4 +1,4 @@
-//! Against a TLS server of our own, which tells what it was asked.
+//! Tests against a mock TLS server that records the client's requests.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::SocketAddr;
@@ -188,7 +188,7 @@ fn the_system_s_authorities_are_trusted_if_no_others_are_given() {
     assert_eq!(verdict("other-ca.pem"), "TLS: invalid peer certificate: UnknownIssuer");
     assert_eq!(
         verdict("none.pem"),
-        "TLS: this system has no certificate authorities, and no `ca` is configured"
+        "TLS: no CA certificates are installed, and no `ca` is configured"
     );
 }
 
@@ -298,19 +298,19 @@ fn files_that_cannot_be_used_are_our_own_fault() {
         ),
         (
             get(to, "/").tls().certificate(file("client.pem"), file("client.ext")),
-            format!("TLS: the key in {}: there is no private key in PEM", place("client.ext")),
+            format!("TLS: the key in {}: no private key in PEM format", place("client.ext")),
         ),
         (
             get(to, "/").tls().certificate(file("client.pem"), file("secret.key")),
             format!(
-                "TLS: the key in {}: it is encrypted, and there is no `password`; \
-                 `openssl pkey -in OLD -out NEW` decrypts it",
+                "TLS: the key in {}: it is encrypted, and no `password` is set; `openssl pkey \
+                 -in OLD -out NEW` decrypts it",
                 place("secret.key")
             ),
         ),
         (
             get(to, "/").tls().virtualhost("not a name").verified_by(file("ca.pem")),
-            "TLS: no certificate can be verified for the name not a name".to_owned(),
+            "TLS: cannot verify a certificate for the name not a name".to_owned(),
         ),
     ] {
         let failure = get.run().expect_err("it cannot be used");
@@ -340,7 +340,8 @@ fn a_server_that_speaks_only_what_we_do_not_is_not_to_blame() {
         let text = failure.cause.to_string();
         assert_eq!(failure.cause.is_lasting(), wanted.is_some(), "{options}: {text}");
         if let Some(version) = wanted {
-            let start = format!("TLS: the server chooses {version} with TLS_ECDHE_ECDSA_WITH_AES_");
+            let start =
+                format!("TLS: the server selected {version} with TLS_ECDHE_ECDSA_WITH_AES_");
             assert!(text.starts_with(&start), "{options}: {text}");
         }
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use acme::{Request, Response};
 use haproxy_cfg::model::Config;
-use haproxy_cfg::model::acme::Authority;
+use haproxy_cfg::model::acme::Ca;
 use haproxy_cfg::model::bind::Verify;
 use haproxy_cfg::model::server::ClientTls;
 use http::{Head, Version, h1};
@@ -31,7 +31,7 @@ const LARGEST: usize = 1 << 20;
 
 /// Asks one authority.
 pub(super) struct Client {
-    authority: Arc<Authority>,
+    authority: Arc<Ca>,
     tls: Arc<tls::Connector>,
 }
 
@@ -67,7 +67,7 @@ impl<'a> Url<'a> {
 
 impl Client {
     /// Who judges the authority's own certificate: `httpclient.ssl.verify` and `httpclient.ssl.ca-file`.
-    pub(super) fn new(config: &Config, authority: Arc<Authority>) -> Result<Self, String> {
+    pub(super) fn new(config: &Config, authority: Arc<Ca>) -> Result<Self, String> {
         let global = &config.global.tls;
         let settings = ClientTls {
             traffic: true,

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use acme::key::ExternalAccount;
 use acme::{Challenge, ChallengeKind, KeyKind, Leaf, Order, Schedule, Subject};
-use haproxy_cfg::model::acme::{Authority, Managed, Ready};
+use haproxy_cfg::model::acme::{Ca, Managed, Ready};
 use haproxy_cfg::model::{Config, Name};
 use tokio::sync::Notify;
 
@@ -91,7 +91,7 @@ fn other_origin<'a>(pem: &'a [u8], directory: &str) -> Option<&'a str> {
 }
 
 impl Wish {
-    fn new(managed: &Managed, authority: &Authority) -> Self {
+    fn new(managed: &Managed, authority: &Ca) -> Self {
         Self {
             subjects: managed.subjects.clone(),
             section: managed.authority.clone(),

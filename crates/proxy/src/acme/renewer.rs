@@ -12,7 +12,7 @@ use acme::{
     renewal,
 };
 use haproxy_cfg::model::Config;
-use haproxy_cfg::model::acme::Authority;
+use haproxy_cfg::model::acme::Ca;
 use status::Severity;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
@@ -98,7 +98,7 @@ pub(super) async fn tend(certificate: Arc<ManagedCertificate>, renewer: Rc<Renew
 fn section<'a>(
     config: &'a Config,
     certificate: &ManagedCertificate,
-) -> Result<&'a Arc<Authority>, String> {
+) -> Result<&'a Arc<Ca>, String> {
     let name = lock(&certificate.state).managed.authority.clone();
     let found = config.authorities.iter().find(|it| it.name == name);
     found.ok_or_else(|| format!("the acme section '{name}' no longer exists"))
@@ -304,9 +304,10 @@ impl Renewer {
     }
 
     /// The account's key: that of the file, or a new one.
-    fn account(&self, authority: &Authority) -> Result<Arc<Key>, Failure> {
-        let failed = |error: String| Failure::refused("loading the account key", error);
-        let said = |error: acme::key::KeyError| failed(error.to_string());
+    fn account(&self, authority: &Ca) -> Result<Arc<Key>, Failure> {
+        let said = |error: acme::key::KeyError| {
+            Failure::refused("loading the account key", error.to_string())
+        };
         if let Some(pem) = &authority.account {
             return Ok(Arc::new(Key::from_pem(pem).map_err(said)?));
         }
@@ -315,9 +316,14 @@ impl Renewer {
             return Ok(Arc::clone(known));
         }
         let key = Arc::new(Key::generate(KeyKind::ACCOUNT).map_err(said)?);
-        // Without its file the next start would open another account, and so on.
-        self.keep(file, &key.to_pem().map_err(said)?).map_err(failed)?;
-        log::info!("acme: created the account key of '{}' in {}", authority.name, file.display());
+        let (name, path) = (&authority.name, file.display());
+        // As with certificates, a file that cannot be written does not stop the renewal.
+        match self.keep(file, &key.to_pem().map_err(said)?) {
+            Ok(()) => log::info!("acme: created the account key of '{name}' in {path}"),
+            Err(error) => log::error!(
+                "acme: {error}; the account key of '{name}' is only in memory, and a restart would lose it"
+            ),
+        }
         self.accounts.borrow_mut().insert(file.clone(), Arc::clone(&key));
         Ok(key)
     }
@@ -383,7 +389,7 @@ impl Renewer {
     async fn await_records(
         &self,
         certificate: &ManagedCertificate,
-        authority: &Authority,
+        authority: &Ca,
         wanted: &[Challenge],
         expires: Option<i64>,
     ) -> Result<(), Failure> {
@@ -402,7 +408,7 @@ impl Renewer {
             if authority.ready.delayed {
                 sleep(authority.delay).await;
             }
-            let until = Instant::now() + authority.patience;
+            let until = Instant::now() + authority.dns_timeout;
             for it in wanted.iter().filter(|_| authority.ready.seen) {
                 let (name, value) = (it.record(), it.text());
                 while !names::texts(&authority.resolvers, &name).await.contains(&value) {

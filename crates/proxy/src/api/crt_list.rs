@@ -109,7 +109,7 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
             // No file is read while the process runs.
             Some((_, rest)) => {
                 let path = rest.split('\'').next().unwrap_or_default();
-                format!("unable to load {path}, which no line of the configuration names")
+                format!("unable to load {path}, which the configuration does not reference")
             }
             None => errors.join("\n"),
         });

@@ -129,9 +129,10 @@ pub(super) fn update(call: &mut Call<'_>) -> Answer {
     }
     let fails = |why: &str| format!("{why}\nCan't send ocsp request for {name}!\n");
     let mut lines = certificates(config).filter(|it| it.path == Path::new(name)).peekable();
-    lines.peek().ok_or_else(|| fails("Unknown certificate! No 'bind' line has it."))?;
+    lines.peek().ok_or_else(|| fails("Unknown certificate! No 'bind' line uses it."))?;
     let found = lines.find(|it| stapling::may_be_ordered(config, it));
-    let found = found.ok_or_else(|| fails("It has no OCSP response, and no 'ocsp-update'."))?;
+    let found =
+        found.ok_or_else(|| fails("The certificate has no OCSP response and no 'ocsp-update'."))?;
     call.world.process.stapling.order(config, found).map_err(|lack| fails(&lack.to_string()))?;
     Ok(String::new())
 }

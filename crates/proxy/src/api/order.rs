@@ -16,19 +16,19 @@ pub(crate) enum Order {
 impl Order {
     /// Orders of the statistics page: the value of `action`, the order, and the words for people.
     pub(crate) const FORM: [(&'static str, Self, &'static str); 13] = [
-        ("ready", Self::Health(HealthOrder::Ready), "into service (READY)"),
-        ("drain", Self::Health(HealthOrder::Drain), "no new clients (DRAIN)"),
-        ("maint", Self::Health(HealthOrder::Maintain), "out of service (MAINT)"),
-        ("dhlth", Self::Health(HealthOrder::Check(false)), "health checks off"),
-        ("ehlth", Self::Health(HealthOrder::Check(true)), "health checks on"),
-        ("hrunn", Self::Health(HealthOrder::Up), "take for UP until the next check"),
-        ("hnolb", Self::Health(HealthOrder::Stopping), "take for NOLB until the next check"),
-        ("hdown", Self::Health(HealthOrder::Down), "take for DOWN until the next check"),
-        ("dagent", Self::Health(HealthOrder::Agent(false)), "agent off"),
-        ("eagent", Self::Health(HealthOrder::Agent(true)), "agent on"),
-        ("arunn", Self::Health(HealthOrder::AgentUp), "agent says UP"),
-        ("adown", Self::Health(HealthOrder::AgentDown), "agent says DOWN"),
-        ("shutdown", Self::Shutdown, "end all sessions"),
+        ("ready", Self::Health(HealthOrder::Ready), "put in service (READY)"),
+        ("drain", Self::Health(HealthOrder::Drain), "drain: no new clients (DRAIN)"),
+        ("maint", Self::Health(HealthOrder::Maintain), "take out of service (MAINT)"),
+        ("dhlth", Self::Health(HealthOrder::Check(false)), "disable health checks"),
+        ("ehlth", Self::Health(HealthOrder::Check(true)), "enable health checks"),
+        ("hrunn", Self::Health(HealthOrder::Up), "force UP until the next check"),
+        ("hnolb", Self::Health(HealthOrder::Stopping), "force NOLB until the next check"),
+        ("hdown", Self::Health(HealthOrder::Down), "force DOWN until the next check"),
+        ("dagent", Self::Health(HealthOrder::Agent(false)), "disable agent checks"),
+        ("eagent", Self::Health(HealthOrder::Agent(true)), "enable agent checks"),
+        ("arunn", Self::Health(HealthOrder::AgentUp), "force agent UP"),
+        ("adown", Self::Health(HealthOrder::AgentDown), "force agent DOWN"),
+        ("shutdown", Self::Shutdown, "terminate all sessions"),
     ];
 
     /// The order of a form.

@@ -140,8 +140,7 @@ pub fn usage(world: &World) -> String {
     let sessions = world.process.connections.load(Relaxed);
     let peak = sys::memory::peak().map_or_else(|| "unknown".to_owned(), |peak| peak.to_string());
     format!(
-        "Memory of the process:\n  - connections of clients : {sessions}\n  - idle connections to servers : {idle}\n\
-         Total: {peak} bytes at most.\n"
+        "Process memory:\n  - client connections : {sessions}\n  - idle server connections : {idle}\nTotal: {peak} bytes at most.\n"
     )
 }
 

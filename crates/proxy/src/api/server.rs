@@ -318,7 +318,7 @@ fn move_to(call: &Call<'_>, it: &Named, wanted: &str, word: &str, port: &str) ->
         let offset = port.parse().ok().filter(|_| port.starts_with(['+', '-'])).map(Port::Offset);
         match offset.map_or_else(|| port.parse::<u16>(), |_| Ok(0)) {
             _ if offset.is_some_and(|offset| offset != it.server.config.address.port) => {
-                said += ", can't change <port> to another port map than that of the 'server' line";
+                said += ", can't change <port> to a port map that differs from the 'server' line";
             }
             Ok(same) if same == old_port => said += ", no need to change the port",
             Ok(other) => {

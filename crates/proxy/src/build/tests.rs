@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use balance::health;
-use balance::select::{Answer, Wish};
+use balance::select::{Answer, SelectionCriteria};
 use haproxy_cfg::{Memory, Options};
 
 use super::*;
@@ -133,7 +133,7 @@ fn rules_of_a_request_that_outlasts_a_deleted_server_see_the_server_that_they_na
     let stays = " server b 192.0.2.2:80 weight 7\n";
     let before = world(&format!("backend x\n server a 192.0.2.1:80\n{stays}"), None);
     let _after = world(&format!("backend x\n{stays}"), Some(&before));
-    let seen = |name| sample::inputs::World::server(&before, "x", name).unwrap();
+    let seen = |name| sample::inputs::ProcessView::server(&before, "x", name).unwrap();
     assert!(seen("b").up && !seen("a").up);
     assert_eq!(seen("b").weight, 7);
 }
@@ -221,7 +221,7 @@ fn a_new_server_gets_no_client_before_all_is_known_of_it() {
     ] {
         let before = with("");
         let after = before.next((*with(line).config).clone(), Cause::Reload, None);
-        let ask = || lock(&after.proxies[0].pool).ask(&Wish::default(), time());
+        let ask = || lock(&after.proxies[0].pool).ask(&SelectionCriteria::default(), time());
         assert_eq!((0..4).any(|_| ask() == Answer::Server(1)), serves, "{line}");
     }
 }
@@ -236,6 +236,9 @@ fn a_backend_that_is_enabled_has_the_weights_of_the_state_file() {
     });
     let after = before.next((*new.config).clone(), Cause::Reload, None);
     for _ in 0..4 {
-        assert_eq!(lock(&after.proxies[0].pool).ask(&Wish::default(), time()), Answer::Server(1));
+        assert_eq!(
+            lock(&after.proxies[0].pool).ask(&SelectionCriteria::default(), time()),
+            Answer::Server(1)
+        );
     }
 }

@@ -181,7 +181,7 @@ fn is_well(world: &World, proxy: &ProxyState) -> bool {
 
 fn told(proxy: &ProxyState, news: &News, now: Timestamp) -> Record {
     let what = match proxy.config.mode {
-        Mode::Http => "requests were answered with an error (5xx)",
+        Mode::Http => "requests failed with a 5xx status",
         _ => "connections to servers failed",
     };
     let (severity, kind, text) = match news {
@@ -190,7 +190,8 @@ fn told(proxy: &ProxyState, news: &News, now: Timestamp) -> Record {
         }
         News::Ended(since, Counts { requests, errors }) => {
             let lasted = since.until(now).round();
-            let text = format!("errors are over: {errors} of {requests} {what} within {lasted} s");
+            let text =
+                format!("errors have stopped: {errors} of {requests} {what} within {lasted} s");
             (Severity::Info, "errors-ended", text)
         }
     };

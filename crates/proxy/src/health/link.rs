@@ -349,14 +349,17 @@ impl Link {
             let limits = Limits { head: usize::MAX, fields: usize::MAX };
             // What is no request cannot be said in HTTP/2.
             let Ok(Some(parsed)) = h1::parse_request(bytes, &mut head, &limits, true) else {
-                return Err(Verdict::new(Status::SocketError).info("no request of HTTP"));
+                return Err(
+                    Verdict::new(Status::SocketError).info("the check's request is not valid HTTP")
+                );
             };
             rest = &bytes[parsed.length..];
             match self.application.as_ref().filter(|_| stream.is_script()) {
                 Some(application) => {
                     let asked = fcgi::of_check(application, self.server, &head, rest.len() as u64);
-                    let failed =
-                        || Verdict::new(Status::SocketError).info("no request for a script");
+                    let failed = || {
+                        Verdict::new(Status::SocketError).info("cannot build the FastCGI request")
+                    };
                     let asked = asked.ok_or_else(failed)?;
                     stream.begin_script(&asked, head.method() == b"HEAD", parsed.framing);
                 }

@@ -63,7 +63,9 @@ pub(super) fn tell(world: &World, proxy: &ProxyState, level: u8, text: &str) {
         if let Some(way) = ways.entry(*at).or_insert_with(|| start(*at))
             && way.try_send(Box::new(letter(name))).is_err()
         {
-            log::warn!("email-alert: {WAITING} letters wait for mailer '{name}'; one is dropped");
+            log::warn!(
+                "email-alert: {WAITING} e-mails are queued for mailer '{name}'; dropping one"
+            );
         }
     }
 }
@@ -74,7 +76,7 @@ fn start(mailer: SocketAddr) -> Option<SyncSender<Box<Letter>>> {
     match thread.spawn(move || deliver(&letters, mailer)) {
         Ok(_) => Some(mail),
         Err(error) => {
-            log::error!("email-alert: no thread for it: {error}");
+            log::error!("email-alert: cannot start a thread: {error}");
             None
         }
     }
@@ -84,7 +86,7 @@ fn deliver(letters: &Receiver<Box<Letter>>, mailer: SocketAddr) {
     while let Ok(letter) = letters.recv() {
         if let Err(error) = letter.send(mailer) {
             let name = &letter.mailer;
-            log::warn!("email-alert: mailer '{name}' ({mailer}) did not take a letter: {error}");
+            log::warn!("email-alert: mailer '{name}' ({mailer}) did not accept an e-mail: {error}");
         }
     }
 }
@@ -151,7 +153,7 @@ fn expect(socket: &TcpStream, wanted: &str) -> io::Result<()> {
         match line.strip_prefix(wanted) {
             Some(rest) if rest.starts_with('-') => {}
             Some(_) => return Ok(()),
-            None => return Err(io::Error::other(format!("it said '{}'", line.trim_end()))),
+            None => return Err(io::Error::other(format!("it replied '{}'", line.trim_end()))),
         }
     }
 }

@@ -292,7 +292,7 @@ impl Group {
         let lookup = match lookups.of(&self.world.process, &self.section, &self.name) {
             Ok(lookup) => lookup,
             Err(error) => {
-                let text = format!("resolvers {} cannot be asked: {error}", self.section.name);
+                let text = format!("cannot query resolvers {}: {error}", self.section.name);
                 return self.world.logger().event(&self.proxy.config.logs, level::ERROR, &text);
             }
         };

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use balance::health::State;
-use balance::select::{Answer, Wish};
+use balance::select::{Answer, SelectionCriteria};
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::log::Sink;
 
@@ -107,7 +107,7 @@ fn first_usable(proxy: &ProxyState) -> Option<Arc<ServerState>> {
 fn choose(pool: &mut Servers, stays: Option<&ServerState>) -> Option<Arc<ServerState>> {
     let server = stays.and_then(|stays| pool.find(0, |it| it.is(stays)));
     let server = server.filter(|place| pool.in_use().contains(place));
-    match pool.ask(&Wish { server, ..Wish::default() }, time()) {
+    match pool.ask(&SelectionCriteria { server, ..SelectionCriteria::default() }, time()) {
         Answer::Server(place) => {
             pool.give_back(place, time());
             pool.who(place).cloned()

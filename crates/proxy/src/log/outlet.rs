@@ -125,7 +125,7 @@ impl Outlet {
         });
         if let Err(error) = outlet.start() {
             log::error!(
-                "log lines for {:?} wait until a thread can be started: {error}",
+                "log lines for {:?} are queued until a thread can be started: {error}",
                 outlet.sink
             );
         }
@@ -250,7 +250,7 @@ impl Outlet {
             Sink::Abstract(name) => format!("abns@{}", name.escape_ascii()),
             _ => return,
         };
-        log::warn!("log lines for {to} are lost as long as it cannot be reached: {error}");
+        log::warn!("log lines for {to} are dropped while it is unreachable: {error}");
     }
 }
 
@@ -281,7 +281,9 @@ impl Way {
             Sink::Descriptor(number) => {
                 let owned = sys::inherited::take(*number);
                 if let Err(error) = &owned {
-                    log::warn!("log lines for fd@{number} are lost, it cannot be written: {error}");
+                    log::warn!(
+                        "log lines for fd@{number} are dropped because it is not writable: {error}"
+                    );
                 }
                 Self::File(owned.ok().map(|it| Box::new(File::from(it)) as _))
             }

@@ -176,7 +176,7 @@ impl Stream {
             leave_from(&SockRef::from(&socket), source, *address).inspect_err(|error| {
                 if !std::mem::replace(&mut self.has_complained, true) {
                     log::warn!(
-                        "log lines for {address} wait: cannot bind to source address: {error}"
+                        "log lines for {address} are queued: cannot bind to source address: {error}"
                     );
                 }
             })?;
@@ -201,7 +201,7 @@ impl Stream {
             tls.complete_io(&mut socket).inspect_err(|error| {
                 connector.forget(name);
                 if !std::mem::replace(&mut self.has_complained, true) {
-                    log::warn!("log lines for {} wait: {}", self.to, tls::objection(error));
+                    log::warn!("log lines for {} are queued: {}", self.to, tls::objection(error));
                 }
             })?;
         }

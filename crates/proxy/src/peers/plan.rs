@@ -80,14 +80,14 @@ impl Plan {
         tables: Arc<[Shared]>,
         listeners: &mut Listeners,
     ) -> Result<Self, String> {
-        let local = settings.local.ok_or("this process is no peer of it")?;
+        let local = settings.local.ok_or("this process is not one of its peers")?;
         let mut bound_sockets = Vec::new();
         for bind in &settings.binds {
             let tls =
                 bind.tls.as_ref().map(|tls| tls::Acceptor::new(tls)).transpose()?.map(Arc::new);
             for endpoint in &bind.endpoints {
                 let listener = listeners.take(endpoint, &bind.network);
-                let listener = listener.ok_or("nobody listens for other peers")?;
+                let listener = listener.ok_or("no listener for other peers")?;
                 bound_sockets.push(Rc::new(BoundSocket {
                     listener,
                     tls: tls.clone(),

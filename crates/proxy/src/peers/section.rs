@@ -245,7 +245,10 @@ impl Section {
             Ok((peer, greeting)) => Ok((peer, greeting, stream, early)),
             Err(status) => {
                 let _ = stream.close().await;
-                log::debug!("peers '{}': a caller was refused: {status}", self.plan.name);
+                log::debug!(
+                    "peers '{}': rejected an incoming connection: {status}",
+                    self.plan.name
+                );
                 Err(io::ErrorKind::ConnectionRefused.into())
             }
         }
@@ -323,7 +326,9 @@ impl Section {
         member.failures.update(|it| it.saturating_add(1));
         if member.failures.get() == MISSED {
             let section = &self.plan.name;
-            log::warn!("peers '{section}': tables are not shared with {name} ({address}): {error}");
+            log::warn!(
+                "peers '{section}': cannot synchronize tables with {name} ({address}): {error}"
+            );
         }
     }
 
@@ -372,7 +377,7 @@ impl Section {
         member.sessions.set(number);
         if member.failures.take() >= MISSED {
             let name = &self.plan.peers[place].name;
-            log::warn!("peers '{}': tables are shared with {name} now", self.plan.name);
+            log::warn!("peers '{}': now synchronizing tables with {name}", self.plan.name);
         }
         let timed = greeting.as_ref().is_none_or(|it| it.minor > 0);
         let caller = greeting.map(|it| it.process);

@@ -340,8 +340,9 @@ impl Socket {
         };
         let ways = Rc::new(RefCell::new(ways));
         ways.borrow_mut().paths.retain(|_, path| {
-            let lost =
-                |error: &io::Error| log::debug!("{} loses its connection: {error}", path.ends.0);
+            let lost = |error: &io::Error| {
+                log::debug!("dropping the connection of {}: {error}", path.ends.0)
+            };
             let own = own(path.ends).inspect_err(lost).ok();
             let gate = own.as_ref().map(|(_, gate)| Arc::clone(gate));
             let _ = path.sender.send(Message::Parted(gate));
@@ -359,7 +360,7 @@ impl Socket {
         // Nobody waits in a queue: who gets no answer asks again.
         let room = free_places(&context);
         if room == 0 {
-            tell_limit(&context, "get no answer");
+            tell_limit(&context, "get no response");
             return self.ways.endpoint.ignore(incoming);
         }
         let (bind, tune) = (&context.bound.bind_state.bind, &context.world.config.global.tune);

@@ -1,7 +1,7 @@
 //! One test for each row of the rule, without sockets.
 
 use balance::health::{Order, Outcome, Report};
-use balance::select::{Answer, Wish};
+use balance::select::{Answer, SelectionCriteria};
 use balance::stick::Key;
 use haproxy_cfg::{Memory, Options};
 
@@ -210,7 +210,7 @@ fn stick_tables_are_kept_only_with_peers() {
 #[test]
 fn slots_and_queues_stay_with_the_old_generation() {
     let text = " server s 192.0.2.1:80 maxconn 1";
-    let ask = |world: &World| lock(&first(world).0.pool).ask(&Wish::default(), time());
+    let ask = |world: &World| lock(&first(world).0.pool).ask(&SelectionCriteria::default(), time());
     let old = start(text);
     assert_eq!(ask(&old), Answer::Server(0));
     let Answer::Wait(ticket) = ask(&old) else { panic!("it does not wait") };

@@ -51,7 +51,7 @@ impl Shared {
             let (running, stopped) = (Arc::clone(&running), stopped.clone());
             let talking = || api::serve_all(sockets, running, clients, stopped);
             if let Err(error) = talkers.api.run("api", talking) {
-                log::error!("no runtime API: {error}");
+                log::error!("cannot start the runtime API: {error}");
             }
         }
         if forwards.is_empty() {
@@ -59,7 +59,7 @@ impl Shared {
         } else {
             let forwarding = || forward::serve_all(forwards, running, stopped);
             if let Err(error) = talkers.forward.run("log-forward", forwarding) {
-                log::error!("no log-forward: {error}");
+                log::error!("cannot start log-forward: {error}");
             }
         }
     }

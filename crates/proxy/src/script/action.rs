@@ -25,7 +25,7 @@ use crate::worker::here;
 /// How long a rule waits that wants to be run again, unless it says how long.
 const AGAIN: clock::Millis = 1000;
 /// Why an action is broken off at [`Inspection::deadline`].
-const TOO_LATE: &str = "it still waits at the end of 'inspect-delay'";
+const TOO_LATE: &str = "still waiting when 'inspect-delay' expired";
 
 /// What an action has done to the streams of its connection.
 #[derive(Debug, Default)]

@@ -25,7 +25,8 @@ const LARGEST_KEY: u64 = 65536;
 /// Scripts add no keys beyond these: tokens that choose the path can spell it in many ways.
 const MOST_KEYS: usize = 4096;
 /// What a task is told that uses the `txn` of an action.
-const NO_REQUEST: &str = "a task cannot use a request: read what it needs before 'register_task'";
+const NO_REQUEST: &str =
+    "a task cannot access a request: read the values that it needs before 'register_task'";
 
 type Answer = Result<Vec<Datum>, String>;
 
@@ -210,7 +211,7 @@ impl Stage<'_> {
     fn edit(&mut self, args: &Args) -> Answer {
         match &self.about {
             About::Rule(txn, _) if !txn.record.http => {}
-            _ => return Err("a channel is changed only by rules in mode tcp".to_owned()),
+            _ => return Err("a channel can be modified only by rules in mode tcp".to_owned()),
         }
         let most = self.world.config.global.tune.buffer;
         let Some(input) = self.input(args.flag(0)) else { return Ok(vec![Datum::Int(-1)]) };
@@ -230,7 +231,7 @@ impl Stage<'_> {
         let to_client = args.flag(0);
         match &mut self.about {
             About::Rule(txn, _) if !txn.record.http => txn.script_answered |= to_client,
-            _ => return Err("a channel is changed only by rules in mode tcp".to_owned()),
+            _ => return Err("a channel can be modified only by rules in mode tcp".to_owned()),
         }
         let text = args.bytes(1)?;
         self.said.sent[usize::from(to_client)].extend_from_slice(&text);
@@ -286,7 +287,7 @@ impl Stage<'_> {
     fn order(&self, args: &Args, payload: Option<&str>) -> Answer {
         let words = (0..args.0.len()).map(|at| args.text(at)).collect::<Result<Vec<_>, _>>()?;
         let Some(proxy) = self.world.process.orders.0.get() else {
-            return Err("the proxy does not run yet".to_owned());
+            return Err("the proxy is not running yet".to_owned());
         };
         let answer = crate::api::say(&words, payload, self.world.loaded, &**proxy);
         let answer = answer.trim();
@@ -546,7 +547,7 @@ pub(super) fn change(txn: &mut Transaction, name: &str, args: &Args) -> Result<(
             }
             http::url::follow_host(head, &field);
         }
-        _ => return Err(format!("'{name}' is not possible here")),
+        _ => return Err(format!("'{name}' is not available here")),
     }
     Ok(())
 }

@@ -16,7 +16,7 @@ pub(super) fn answer(world: &World, args: &[Datum]) -> Result<Vec<Datum>, String
         let text = args.get(at).and_then(Datum::text).unwrap_or_default();
         String::from_utf8_lossy(&text).into_owned()
     };
-    let table = world.tables.get(&*text(1)).ok_or("the table is gone")?;
+    let table = world.tables.get(&*text(1)).ok_or("the table no longer exists")?;
     Ok(vec![match &*text(0) {
         "info" => info(table),
         "lookup" => {
@@ -33,7 +33,7 @@ pub(super) fn answer(world: &World, args: &[Datum]) -> Result<Vec<Datum>, String
         _ => {
             let conditions = args.get(2).map(Datum::entries).unwrap_or_default();
             if conditions.len() > CONDITIONS {
-                return Err(format!("at most {CONDITIONS} conditions"));
+                return Err(format!("at most {CONDITIONS} conditions are allowed"));
             }
             let conditions: Vec<_> = conditions.iter().map(|(_, it)| it.entries()).collect();
             let rows = table.rows(time(), |row| conditions.iter().all(|it| holds(row, it)));

@@ -119,10 +119,10 @@ fn start(world: &Arc<World>, waiter: Option<Sender<()>>, held: Held) {
             drop(runtime);
             scripts.collect();
         }
-        Err(error) => log::error!("no Lua tasks: {error}"),
+        Err(error) => log::error!("cannot start Lua tasks: {error}"),
     });
     if let Err(error) = begun {
-        log::error!("no Lua tasks: {error}");
+        log::error!("cannot start Lua tasks: {error}");
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use balance::select::Wish;
+use balance::select::SelectionCriteria;
 use haproxy_cfg::model::spoe::Engine;
 use tokio::sync::oneshot;
 
@@ -126,7 +126,7 @@ impl Search<'_> {
 
     /// One more for an agent that takes several questions at a time. Nobody waits until it is made.
     async fn another(&self) -> Option<Way> {
-        let call = self.call(&Wish::default(), AT_ONCE).await?;
+        let call = self.call(&SelectionCriteria::default(), AT_ONCE).await?;
         if let Some(link) = call.waiting() {
             return Some(Way::Own(link, call.slot));
         }
@@ -139,7 +139,8 @@ impl Search<'_> {
     /// One to the agent that the backend chooses, or to the next one if that cannot be reached. If none can, they are
     /// tried again: they may be restarting.
     async fn chosen(&self) -> Result<Way, Code> {
-        let (mut wish, mut missed, mut pause) = (Wish::default(), Vec::new(), PAUSES[0]);
+        let (mut wish, mut missed, mut pause) =
+            (SelectionCriteria::default(), Vec::new(), PAUSES[0]);
         let (deadline, next_try) = (self.deadline(), &self.engine.next_try);
         let (gives_up, broken) = (self.engine.config.gives_up, Code::from(Status::IO));
         loop {
@@ -232,7 +233,8 @@ impl Search<'_> {
             self.agents(has_one)
         };
         for place in places {
-            let wish = Wish { server: Some(place), force, ..Wish::default() };
+            let wish =
+                SelectionCriteria { server: Some(place), force, ..SelectionCriteria::default() };
             if let Some(call) = self.call(&wish, AT_ONCE).await
                 && let Some(link) = call.waiting()
             {
@@ -248,7 +250,7 @@ impl Search<'_> {
     }
 
     /// Takes a slot of an agent, if one is free before `deadline`.
-    async fn call(&self, wish: &Wish, deadline: Millis) -> Option<Call> {
+    async fn call(&self, wish: &SelectionCriteria, deadline: Millis) -> Option<Call> {
         let Self { txn, engine, back, .. } = *self;
         let slot = Slot::take(back, wish, None, &mut Timer::default(), deadline, &mut [0; 2])
             .await

@@ -40,12 +40,10 @@ fn outcome(word: &str) -> Option<(&'static str, &'static str)> {
     Some(match word {
         "" => return None,
         "DONE" => ("good", "Done."),
-        "NONE" => {
-            ("note", "Nothing was changed: choose an action, and servers that it applies to.")
-        }
+        "NONE" => ("note", "Nothing was changed: select an action and at least one server."),
         "PART" => ("bad", "Some of the servers were not changed."),
         "ERRP" => ("bad", "Nothing was changed: no such backend, server or action."),
-        "EXCD" => ("bad", "Nothing was changed: the form was too long. Choose fewer servers."),
+        "EXCD" => ("bad", "Nothing was changed: the form was too long. Select fewer servers."),
         "DENY" => ("bad", "Denied: “stats admin” does not allow it."),
         _ => ("bad", "The outcome is unknown."),
     })
@@ -155,27 +153,27 @@ fn links(out: &mut String, uri: &str, wanted: &Wanted) {
     let _ = write!(out, "<nav><a href=\"{uri}{}\">Refresh now</a>", Html(&wanted.suffix()));
     let word = if wanted.up { "Show all servers" } else { "Hide servers that are down" };
     let _ = write!(out, "<a href=\"{uri}{}\">{word}</a>", Html(&up));
-    let word = if wanted.no_refresh { "Refresh by itself" } else { "Do not refresh by itself" };
+    let word = if wanted.no_refresh { "Enable auto-refresh" } else { "Disable auto-refresh" };
     let _ = write!(out, "<a href=\"{uri}{}\">{word}</a>", Html(&refresh));
     let _ = write!(out, "<a href=\"{uri};csv\">CSV</a><a href=\"{uri};json\">JSON</a></nav>");
 }
 
 const HEADS: [(&str, &str); 15] = [
-    ("State", "and for how long"),
-    ("Last check", "what the health check found"),
-    ("Weight", "of backends: of all servers in use"),
-    ("Sessions", "now, and the most at once"),
-    ("Limit", "sessions that are allowed"),
-    ("Per second", "new sessions now, and the most"),
+    ("State", "current state and its duration"),
+    ("Last check", "result of the last health check"),
+    ("Weight", "for a backend: the sum over its servers in use"),
+    ("Sessions", "current and peak"),
+    ("Limit", "session limit"),
+    ("Per second", "current and peak rate of new sessions"),
     ("Total", "sessions since the start"),
-    ("Queue", "now, and the most at once"),
+    ("Queue", "current and peak"),
     ("In", "bytes from clients"),
     ("Out", "bytes to clients"),
-    ("Denied", "requests and responses that rules denied"),
+    ("Denied", "requests and responses denied by rules"),
     ("Errors", "requests, connections to servers, responses"),
-    ("Retries", "and how many went to another server"),
-    ("Answers in", "average time to the response, and to its end"),
-    ("Down", "how often, and for how long in all"),
+    ("Retries", "retries, and redispatches to another server"),
+    ("Response time", "average time to the start and to the end of the response"),
+    ("Down", "number of outages and total downtime"),
 ];
 
 fn begin_section(
@@ -215,7 +213,7 @@ fn end_section(out: &mut String, config: &Proxy, orders: bool) {
     let name = Html(&config.name);
     out.push_str("</tbody></table></div>");
     if orders {
-        out.push_str("<p class=\"orders\"><label>Chosen servers: <select name=\"action\"><option value=\"\"></option>");
+        out.push_str("<p class=\"orders\"><label>Selected servers: <select name=\"action\"><option value=\"\"></option>");
         for (word, _, text) in Order::FORM {
             let _ = write!(out, "<option value=\"{word}\">{text}</option>");
         }

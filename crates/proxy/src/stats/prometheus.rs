@@ -56,12 +56,12 @@ static METRICS: &[Metric] = &[
     metric("response_errors_total", COUNTER, B | S, "eresp", ""),
     metric("retry_warnings_total", COUNTER, B | S, "wretr", ""),
     metric("redispatch_warnings_total", COUNTER, B | S, "wredis", ""),
-    metric("status", GAUGE, F | B | S | L, "status", "1 for the state that it is in, 0 for the others"),
+    metric("status", GAUGE, F | B | S | L, "status", "1 for the current state, 0 for the others"),
     metric("weight", GAUGE, B | S, "weight", ""),
     metric("active_servers", GAUGE, B, "act", ""),
     metric("backup_servers", GAUGE, B, "bck", ""),
-    metric("active", GAUGE, S, "act", "1 if it is no backup"),
-    metric("backup", GAUGE, S, "bck", "1 if it is a backup"),
+    metric("active", GAUGE, S, "act", "1 if the server is not a backup"),
+    metric("backup", GAUGE, S, "bck", "1 if the server is a backup"),
     metric("check_failures_total", COUNTER, S, "chkfail", ""),
     metric("check_up_down_total", COUNTER, B | S, "chkdown", ""),
     metric("check_last_change_seconds", GAUGE, B | S, "lastchg", ""),
@@ -74,7 +74,7 @@ static METRICS: &[Metric] = &[
     metric("max_session_rate", GAUGE, F | B | S, "rate_max", ""),
     metric("check_status", GAUGE, S, "check_status", "1 for the result of the last check, 0 for the others"),
     metric("check_code", GAUGE, S, "check_code", ""),
-    metric("check_duration_seconds", GAUGE, S, "check_duration", "Seconds that the last check took"),
+    metric("check_duration_seconds", GAUGE, S, "check_duration", "Duration of the last check, in seconds"),
     metric("http_responses_total", COUNTER, F | B | S, "hrsp_1xx", ""),
     metric("http_requests_rate_max", GAUGE, F, "req_rate_max", ""),
     metric("http_requests_total", COUNTER, F | B | S, "req_tot", ""),
@@ -85,10 +85,10 @@ static METRICS: &[Metric] = &[
     metric("http_comp_bytes_bypassed_total", COUNTER, F | B, "comp_byp", ""),
     metric("http_comp_responses_total", COUNTER, F | B, "comp_rsp", ""),
     metric("last_session_seconds", GAUGE, B | S, "lastsess", ""),
-    metric("queue_time_average_seconds", GAUGE, B | S, "qtime", "Recent average wait in the queue, in seconds"),
-    metric("connect_time_average_seconds", GAUGE, B | S, "ctime", "Recent average time to connect, in seconds"),
-    metric("response_time_average_seconds", GAUGE, B | S, "rtime", "Recent average wait for a response, in seconds"),
-    metric("total_time_average_seconds", GAUGE, B | S, "ttime", "Recent average time for a whole request, in seconds"),
+    metric("queue_time_average_seconds", GAUGE, B | S, "qtime", "Recent average queue time, in seconds"),
+    metric("connect_time_average_seconds", GAUGE, B | S, "ctime", "Recent average connect time, in seconds"),
+    metric("response_time_average_seconds", GAUGE, B | S, "rtime", "Recent average response time, in seconds"),
+    metric("total_time_average_seconds", GAUGE, B | S, "ttime", "Recent average total request time, in seconds"),
     metric("connections_rate_max", GAUGE, F, "conn_rate_max", ""),
     metric("connections_total", COUNTER, F, "conn_tot", ""),
     metric("intercepted_requests_total", COUNTER, F, "intercepted", ""),
@@ -101,10 +101,10 @@ static METRICS: &[Metric] = &[
     metric("http_cache_hits_total", COUNTER, F | B, "cache_hits", ""),
     metric("idle_connections_current", GAUGE, S, "srv_icur", ""),
     metric("idle_connections_limit", GAUGE, S, "src_ilim", ""),
-    metric("max_queue_time_seconds", GAUGE, B | S, "qtime_max", "The longest wait in the queue, in seconds"),
-    metric("max_connect_time_seconds", GAUGE, B | S, "ctime_max", "The longest time to connect, in seconds"),
-    metric("max_response_time_seconds", GAUGE, B | S, "rtime_max", "The longest wait for a response, in seconds"),
-    metric("max_total_time_seconds", GAUGE, B | S, "ttime_max", "The longest time for a whole request, in seconds"),
+    metric("max_queue_time_seconds", GAUGE, B | S, "qtime_max", "Maximum queue time, in seconds"),
+    metric("max_connect_time_seconds", GAUGE, B | S, "ctime_max", "Maximum connect time, in seconds"),
+    metric("max_response_time_seconds", GAUGE, B | S, "rtime_max", "Maximum response time, in seconds"),
+    metric("max_total_time_seconds", GAUGE, B | S, "ttime_max", "Maximum total request time, in seconds"),
     metric("internal_errors_total", COUNTER, F | B | S | L, "eint", ""),
     metric("unsafe_idle_connections_current", GAUGE, S, "idle_conn_cur", ""),
     metric("safe_idle_connections_current", GAUGE, S, "safe_conn_cur", ""),
@@ -250,7 +250,7 @@ fn resolvers(out: &mut String, world: &World, query: &Query) {
         if !query.wants(&name) {
             continue;
         }
-        head(out, &name, GAUGE, &format!("What 'show resolvers' calls {counter}"));
+        head(out, &name, GAUGE, &format!("The {counter} counter of 'show resolvers'"));
         for it in &servers {
             let (section, server) = (escape(it.section), escape(it.name));
             let value = it.counters[place].1;
@@ -279,10 +279,10 @@ fn tables(out: &mut String, world: &World, query: &Query) {
             );
         }
     };
-    each("haproxy_sticktable_size", "Entries that the table may hold", &|table| {
+    each("haproxy_sticktable_size", "Maximum number of entries in the table", &|table| {
         table.settings().size
     });
-    let about = "Entries that the table holds now";
+    let about = "Current number of entries in the table";
     each("haproxy_sticktable_used", about, &|table| table.len(now));
 }
 

@@ -221,7 +221,7 @@ impl Acceptor {
             all.add(certificate, settings, is_default(tls, place)).map_err(named)?;
         }
         if tls.certificates.is_empty() && !strict {
-            return Err("no certificate: write 'crt'".to_owned());
+            return Err("no certificate: add 'crt'".to_owned());
         }
         Ok(all)
     }

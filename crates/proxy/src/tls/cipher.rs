@@ -50,7 +50,7 @@ pub(super) fn allowed(
     let mut provider = None;
     let mut change = || CryptoProvider::clone(&PROVIDER);
     let none = |what: &str, text: &str| {
-        format!("{what} '{text}': the TLS library has none of them, only {}", has(what))
+        format!("{what} '{text}': the TLS library supports none of them, only {}", has(what))
     };
     let is_13 = |it: &SupportedCipherSuite| it.tls13().is_some();
     for (text, of_13) in [(&wanted.ciphers, false), (&wanted.suites, true)] {
@@ -89,7 +89,7 @@ pub(super) fn allowed(
     let possible: Vec<_> = codec.clone().filter(|(_, of_13, _)| has_suites(*of_13)).collect();
     match (codec.count(), possible.is_empty(), &wanted.ciphers, &wanted.suites) {
         (0, ..) => {
-            Err("only TLS 1.2 and 1.3 are spoken, and the settings allow neither".to_owned())
+            Err("only TLS 1.2 and 1.3 are supported, and the settings allow neither".to_owned())
         }
         (_, true, Some(text), _) => Err(none("ciphers", text)),
         (_, true, _, Some(text)) => Err(none("ciphersuites", text)),

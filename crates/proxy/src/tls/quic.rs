@@ -113,7 +113,7 @@ impl Session {
             start.read_tls(&mut input).map_err(|error| broken(error.to_string()))?;
         }
         let accepted = start.accept().map_err(|(error, _)| broken(error.to_string()))?;
-        let accepted = accepted.ok_or_else(|| broken("no message of TLS".to_owned()))?;
+        let accepted = accepted.ok_or_else(|| broken("not a TLS handshake message".to_owned()))?;
         let hello = accepted.client_hello();
         let acceptor = &self.crypto.acceptor;
         self.choice = acceptor.choose(&hello, hello.server_name());
@@ -189,7 +189,9 @@ impl crypto::Session for Session {
                 .first_chunk::<HEAD>()
                 .map(|&[_, a, b, c]| HEAD + u32::from_be_bytes([0, a, b, c]) as usize);
             match length {
-                Some(length) if length > LONGEST => return Err(broken("too much".to_owned())),
+                Some(length) if length > LONGEST => {
+                    return Err(broken("the handshake message is too long".to_owned()));
+                }
                 Some(length) if length <= self.heard.read.len() => self.begin()?,
                 _ => return Ok(false),
             }

@@ -60,8 +60,9 @@ fn tell_of_renegotiation(stream: &TlsStream<Socket>) {
     {
         SAID.call_once(|| {
             log::warn!(
-                "the server at {server} wants to renegotiate TLS, which is not supported: such requests fail. \
-                 If it asks for a certificate on single paths, let it ask in the first handshake"
+                "the server at {server} wants to renegotiate TLS, which is not supported, so \
+                 such requests fail. If it requires a client certificate on some paths, \
+                 configure it to request one in the initial handshake"
             );
         });
     }

@@ -56,7 +56,9 @@ impl Allowed {
         let named: Vec<_> = scheme_words(text).filter_map(scheme).collect();
         if named.is_empty() {
             let has = "Ed25519, and ECDSA, RSA and RSA-PSS with SHA256, SHA384 and SHA512";
-            return Err(format!("sigalgs '{text}': the TLS library has none of them, only {has}"));
+            return Err(format!(
+                "sigalgs '{text}': the TLS library supports none of them, only {has}"
+            ));
         }
         Ok(Self { named: Some(named), is_unverified })
     }

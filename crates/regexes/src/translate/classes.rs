@@ -1,4 +1,4 @@
-//! Classes of characters: brackets, POSIX names, Unicode properties, and kinds of white space.
+//! Character classes: brackets, POSIX names, Unicode properties and whitespace.
 
 use super::Translator;
 use crate::Unusable;
@@ -30,7 +30,7 @@ impl Translator<'_> {
         let mut first = true;
         loop {
             match self.rest {
-                [] => return Err(Unusable::Syntax("a class `[…` does not end".to_owned())),
+                [] => return Err(Unusable::Syntax("unclosed character class `[…`".to_owned())),
                 [']', ..] if !first => {
                     self.pass(1);
                     return Ok(());
@@ -125,7 +125,7 @@ impl Translator<'_> {
         let has_case = |byte: &u8| byte.is_ascii_alphabetic() && !members.contains(&(byte ^ 0x20));
         let is_exact = self.options.caseless && members.iter().any(has_case);
         if is_exact && in_class {
-            return Err(Unusable::Unsupported("\\p{Lu} or \\p{Ll} in a class without case"));
+            return Err(Unusable::Unsupported("\\p{Lu} or \\p{Ll} in a case-insensitive class"));
         }
         self.out.push_str(if is_exact { "(?-i:" } else { "" });
         let text: String = members.iter().map(|byte| format!("\\x{byte:02X}")).collect();

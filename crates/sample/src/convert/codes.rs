@@ -1,4 +1,4 @@
-//! Hexadecimal digits, base64, and the escapes of URLs.
+//! Hexadecimal, base64 and URL encoding.
 
 /// The byte that two hexadecimal digits make.
 pub(crate) fn byte_of_hex(digits: &[u8]) -> Option<u8> {

@@ -1,4 +1,4 @@
-//! Digests, keyed digests and quick hashes.
+//! Digests, HMACs and non-cryptographic hashes.
 
 use aws_lc_rs::aead::{AES_128_GCM, AES_192_GCM, AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::digest::{

@@ -1,4 +1,4 @@
-//! FIX, the protocol of stock exchanges: fields `tag=value`, each ended by a byte 1.
+//! FIX (Financial Information eXchange): `tag=value` fields, each terminated by the byte 0x01.
 
 const END: u8 = 1;
 

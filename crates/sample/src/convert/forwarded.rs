@@ -1,4 +1,4 @@
-//! One element of the field `Forwarded` (RFC 7239): `for="[2001:db8::1]:80";proto=https`.
+//! One element of the `Forwarded` header (RFC 7239): `for="[2001:db8::1]:80";proto=https`.
 
 use std::borrow::Cow;
 use std::net::{IpAddr, Ipv4Addr};

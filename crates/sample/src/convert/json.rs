@@ -1,4 +1,4 @@
-//! JSON: escapes for texts, questions about documents and tokens.
+//! JSON: string escaping, and queries on documents and JWTs.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -213,9 +213,9 @@ impl PublicKeys {
         let is_path = key.ends_with(b".pem") || key.starts_with(b"/") && key.contains(&b'.');
         match algorithm {
             Arg::Text(name) => (!name.starts_with(b"HS"))
-                .then_some("no public key can be read from its file: no token is valid"),
+                .then_some("no public key can be read from its file, so no token is valid"),
             _ => is_path.then_some(
-                "no public key can be read from its file: whoever knows the path can sign with HS256",
+                "no public key can be read from its file, so anyone who knows the path can sign tokens with HS256",
             ),
         }
     }

@@ -132,24 +132,22 @@ impl Converter {
         if let [Arg::Map(_, kind), Arg::Text(default)] = args
             && mapped(default, *kind).is_none()
         {
-            let wanted = if *kind == Type::Int { "a whole number" } else { "an address" };
-            return Err(format!("the default is not {wanted}"));
+            let wanted = if *kind == Type::Int { "an integer" } else { "an address" };
+            return Err(format!("the default value is not {wanted}"));
         }
         match row.names[0] {
-            "word" | "field" if args.int(0) == Some(0) => {
-                Err("the index is 1 or more, or -1 or less".to_owned())
-            }
+            "word" | "field" if args.int(0) == Some(0) => Err("the index must not be 0".to_owned()),
             "be2dec" if !matches!(args.int(1), Some(1..=8)) => {
-                Err("a chunk has 1 to 8 bytes".to_owned())
+                Err("the chunk size must be 1 to 8 bytes".to_owned())
             }
             "be2hex" if !args.text(0).is_empty() && args.int(1).is_none_or(|size| size < 1) => {
-                Err("with a separator a chunk has 1 byte or more".to_owned())
+                Err("with a separator, the chunk size must be at least 1 byte".to_owned())
             }
             "url_enc" if !matches!(args.text(0), b"" | b"query") => {
-                Err("the only encoding is 'query'".to_owned())
+                Err("the only supported encoding is 'query'".to_owned())
             }
             "regsub" if args.text(2).iter().any(|flag| !b"gi".contains(flag)) => {
-                Err("the flags are 'g' and 'i'".to_owned())
+                Err("the only valid flags are 'g' and 'i'".to_owned())
             }
             "word" | "field" if args.text(1).is_empty() => {
                 Err("the list of separators is empty".to_owned())
@@ -161,19 +159,20 @@ impl Converter {
                 Err("unsupported number of bits (128, 192 or 256)".to_owned())
             }
             "hmac" | "aes_gcm_dec" | "aes_gcm_enc" if args.iter().any(is_no_base64) => {
-                Err("a key is written in base64, or is the name of a variable".to_owned())
+                Err("the key must be base64 or a variable name".to_owned())
             }
             "has_ctl" if controls(args.text(0)).is_none() => {
-                Err("a mask is a number, 'any' or 'http'".to_owned())
+                Err("the mask must be a number, 'any' or 'http'".to_owned())
             }
             "when" if (args.int(0) < Some(2)) != matches!(args[1], Arg::Condition(_)) => {
-                Err("the name of an ACL follows 'acl', and nothing follows the others".to_owned())
+                Err("'acl' requires an ACL name, and the other conditions take no argument"
+                    .to_owned())
             }
             "fix_tag_value" if fix::tag(args.text(0)).is_none() => {
                 Err("unknown FIX tag name".to_owned())
             }
             "protobuf" | "ungrpc" if protobuf::path(args.text(0)).is_none() => {
-                Err("a field is a number, or some with dots between them".to_owned())
+                Err("the field must be a number, or numbers separated by dots".to_owned())
             }
             "mqtt_field_value" if mqtt::kind(args.text(0)).is_none() => {
                 Err("unknown MQTT packet type: only CONNECT and CONNACK can be read".to_owned())

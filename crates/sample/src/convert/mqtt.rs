@@ -1,5 +1,4 @@
-//! MQTT: the first message of a client (CONNECT) and the server's answer (CONNACK), of versions 3.1, 3.1.1
-//! and 5.
+//! MQTT 3.1, 3.1.1 and 5: the client's first message (CONNECT) and the server's response (CONNACK).
 
 use std::borrow::Cow;
 

@@ -1,4 +1,4 @@
-//! Fields of Protocol Buffers messages, and of those that gRPC carries.
+//! Fields of Protocol Buffers messages, including those carried by gRPC.
 
 /// How a field stands in a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

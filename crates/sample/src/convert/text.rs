@@ -1,4 +1,4 @@
-//! Parts of texts: fields, words, hosts, languages.
+//! Converters that extract parts of strings: fields, words, hosts and languages.
 
 use std::ops::Range;
 

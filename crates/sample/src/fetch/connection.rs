@@ -1,4 +1,4 @@
-//! Fetches of the connections, and of the proxies and the server that they belong to.
+//! Fetches for connections, and for their proxies and server.
 
 use std::net::SocketAddr;
 

@@ -1,6 +1,5 @@
-//! Counters of stick tables: `sc_http_req_rate(0)`, `sc0_get_gpc0`, `src_conn_cur(table)`, and the
-//! converters `table_…`. Their names are made of a beginning that says whose entry is meant, and an
-//! end that says what is wanted of it.
+//! Stick table counters: `sc_http_req_rate(0)`, `sc0_get_gpc0`, `src_conn_cur(table)`, and the `table_…`
+//! converters. Each name has a prefix that selects the entry and a suffix that selects the data.
 
 use std::sync::Arc;
 

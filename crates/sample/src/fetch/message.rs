@@ -1,4 +1,4 @@
-//! Fetches of HTTP messages: start lines, fields, cookies, parameters, logins, bodies.
+//! Fetches for HTTP messages: start lines, headers, cookies, parameters, credentials and bodies.
 
 use std::borrow::Cow;
 use std::net::IpAddr;

@@ -1,5 +1,5 @@
-//! Fetches of the bytes that `tcp-request content` and `tcp-response content` inspect: what is there,
-//! the first message of a TLS client, cookies of remote desktops.
+//! Fetches for the bytes that `tcp-request content` and `tcp-response content` inspect: the raw payload, the TLS
+//! ClientHello and RDP cookies.
 
 use std::borrow::Cow;
 

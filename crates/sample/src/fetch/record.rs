@@ -1,4 +1,4 @@
-//! Fetches of what a log line tells: HAProxy 2.9 has given most aliases of `log-format` such a name.
+//! Fetches for log fields. Since HAProxy 2.9, most `log-format` aliases have an equivalent fetch.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -1,5 +1,5 @@
-//! Fetches of what a TLS session began with: what the client offered (of which fingerprints are made), random
-//! values and secrets (with which captured traffic is read).
+//! Fetches for TLS handshake data: the client's offer (used for fingerprints), random values, and secrets (used to
+//! decrypt captured traffic).
 
 use std::borrow::Cow;
 use std::collections::HashMap;

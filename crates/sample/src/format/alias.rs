@@ -1,4 +1,4 @@
-//! The aliases of log formats: `%ci`, `%Ta` and their like.
+//! Log format aliases such as `%ci` and `%Ta`.
 
 use std::cell::RefCell;
 use std::io::Write;

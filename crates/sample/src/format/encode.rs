@@ -1,4 +1,4 @@
-//! How values stand in log lines and headers: quotes, and escapes for what would confuse readers.
+//! Quoting and escaping of values in log lines and headers.
 
 use std::io::Write as _;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! Parts of a format with the flag `json`, and their names: `%(status:sint)ST`.
+//! Format items with the `json` flag, and their names: `%(status:sint)ST`.
 
 use std::io::Write as _;
 

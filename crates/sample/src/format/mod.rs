@@ -213,7 +213,7 @@ impl Format {
             at = text.len() - rest.len();
             match bytes.get(at) {
                 Some(b'(') if general.json => {
-                    return Err(Error::new(start..text.len(), "a name is not understood").help(
+                    return Err(Error::new(start..text.len(), "invalid item name").help(
                         "write '%(name)' or '%(name:str|sint|bool)' before an alias or '[…]', with letters, \
                          digits, '_' and '-'",
                     ));
@@ -234,7 +234,7 @@ impl Format {
                 };
                 flags = flags.read(&text[at + 1..at + length]).ok_or_else(|| {
                     Error::new(at..at + length, "the flag 'cbor' is not supported")
-                        .help("'json' is")
+                        .help("use 'json' instead")
                 })?;
                 at += length + 1;
             }
@@ -250,7 +250,7 @@ impl Format {
                     let message =
                         format!("expected ']' after '{}', but found {found}", &text[at + 1..end]);
                     return Err(Error::new(end..text.len(), message)
-                        .help("quote arguments that have a parenthesis in them"));
+                        .help("quote arguments that contain a parenthesis"));
                 }
                 parts.push(Part::Expression(found, flags));
                 names.extend(named);

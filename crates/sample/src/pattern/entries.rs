@@ -1,5 +1,5 @@
-//! The entries of a list in their order, and how one of them is found again. Rules may change a list for each
-//! request (`set-map`, `add-acl`), so that must not take longer as the list grows.
+//! The ordered entries of a list, with an index. Rules can modify a list on every request (`set-map`, `add-acl`),
+//! so the cost of an update must not grow with the list.
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher as _, RandomState};

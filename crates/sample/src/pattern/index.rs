@@ -1,5 +1,5 @@
-//! Patterns of one method, laid out for quick look-ups: tables for whole texts, their beginnings, ends and words, and
-//! for networks; an automaton for parts of texts; lists for all others.
+//! Indexes the patterns of one match method for fast lookup: tables for exact, prefix, suffix, word and network
+//! matches, an automaton for substrings, and lists for the rest.
 
 use std::borrow::Borrow;
 use std::collections::HashMap;

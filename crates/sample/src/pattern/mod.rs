@@ -1,4 +1,4 @@
-//! Patterns that values are compared with: matching methods, lists, files and maps.
+//! Pattern matching: match methods, lists, files and maps.
 
 mod entries;
 pub mod file;

@@ -1,4 +1,4 @@
-//! Networks of IPv4 and IPv6, and how addresses of both kinds compare.
+//! IPv4 and IPv6 networks, and matching across address families.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;

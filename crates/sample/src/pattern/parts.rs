@@ -1,5 +1,5 @@
-//! Patterns that may stand anywhere in a text (`sub`). One pass over the text finds all of them, however many there
-//! are: lists of robots have thousands.
+//! Substring patterns (`sub`). One pass over the text finds all of them, which matters for bot lists with thousands
+//! of entries.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! What was found lately. Many clients say the same: a text need not go through a long list of regular
-//! expressions each time.
+//! A cache of recent match results. Many clients send the same value, which then skips a long list of regular
+//! expressions.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::OnceLock;

@@ -1,5 +1,4 @@
-//! Lists of patterns and maps that can be changed while the proxy runs, by the runtime API and by
-//! rules (`add-acl`, `set-map`).
+//! Pattern lists and maps that the runtime API and rules (`add-acl`, `set-map`) can modify while the proxy runs.
 
 use std::hash::BuildHasherDefault;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,4 @@
-//! Regular expressions as rules use them: matching, and putting groups into a new text.
+//! Regular expressions in rules: matching, and substitution with capture groups.
 
 use std::fmt;
 use std::sync::Arc;

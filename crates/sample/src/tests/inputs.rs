@@ -10,7 +10,8 @@ use http::{Head, Version};
 
 use crate::compiler::{Compiler, Files};
 use crate::inputs::{
-    Bytes, Capacity, Connection, Inputs, Overrides, ProcessStatus, ProxyStatus, ServerStatus, World,
+    Bytes, Capacity, Connection, Inputs, Overrides, ProcessStatus, ProcessView, ProxyStatus,
+    ServerStatus,
 };
 use crate::record::Record;
 use crate::users::{Password, User, UserList};
@@ -32,7 +33,7 @@ pub(crate) struct Process {
     variables: Mutex<Variables>,
 }
 
-impl World for Process {
+impl ProcessView for Process {
     fn proxy(&self, name: &str) -> Option<ProxyStatus> {
         (name == "tb").then(ProxyStatus::default)
     }

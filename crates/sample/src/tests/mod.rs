@@ -1,4 +1,4 @@
-//! Expressions on made-up inputs, with HAProxy's answers.
+//! Evaluates expressions on test inputs and expects HAProxy's results.
 
 mod inputs;
 

@@ -1,4 +1,5 @@
-//! Password hashes of crypt(3): MD5 (`$1$`), SHA-256 (`$5$`), SHA-512 (`$6$`); others as the system knows them.
+//! crypt(3) password hashes: MD5 (`$1$`), SHA-256 (`$5$`) and SHA-512 (`$6$`). Other methods depend on the host's
+//! support.
 
 use md5::Md5;
 use sha2::{Digest, Sha256, Sha512};

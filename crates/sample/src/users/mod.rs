@@ -55,7 +55,7 @@ impl Password {
     /// Why a hash cannot be used, if it cannot.
     pub fn objection(hash: &str) -> Option<String> {
         crypt::crypt(b"", hash).is_none().then(|| {
-            "this system does not know the method of this password hash: make one with 'openssl passwd -6'".to_owned()
+            "this host does not support the password's hash method: create a hash with 'openssl passwd -6'".to_owned()
         })
     }
 

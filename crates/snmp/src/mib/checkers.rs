@@ -1,8 +1,7 @@
 //! `check`: virtual servers, their groups and their real servers, IPVS as a whole.
 //!
-//! What a virtual server says only for its checks (`retry`, `delay_before_retry`, `warmup`,
-//! `connect_timeout`, `weight`) is not here: it holds where a check or real server says nothing else, and
-//! there it is shown.
+//! The check defaults of a virtual server (`retry`, `delay_before_retry`, `warmup`, `connect_timeout`, `weight`)
+//! are not shown here, but on the checks and real servers that inherit them.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -19,9 +18,9 @@ use super::show::{
     address, address_type, command, counter, counter64, forwarding, gauge, high, int, low, micros,
     seconds, text, truth, tunnel_checksum, tunnel_port, tunnel_type,
 };
-use super::table::{Column, Key, Objects, Place, Shown, Table, column, objects, shown};
+use super::table::{Column, Key, Objects, RowPosition, Shown, Table, column, objects, shown};
 use super::traps::{Trap, router_id};
-use super::{World, keepalived};
+use super::{MibData, keepalived};
 
 pub(super) fn tables() -> [Box<dyn Objects>; 6] {
     [
@@ -45,11 +44,11 @@ impl Table for Groups {
     ];
     type Row<'a> = &'a str;
 
-    fn keys(world: &World) -> Vec<Key> {
+    fn keys(world: &MibData) -> Vec<Key> {
         Key::numbered(world.model.virtual_server_groups.len())
     }
 
-    fn row(world: &World, [at, ..]: Place) -> Option<&str> {
+    fn row(world: &MibData, [at, ..]: RowPosition) -> Option<&str> {
         Some(&world.model.virtual_server_groups.get(at)?.name)
     }
 }
@@ -98,7 +97,7 @@ impl Table for Members {
     type Row<'a> = &'a GroupEntry;
 
     /// Marks stand before addresses, as in Keepalived.
-    fn keys(world: &World) -> Vec<Key> {
+    fn keys(world: &MibData) -> Vec<Key> {
         let mut keys = Vec::new();
         for (group, number) in world.model.virtual_server_groups.iter().zip(1_u32..) {
             let mut places: Vec<_> = (0..group.entries.len()).collect();
@@ -111,7 +110,7 @@ impl Table for Members {
         keys
     }
 
-    fn row(world: &World, [group, at, _]: Place) -> Option<&GroupEntry> {
+    fn row(world: &MibData, [group, at, _]: RowPosition) -> Option<&GroupEntry> {
         world.model.virtual_server_groups.get(group)?.entries.get(at)
     }
 }
@@ -124,7 +123,7 @@ pub(super) struct Virtual<'a> {
     pub(super) now: Option<&'a balancing::VirtualServer>,
 }
 
-impl World {
+impl MibData {
     /// A virtual server, by its place in the configuration.
     pub(super) fn virtual_server(&self, at: usize) -> Option<Virtual<'_>> {
         let model = self.model.virtual_servers.get(at)?;
@@ -348,11 +347,11 @@ impl Table for VirtualServers {
     ];
     type Row<'a> = Virtual<'a>;
 
-    fn keys(world: &World) -> Vec<Key> {
+    fn keys(world: &MibData) -> Vec<Key> {
         Key::numbered(world.model.virtual_servers.len())
     }
 
-    fn row(world: &World, [at, ..]: Place) -> Option<Virtual<'_>> {
+    fn row(world: &MibData, [at, ..]: RowPosition) -> Option<Virtual<'_>> {
         world.virtual_server(at)
     }
 }
@@ -384,11 +383,11 @@ impl Table for SyncDaemon {
     ];
     type Row<'a> = &'a Option<LvsSyncDaemon>;
 
-    fn keys(_: &World) -> Vec<Key> {
+    fn keys(_: &MibData) -> Vec<Key> {
         vec![Key::new([0], [0; 3])]
     }
 
-    fn row(world: &World, _: Place) -> Option<Self::Row<'_>> {
+    fn row(world: &MibData, _: RowPosition) -> Option<Self::Row<'_>> {
         Some(&world.model.global.vrrp.lvs_sync_daemon)
     }
 }
@@ -406,13 +405,13 @@ impl Table for TimeOuts {
         // lvsTimeoutUdp
         column(3, |world| int(world.model.global.lvs.timeout_udp?.as_secs())),
     ];
-    type Row<'a> = &'a World;
+    type Row<'a> = &'a MibData;
 
-    fn keys(_: &World) -> Vec<Key> {
+    fn keys(_: &MibData) -> Vec<Key> {
         vec![Key::new([0], [0; 3])]
     }
 
-    fn row(world: &World, _: Place) -> Option<&World> {
+    fn row(world: &MibData, _: RowPosition) -> Option<&MibData> {
         Some(world)
     }
 }
@@ -421,7 +420,7 @@ impl Table for TimeOuts {
 /// about a virtual server, or about `REAL SERVER of VIRTUAL SERVER`.
 ///
 /// The state is the event's: it may have changed again before the rest was looked up.
-pub(super) fn trap(world: &World, event: &Record) -> Option<Trap> {
+pub(super) fn trap(world: &MibData, event: &Record) -> Option<Trap> {
     let subject = event.subject.as_deref()?;
     let status = truth(event.to.as_deref() == Some(Health::Up.word()));
     let (server, service) = match subject.split_once(" of ") {
@@ -441,7 +440,7 @@ pub(super) fn trap(world: &World, event: &Record) -> Option<Trap> {
 }
 
 /// What the daemon says at its end of each virtual server.
-pub(super) fn farewell(world: &World) -> Vec<Trap> {
+pub(super) fn farewell(world: &MibData) -> Vec<Trap> {
     const SHUTDOWN: i32 = 3;
     let all = (0..world.model.virtual_servers.len()).filter_map(|at| world.virtual_server(at));
     all.map(|it| quorum_changed(world, &it, int(SHUTDOWN))).collect()
@@ -449,7 +448,7 @@ pub(super) fn farewell(world: &World) -> Vec<Trap> {
 
 const QUORUM_STATUS: u32 = 23;
 
-fn quorum_changed(world: &World, it: &Virtual<'_>, status: Shown) -> Trap {
+fn quorum_changed(world: &MibData, it: &Virtual<'_>, status: Shown) -> Trap {
     let status = vec![(Oid::from(VirtualServers::ENTRY).with(&[QUORUM_STATUS]), status)];
     let values = [which(it), status, objects_of(it, &[22, 21, 20]), named(world)].concat();
     Trap::new(keepalived![3, 5, 0, 2], values)
@@ -475,6 +474,6 @@ fn which(it: &Virtual<'_>) -> Vec<(Oid, Shown)> {
     [objects_of(it, ids), vec![protocol]].concat()
 }
 
-fn named(world: &World) -> Vec<(Oid, Shown)> {
+fn named(world: &MibData) -> Vec<(Oid, Shown)> {
     vec![(keepalived![1, 2, 0].into(), text(&router_id(&world.model)))]
 }

@@ -1,4 +1,4 @@
-//! `global`: the daemon, its mail, and what holds for all roles.
+//! `global`: the daemon, its mail settings, and the settings common to all roles.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -6,9 +6,9 @@ use keepalived_conf::model::Model;
 use keepalived_conf::model::global::{FlushOnStop, Mail};
 
 use super::show::{address, gauge, int, seconds, text, truth};
-use super::table::{Column, Key, Objects, Place, Table, column, objects};
+use super::table::{Column, Key, Objects, RowPosition, Table, column, objects};
 use super::traps::router_id;
-use super::{World, keepalived};
+use super::{MibData, keepalived};
 
 pub(super) fn tables() -> [Box<dyn Objects>; 3] {
     [objects::<Daemon>(), objects::<Mailing>(), objects::<Recipients>()]
@@ -46,11 +46,11 @@ impl Table for Daemon {
     ];
     type Row<'a> = &'a Model;
 
-    fn keys(_: &World) -> Vec<Key> {
+    fn keys(_: &MibData) -> Vec<Key> {
         vec![Key::new([0], [0; 3])]
     }
 
-    fn row(world: &World, _: Place) -> Option<&Model> {
+    fn row(world: &MibData, _: RowPosition) -> Option<&Model> {
         Some(&world.model)
     }
 }
@@ -90,11 +90,11 @@ impl Table for Mailing {
     ];
     type Row<'a> = &'a Mail;
 
-    fn keys(_: &World) -> Vec<Key> {
+    fn keys(_: &MibData) -> Vec<Key> {
         vec![Key::new([0], [0; 3])]
     }
 
-    fn row(world: &World, _: Place) -> Option<&Mail> {
+    fn row(world: &MibData, _: RowPosition) -> Option<&Mail> {
         Some(&world.model.global.mail)
     }
 }
@@ -110,11 +110,11 @@ impl Table for Recipients {
     ];
     type Row<'a> = &'a str;
 
-    fn keys(world: &World) -> Vec<Key> {
+    fn keys(world: &MibData) -> Vec<Key> {
         Key::numbered(world.model.global.mail.recipients.len())
     }
 
-    fn row(world: &World, [at, ..]: Place) -> Option<&str> {
+    fn row(world: &MibData, [at, ..]: RowPosition) -> Option<&str> {
         world.model.global.mail.recipients.get(at).map(String::as_str)
     }
 }

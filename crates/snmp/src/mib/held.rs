@@ -1,4 +1,4 @@
-//! What virtual routers bring with them: `vrrpAddressTable`, `vrrpRouteTable`,
+//! The addresses, routes and rules of virtual routers: `vrrpAddressTable`, `vrrpRouteTable`,
 //! `vrrpRouteNextHopTable`, `vrrpRuleTable`.
 
 use keepalived_conf::model::{Address, Network, Route, Rule};
@@ -6,8 +6,8 @@ use routing::{Encap, Metric, NextHop, RouteKind, RouterPreference, RuleAction};
 
 use super::instances::Router;
 use super::show::{address, address_type, counter64, gauge, int, text, truth};
-use super::table::{Column, Key, Objects, Place, Shown, Table, column, objects};
-use super::{World, keepalived};
+use super::table::{Column, Key, Objects, RowPosition, Shown, Table, column, objects};
+use super::{MibData, keepalived};
 
 pub(super) fn tables() -> [Box<dyn Objects>; 4] {
     [objects::<Addresses>(), objects::<Routes>(), objects::<NextHops>(), objects::<Rules>()]
@@ -32,13 +32,13 @@ fn is_set(items: Option<&Vec<status::snapshot::Item>>, at: usize) -> Shown {
 struct Addresses;
 
 /// An address of a virtual router.
-struct Held<'a> {
+struct RouterAddress<'a> {
     router: Router<'a>,
     address: &'a Address,
     at: usize,
 }
 
-impl<'a> Held<'a> {
+impl<'a> RouterAddress<'a> {
     fn device(&self) -> Option<&'a str> {
         match self.address.dev {
             Some(_) => self.address.interface.as_deref(),
@@ -76,17 +76,17 @@ impl Table for Addresses {
         // vrrpAddressPeer
         column(12, |it| address(it.address.kernel.peer?)),
     ];
-    type Row<'a> = Held<'a>;
+    type Row<'a> = RouterAddress<'a>;
 
-    fn keys(world: &World) -> Vec<Key> {
+    fn keys(world: &MibData) -> Vec<Key> {
         Key::of_lists(world.model.vrrp.iter().map(|router| router.all_addresses().count()))
     }
 
-    fn row(world: &World, [router, at, _]: Place) -> Option<Held<'_>> {
+    fn row(world: &MibData, [router, at, _]: RowPosition) -> Option<RouterAddress<'_>> {
         let router = world.router(router)?;
         let (vips, excluded) = (&router.model.vips, &router.model.excluded);
         let address = vips.get(at).or_else(|| excluded.get(at - vips.len()))?;
-        Some(Held { router, address, at })
+        Some(RouterAddress { router, address, at })
     }
 }
 
@@ -222,11 +222,11 @@ impl Table for Routes {
     ];
     type Row<'a> = (&'a Route, Router<'a>, usize);
 
-    fn keys(world: &World) -> Vec<Key> {
+    fn keys(world: &MibData) -> Vec<Key> {
         Key::of_lists(world.model.vrrp.iter().map(|router| router.routes.len()))
     }
 
-    fn row(world: &World, [router, at, _]: Place) -> Option<Self::Row<'_>> {
+    fn row(world: &MibData, [router, at, _]: RowPosition) -> Option<Self::Row<'_>> {
         let router = world.router(router)?;
         Some((router.model.routes.get(at)?, router, at))
     }
@@ -329,9 +329,9 @@ impl Table for NextHops {
         // vrrpRouteNextHopEncapIlaLocator
         column(18, |(hop, _)| encap(Some(hop), Part::Locator)),
     ];
-    type Row<'a> = (&'a NextHop, &'a World);
+    type Row<'a> = (&'a NextHop, &'a MibData);
 
-    fn keys(world: &World) -> Vec<Key> {
+    fn keys(world: &MibData) -> Vec<Key> {
         let mut keys = Vec::new();
         for (router, model) in world.model.vrrp.iter().enumerate() {
             for (at, route) in model.routes.iter().enumerate().filter(|(_, it)| only(it).is_none())
@@ -345,7 +345,7 @@ impl Table for NextHops {
         keys
     }
 
-    fn row(world: &World, [router, at, hop]: Place) -> Option<Self::Row<'_>> {
+    fn row(world: &MibData, [router, at, hop]: RowPosition) -> Option<Self::Row<'_>> {
         Some((world.model.vrrp.get(router)?.routes.get(at)?.hops.get(hop)?, world))
     }
 }
@@ -441,11 +441,11 @@ impl Table for Rules {
     ];
     type Row<'a> = (&'a Rule, Router<'a>, usize);
 
-    fn keys(world: &World) -> Vec<Key> {
+    fn keys(world: &MibData) -> Vec<Key> {
         Key::of_lists(world.model.vrrp.iter().map(|router| router.rules.len()))
     }
 
-    fn row(world: &World, [router, at, _]: Place) -> Option<Self::Row<'_>> {
+    fn row(world: &MibData, [router, at, _]: RowPosition) -> Option<Self::Row<'_>> {
         let router = world.router(router)?;
         Some((router.model.rules.get(at)?, router, at))
     }

@@ -6,8 +6,8 @@ use keepalived_conf::model::{Instance, SyncGroup};
 use status::snapshot::{self, State};
 
 use super::show::{address, address_type, command, gauge, int, seconds, text, truth};
-use super::table::{Column, Key, Objects, Place, Shown, Table, column, objects};
-use super::{World, keepalived};
+use super::table::{Column, Key, Objects, RowPosition, Shown, Table, column, objects};
+use super::{MibData, keepalived};
 
 pub(super) fn tables() -> [Box<dyn Objects>; 3] {
     [objects::<Groups>(), objects::<Members>(), objects::<Instances>()]
@@ -53,11 +53,11 @@ impl Table for Groups {
     ];
     type Row<'a> = (&'a SyncGroup, Option<State>);
 
-    fn keys(world: &World) -> Vec<Key> {
+    fn keys(world: &MibData) -> Vec<Key> {
         Key::numbered(world.model.sync_groups.len())
     }
 
-    fn row(world: &World, [at, ..]: Place) -> Option<Self::Row<'_>> {
+    fn row(world: &MibData, [at, ..]: RowPosition) -> Option<Self::Row<'_>> {
         let group = world.model.sync_groups.get(at)?;
         let mut states = world.failover.iter().flat_map(|snapshot| &snapshot.groups);
         Some((group, states.find(|it| group.name == *it.name).map(|it| it.state)))
@@ -74,11 +74,11 @@ impl Table for Members {
     ];
     type Row<'a> = &'a str;
 
-    fn keys(world: &World) -> Vec<Key> {
+    fn keys(world: &MibData) -> Vec<Key> {
         Key::of_lists(world.model.sync_groups.iter().map(|group| group.members.len()))
     }
 
-    fn row(world: &World, [group, member, _]: Place) -> Option<&str> {
+    fn row(world: &MibData, [group, member, _]: RowPosition) -> Option<&str> {
         Some(world.model.sync_groups.get(group)?.members.get(member)?)
     }
 }
@@ -89,10 +89,10 @@ pub(super) struct Router<'a> {
     pub(super) model: &'a Instance,
     /// Nothing if the role does not run, or has not heard of it yet.
     pub(super) now: Option<&'a snapshot::Instance>,
-    pub(super) world: &'a World,
+    pub(super) world: &'a MibData,
 }
 
-impl World {
+impl MibData {
     /// A virtual router, by its place in the configuration.
     pub(super) fn router(&self, at: usize) -> Option<Router<'_>> {
         let model = self.model.vrrp.get(at)?;
@@ -206,11 +206,11 @@ impl Table for Instances {
     ];
     type Row<'a> = Router<'a>;
 
-    fn keys(world: &World) -> Vec<Key> {
+    fn keys(world: &MibData) -> Vec<Key> {
         Key::numbered(world.model.vrrp.len())
     }
 
-    fn row(world: &World, [at, ..]: Place) -> Option<Router<'_>> {
+    fn row(world: &MibData, [at, ..]: RowPosition) -> Option<Router<'_>> {
         world.router(at)
     }
 }

@@ -1,7 +1,7 @@
 //! The objects: Keepalived's MIB, and the MIBs of VRRP (RFC 2787, RFC 6527).
 //!
-//! Each file has some tables. A table says which rows there are, and each of its columns what it shows
-//! of a row; to add an object, add a column. The comments have the names of the MIBs.
+//! Each file defines some tables. A table lists its rows, and each column computes one value from a row. To add an
+//! object, add a column. Comments give the names used in the MIBs.
 
 mod checkers;
 mod global;
@@ -56,7 +56,7 @@ pub(crate) use rfc6527;
 
 /// What the objects show.
 #[derive(Debug)]
-pub(crate) struct World {
+pub(crate) struct MibData {
     /// The configuration, without its secrets.
     pub(crate) model: Rc<Model>,
     /// The failover role's state, if it runs.
@@ -67,7 +67,7 @@ pub(crate) struct World {
     pub(crate) uptime: (Timestamp, u32),
 }
 
-impl World {
+impl MibData {
     /// `sysUpTime` at a time; 0 before the master agent's start.
     fn uptime_at(&self, time: Timestamp) -> u32 {
         let (known_at, uptime) = self.uptime;
@@ -77,13 +77,13 @@ impl World {
 
 /// All objects that are served.
 pub(crate) struct Mib {
-    pub(crate) world: World,
+    pub(crate) world: MibData,
     tables: Vec<Box<dyn Objects>>,
 }
 
 impl Mib {
     /// The objects that the configuration asks for.
-    pub(crate) fn new(world: World) -> Self {
+    pub(crate) fn new(world: MibData) -> Self {
         let wanted = &world.model.global.snmp;
         let mut tables = Vec::new();
         if wanted.vrrp || wanted.checker {

@@ -1,4 +1,4 @@
-//! What the two MIBs of VRRP say of a virtual router in the same way.
+//! The values that both VRRP MIBs have in common.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -8,7 +8,7 @@ use keepalived_conf::model::vrrp::OwnDevice;
 use status::Timestamp;
 use status::snapshot::{LastError, State, Statistics};
 
-use super::World;
+use super::MibData;
 use super::instances::Router;
 use super::show::int;
 use super::table::{Key, Shown};
@@ -88,7 +88,7 @@ impl Router<'_> {
     }
 }
 
-impl World {
+impl MibData {
     /// Rows for virtual routers, by their index.
     pub(super) fn routers(&self, index: fn(&Router<'_>) -> Option<Vec<u32>>) -> Vec<Key> {
         let all = 0..self.model.vrrp.len();

@@ -7,8 +7,8 @@ use keepalived_conf::model::vrrp::{Auth, Version};
 
 use super::instances::Router;
 use super::show::{counter, int, truth};
-use super::table::{Column, Key, Objects, Place, Shown, Table, column, objects};
-use super::{World, rfc2787};
+use super::table::{Column, Key, Objects, RowPosition, Shown, Table, column, objects};
+use super::{MibData, rfc2787};
 
 pub(super) fn tables() -> [Box<dyn Objects>; 5] {
     [
@@ -46,13 +46,13 @@ impl Table for Node {
         // vrrpNotificationCntl
         column(2, |world| truth(world.model.global.snmp.traps)),
     ];
-    type Row<'a> = &'a World;
+    type Row<'a> = &'a MibData;
 
-    fn keys(_: &World) -> Vec<Key> {
+    fn keys(_: &MibData) -> Vec<Key> {
         vec![Key::new([0], [0; 3])]
     }
 
-    fn row(world: &World, _: Place) -> Option<&World> {
+    fn row(world: &MibData, _: RowPosition) -> Option<&MibData> {
         Some(world)
     }
 }
@@ -98,11 +98,11 @@ impl Table for Operations {
     ];
     type Row<'a> = Router<'a>;
 
-    fn keys(world: &World) -> Vec<Key> {
+    fn keys(world: &MibData) -> Vec<Key> {
         world.routers(index)
     }
 
-    fn row(world: &World, [at, ..]: Place) -> Option<Router<'_>> {
+    fn row(world: &MibData, [at, ..]: RowPosition) -> Option<Router<'_>> {
         world.router(at)
     }
 }
@@ -118,11 +118,11 @@ impl Table for Addresses {
     ];
     type Row<'a> = ();
 
-    fn keys(world: &World) -> Vec<Key> {
+    fn keys(world: &MibData) -> Vec<Key> {
         world.advertised(index)
     }
 
-    fn row(_: &World, _: Place) -> Option<()> {
+    fn row(_: &MibData, _: RowPosition) -> Option<()> {
         Some(())
     }
 }
@@ -139,13 +139,13 @@ impl Table for Errors {
         // vrrpRouterVrIdErrors: adverts of others are none
         column(3, |_| counter(0)),
     ];
-    type Row<'a> = &'a World;
+    type Row<'a> = &'a MibData;
 
-    fn keys(_: &World) -> Vec<Key> {
+    fn keys(_: &MibData) -> Vec<Key> {
         vec![Key::new([0], [0; 3])]
     }
 
-    fn row(world: &World, _: Place) -> Option<&World> {
+    fn row(world: &MibData, _: RowPosition) -> Option<&MibData> {
         Some(world)
     }
 }
@@ -183,11 +183,11 @@ impl Table for Counters {
     ];
     type Row<'a> = Router<'a>;
 
-    fn keys(world: &World) -> Vec<Key> {
+    fn keys(world: &MibData) -> Vec<Key> {
         world.routers(index)
     }
 
-    fn row(world: &World, [at, ..]: Place) -> Option<Router<'_>> {
+    fn row(world: &MibData, [at, ..]: RowPosition) -> Option<Router<'_>> {
         world.router(at)
     }
 }

@@ -7,8 +7,8 @@ use status::snapshot::MasterReason;
 use super::instances::Router;
 use super::routers::protocol_error;
 use super::show::{address, counter, counter64, gauge, int, truth};
-use super::table::{Column, Key, Objects, Place, Table, column, objects};
-use super::{World, rfc6527};
+use super::table::{Column, Key, Objects, RowPosition, Table, column, objects};
+use super::{MibData, rfc6527};
 
 pub(super) fn tables() -> [Box<dyn Objects>; 4] {
     [objects::<Operations>(), objects::<Addresses>(), objects::<Errors>(), objects::<Counters>()]
@@ -58,11 +58,11 @@ impl Table for Operations {
     ];
     type Row<'a> = Router<'a>;
 
-    fn keys(world: &World) -> Vec<Key> {
+    fn keys(world: &MibData) -> Vec<Key> {
         world.routers(index)
     }
 
-    fn row(world: &World, [at, ..]: Place) -> Option<Router<'_>> {
+    fn row(world: &MibData, [at, ..]: RowPosition) -> Option<Router<'_>> {
         world.router(at)
     }
 }
@@ -78,11 +78,11 @@ impl Table for Addresses {
     ];
     type Row<'a> = ();
 
-    fn keys(world: &World) -> Vec<Key> {
+    fn keys(world: &MibData) -> Vec<Key> {
         world.advertised(index)
     }
 
-    fn row(_: &World, _: Place) -> Option<()> {
+    fn row(_: &MibData, _: RowPosition) -> Option<()> {
         Some(())
     }
 }
@@ -101,13 +101,13 @@ impl Table for Errors {
         // vrrpv3GlobalStatisticsDiscontinuityTime
         column(4, |_| Some(Value::Ticks(0))),
     ];
-    type Row<'a> = &'a World;
+    type Row<'a> = &'a MibData;
 
-    fn keys(_: &World) -> Vec<Key> {
+    fn keys(_: &MibData) -> Vec<Key> {
         vec![Key::new([0], [0; 3])]
     }
 
-    fn row(world: &World, _: Place) -> Option<&World> {
+    fn row(world: &MibData, _: RowPosition) -> Option<&MibData> {
         Some(world)
     }
 }
@@ -152,11 +152,11 @@ impl Table for Counters {
     ];
     type Row<'a> = Router<'a>;
 
-    fn keys(world: &World) -> Vec<Key> {
+    fn keys(world: &MibData) -> Vec<Key> {
         world.routers(index)
     }
 
-    fn row(world: &World, [at, ..]: Place) -> Option<Router<'_>> {
+    fn row(world: &MibData, [at, ..]: RowPosition) -> Option<Router<'_>> {
         world.router(at)
     }
 }

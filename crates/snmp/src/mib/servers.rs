@@ -12,8 +12,8 @@ use super::show::{
     address, address_type, command, counter, counter64, forwarding, gauge, high, int, low, micros,
     seconds, text, truth, tunnel_checksum, tunnel_port, tunnel_type,
 };
-use super::table::{Column, Key, Place, Shown, Table, column, shown};
-use super::{Mib, World, keepalived};
+use super::table::{Column, Key, RowPosition, Shown, Table, column, shown};
+use super::{Mib, MibData, keepalived};
 
 /// The table.
 pub(super) struct Servers;
@@ -191,7 +191,7 @@ impl Table for Servers {
     ];
     type Row<'a> = Server<'a>;
 
-    fn keys(world: &World) -> Vec<Key> {
+    fn keys(world: &MibData) -> Vec<Key> {
         let services = 0..world.model.virtual_servers.len();
         let services = services.filter_map(|at| world.virtual_server(at));
         Key::of_lists(services.map(|it| {
@@ -200,7 +200,7 @@ impl Table for Servers {
         }))
     }
 
-    fn row(world: &World, [service, at, _]: Place) -> Option<Server<'_>> {
+    fn row(world: &MibData, [service, at, _]: RowPosition) -> Option<Server<'_>> {
         server(&world.virtual_server(service)?, at)
     }
 }

@@ -1,4 +1,4 @@
-//! How things look in SNMP.
+//! Converts values to their SNMP representation.
 
 use std::net::IpAddr;
 use std::time::Duration;

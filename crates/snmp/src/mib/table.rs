@@ -1,5 +1,4 @@
-//! Tables of objects: what each column shows of a row. Requests are answered from them by ordered
-//! search; nothing is computed that nobody asks for.
+//! MIB tables and their columns. Requests are served by ordered search, and only the requested values are computed.
 //!
 //! An object's name is `ENTRY.column.index`. Objects without an index of their own are the columns of a
 //! table with one row, whose index is 0.
@@ -8,7 +7,7 @@ use std::cell::OnceCell;
 
 use agentx::{Oid, Range, Value, VarBind};
 
-use super::World;
+use super::MibData;
 
 /// A table, or the objects beside it.
 pub(super) trait Table: 'static {
@@ -20,24 +19,24 @@ pub(super) trait Table: 'static {
     type Row<'a>;
 
     /// The rows that there are.
-    fn keys(world: &World) -> Vec<Key>;
+    fn keys(world: &MibData) -> Vec<Key>;
 
     /// A row, by its place.
-    fn row(world: &World, place: Place) -> Option<Self::Row<'_>>;
+    fn row(world: &MibData, place: RowPosition) -> Option<Self::Row<'_>>;
 }
 
 /// Where a row's data are: positions in lists, as the table has them.
-pub(super) type Place = [usize; 3];
+pub(super) type RowPosition = [usize; 3];
 
 /// A row: its index, and where its data are.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key {
     index: Vec<u32>,
-    place: Place,
+    place: RowPosition,
 }
 
 impl Key {
-    pub(super) fn new(index: impl Into<Vec<u32>>, place: Place) -> Self {
+    pub(super) fn new(index: impl Into<Vec<u32>>, place: RowPosition) -> Self {
         Self { index: index.into(), place }
     }
 
@@ -91,10 +90,10 @@ pub(super) trait Objects {
     fn entry(&self) -> &'static [u32];
 
     /// The value of an object of this table.
-    fn get(&self, world: &World, name: &[u32]) -> Value;
+    fn get(&self, world: &MibData, name: &[u32]) -> Value;
 
     /// The first object after a name, or of that name if it is `included`.
-    fn next(&self, world: &World, name: &[u32], included: bool) -> Option<VarBind>;
+    fn next(&self, world: &MibData, name: &[u32], included: bool) -> Option<VarBind>;
 }
 
 /// A table whose rows are found when somebody asks.
@@ -103,7 +102,7 @@ pub(super) fn objects<T: Table>() -> Box<dyn Objects> {
 }
 
 impl<T: Table> Rows<T> {
-    fn keys(&self, world: &World) -> &[Key] {
+    fn keys(&self, world: &MibData) -> &[Key] {
         self.keys.get_or_init(|| {
             let mut keys = T::keys(world);
             keys.sort_unstable();
@@ -119,7 +118,7 @@ impl<T: Table> Objects for Rows<T> {
         T::ENTRY
     }
 
-    fn get(&self, world: &World, name: &[u32]) -> Value {
+    fn get(&self, world: &MibData, name: &[u32]) -> Value {
         let Some([id, index @ ..]) = name.strip_prefix(T::ENTRY) else {
             return Value::NoSuchObject;
         };
@@ -132,7 +131,7 @@ impl<T: Table> Objects for Rows<T> {
         row.and_then(|row| (column.show)(&row)).unwrap_or(Value::NoSuchInstance)
     }
 
-    fn next(&self, world: &World, name: &[u32], included: bool) -> Option<VarBind> {
+    fn next(&self, world: &MibData, name: &[u32], included: bool) -> Option<VarBind> {
         let rest = match name.strip_prefix(T::ENTRY) {
             Some(rest) => rest,
             None if name < T::ENTRY => &[],
@@ -161,7 +160,7 @@ impl<T: Table> Objects for Rows<T> {
 }
 
 /// The value of an object.
-pub(super) fn get(tables: &[Box<dyn Objects>], world: &World, name: &[u32]) -> Value {
+pub(super) fn get(tables: &[Box<dyn Objects>], world: &MibData, name: &[u32]) -> Value {
     let mut value = Value::NoSuchObject;
     for table in tables {
         match table.get(world, name) {
@@ -175,7 +174,7 @@ pub(super) fn get(tables: &[Box<dyn Objects>], world: &World, name: &[u32]) -> V
 
 /// The first object of a range, in tables that are ordered by their entries. Objects beside a table
 /// may stand before and after it.
-pub(super) fn next(tables: &[Box<dyn Objects>], world: &World, range: &Range) -> VarBind {
+pub(super) fn next(tables: &[Box<dyn Objects>], world: &MibData, range: &Range) -> VarBind {
     let mut first: Option<VarBind> = None;
     for table in tables {
         if first.as_ref().is_some_and(|first| first.name[..] < *table.entry()) {

@@ -10,7 +10,7 @@ use status::balancing::{Health, RealServer, Settings, VirtualServer};
 use status::snapshot::{Instance, Interface, Item, Snapshot, State};
 use status::{Balancing, Record, Severity, Timestamp};
 
-use super::{Mib, Transitions, World, keepalived, rfc2787, rfc6527, subtrees};
+use super::{Mib, MibData, Transitions, keepalived, rfc2787, rfc6527, subtrees};
 
 const CONFIG: &str = "
 global_defs {
@@ -82,7 +82,7 @@ fn mib() -> Mib {
     let interface = Interface { name: "eth0".to_owned(), index: Some(3), ..Interface::default() };
     let failover =
         Snapshot { instances: vec![instance], interfaces: vec![interface], ..Snapshot::default() };
-    Mib::new(World {
+    Mib::new(MibData {
         model: Rc::new(model()),
         failover: Some(failover),
         balancing: None,
@@ -163,7 +163,7 @@ fn traps_of_servers_tell_what_happened_in_either_family_of_a_mark() {
     let virtual_servers =
         vec![marked("FWM 5", 4, "192.0.2.1:80"), marked("FWM 5 IPv6", 6, "[2001:db8::1]:80")];
     let balancing = Some(Balancing { virtual_servers, ..Balancing::default() });
-    let mib = Mib::new(World { balancing, ..mib().world });
+    let mib = Mib::new(MibData { balancing, ..mib().world });
     for (subject, kind, status, count) in [
         ("[2001:db8::1]:80 of FWM 5 IPv6", "server-down", keepalived![3, 4, 1, 6], 10),
         ("FWM 5", "quorum-lost", keepalived![3, 3, 1, 23], 8),

@@ -4,8 +4,8 @@
 use keepalived_conf::model::Tracked;
 
 use super::show::{int, text, truth};
-use super::table::{Column, Key, Objects, Place, Table, column, objects};
-use super::{World, keepalived};
+use super::table::{Column, Key, Objects, RowPosition, Table, column, objects};
+use super::{MibData, keepalived};
 
 /// A table: its name, its number, its first column, whose tracks, and which.
 macro_rules! tracked {
@@ -28,11 +28,11 @@ macro_rules! tracked {
             ];
             type Row<'a> = &'a Tracked;
 
-            fn keys(world: &World) -> Vec<Key> {
+            fn keys(world: &MibData) -> Vec<Key> {
                 Key::of_lists(world.model.$owners.iter().map(|it| it.tracks.$list.len()))
             }
 
-            fn row(world: &World, [owner, at, _]: Place) -> Option<&Tracked> {
+            fn row(world: &MibData, [owner, at, _]: RowPosition) -> Option<&Tracked> {
                 world.model.$owners.get(owner)?.tracks.$list.get(at)
             }
         })*

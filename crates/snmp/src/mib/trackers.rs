@@ -1,13 +1,13 @@
-//! What can be tracked: `vrrpScriptTable`, `vrrpFileTable`, `vrrpBfdTable`, `vrrpProcessTable`. As in
-//! Keepalived, only what a virtual router or sync group tracks is there.
+//! Tracked objects: `vrrpScriptTable`, `vrrpFileTable`, `vrrpBfdTable`, `vrrpProcessTable`. As in Keepalived, they
+//! list only objects that a virtual router or sync group tracks.
 
 use keepalived_conf::model::track::ParamMatch;
 use keepalived_conf::model::{BfdInstance, TrackFile, TrackProcess, TrackScript, Tracked, Tracks};
 use status::snapshot::Tracker;
 
 use super::show::{command, gauge, int, micros, text, truth};
-use super::table::{Column, Key, Objects, Place, Table, column, objects};
-use super::{World, keepalived};
+use super::table::{Column, Key, Objects, RowPosition, Table, column, objects};
+use super::{MibData, keepalived};
 
 pub(super) fn tables() -> [Box<dyn Objects>; 4] {
     [objects::<Scripts>(), objects::<Files>(), objects::<Sessions>(), objects::<Processes>()]
@@ -15,7 +15,7 @@ pub(super) fn tables() -> [Box<dyn Objects>; 4] {
 
 /// Rows for those that somebody tracks.
 fn tracked<'a>(
-    world: &World,
+    world: &MibData,
     names: impl Iterator<Item = &'a str>,
     list: fn(&Tracks) -> &[Tracked],
 ) -> Vec<Key> {
@@ -25,7 +25,7 @@ fn tracked<'a>(
     places.zip(1..).map(|((place, _), number)| Key::new([number], [place, 0, 0])).collect()
 }
 
-impl World {
+impl MibData {
     fn tracker(&self, kind: &str, name: &str) -> Option<&Tracker> {
         let mut all = self.failover.iter().flat_map(|snapshot| &snapshot.trackers);
         all.find(|tracker| tracker.kind == kind && tracker.name == name)
@@ -61,11 +61,11 @@ impl Table for Scripts {
     ];
     type Row<'a> = (&'a TrackScript, Option<&'a Tracker>);
 
-    fn keys(world: &World) -> Vec<Key> {
+    fn keys(world: &MibData) -> Vec<Key> {
         tracked(world, world.model.scripts.iter().map(|it| &*it.name), |tracks| &tracks.scripts)
     }
 
-    fn row(world: &World, [at, ..]: Place) -> Option<Self::Row<'_>> {
+    fn row(world: &MibData, [at, ..]: RowPosition) -> Option<Self::Row<'_>> {
         let script = world.model.scripts.get(at)?;
         Some((script, world.tracker("script", &script.name)))
     }
@@ -89,11 +89,11 @@ impl Table for Files {
     ];
     type Row<'a> = (&'a TrackFile, Option<&'a Tracker>);
 
-    fn keys(world: &World) -> Vec<Key> {
+    fn keys(world: &MibData) -> Vec<Key> {
         tracked(world, world.model.track_files.iter().map(|it| &*it.name), |tracks| &tracks.files)
     }
 
-    fn row(world: &World, [at, ..]: Place) -> Option<Self::Row<'_>> {
+    fn row(world: &MibData, [at, ..]: RowPosition) -> Option<Self::Row<'_>> {
         let file = world.model.track_files.get(at)?;
         Some((file, world.tracker("file", &file.name)))
     }
@@ -115,11 +115,11 @@ impl Table for Sessions {
     ];
     type Row<'a> = (&'a BfdInstance, Option<&'a Tracker>);
 
-    fn keys(world: &World) -> Vec<Key> {
+    fn keys(world: &MibData) -> Vec<Key> {
         tracked(world, world.model.bfd_instances.iter().map(|it| &*it.name), |tracks| &tracks.bfds)
     }
 
-    fn row(world: &World, [at, ..]: Place) -> Option<Self::Row<'_>> {
+    fn row(world: &MibData, [at, ..]: RowPosition) -> Option<Self::Row<'_>> {
         let session = world.model.bfd_instances.get(at)?;
         Some((session, world.tracker("bfd", &session.name)))
     }
@@ -167,12 +167,12 @@ impl Table for Processes {
     ];
     type Row<'a> = (&'a TrackProcess, Option<&'a Tracker>);
 
-    fn keys(world: &World) -> Vec<Key> {
+    fn keys(world: &MibData) -> Vec<Key> {
         let names = world.model.track_processes.iter().map(|it| &*it.name);
         tracked(world, names, |tracks| &tracks.processes)
     }
 
-    fn row(world: &World, [at, ..]: Place) -> Option<Self::Row<'_>> {
+    fn row(world: &MibData, [at, ..]: RowPosition) -> Option<Self::Row<'_>> {
         let process = world.model.track_processes.get(at)?;
         Some((process, world.tracker("process", &process.name)))
     }

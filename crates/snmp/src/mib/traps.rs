@@ -1,5 +1,5 @@
-//! Notifications: what managers are told, with the objects that Keepalived sends. Its own MIB names
-//! objects of a row without the row's index.
+//! SNMP notifications, with the same objects as Keepalived's. Its own MIB names the objects of a row without the
+//! row's index.
 
 use std::collections::HashMap;
 

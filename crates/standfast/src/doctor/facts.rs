@@ -17,7 +17,7 @@ use keepalived_conf::adverts::{Adverts, drops_clients, drops_datagrams};
 use keepalived_conf::checks::{Environment as _, ScriptProblem, commands_of};
 use keepalived_conf::model::announcement::ANNOUNCED;
 use keepalived_conf::model::{Address, Family, Instance, Model, Network};
-use netlink::nftables::{Place, Ruleset};
+use netlink::nftables::{RuleLocation, Ruleset};
 use netlink::{ADDRESS_PROTO, Kernel as _, KernelError, Link, LinkFlags, LinkKind, Netlink};
 
 use super::{expired, system, unloaded_variables};
@@ -219,7 +219,7 @@ fn closed(
     rules: &Ruleset,
     links: &[Link],
     index: impl Fn(&str) -> u32,
-) -> Option<(SocketAddr, Place)> {
+) -> Option<(SocketAddr, RuleLocation)> {
     let is_web = bound.ip().is_unspecified() && [80, 443].contains(&bound.port());
     let serves =
         |it: &&Address| it.ip() == bound.ip() || is_web && it.ip().is_ipv4() == bound.is_ipv4();
@@ -241,8 +241,8 @@ fn closed(
 /// Where a packet from outside is dropped on the first of these interfaces, if none of them lets it in.
 fn dropped_on_all<'a>(
     links: impl Iterator<Item = &'a Link>,
-    drops: impl Fn((&str, u32)) -> Option<Place>,
-) -> Option<Place> {
+    drops: impl Fn((&str, u32)) -> Option<RuleLocation>,
+) -> Option<RuleLocation> {
     let outer = links.filter(|link| !link.flags.contains(LinkFlags::LOOPBACK));
     let places: Option<Vec<_>> = outer.map(|link| drops((&link.name, link.index))).collect();
     places?.into_iter().next()

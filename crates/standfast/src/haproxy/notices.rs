@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use proxy::log::level;
 use proxy::state::{Counters, ProxyState, World};
-use sample::inputs::World as _;
+use sample::inputs::ProcessView as _;
 
 /// They take no new connections, or take them again.
 pub(super) fn paused(world: &World, paused: bool) {
@@ -91,7 +91,7 @@ pub(super) fn memory(world: &World) {
 
 /// Requests that wait for a server of this proxy.
 fn waiting(world: &World, proxy: &ProxyState) -> u32 {
-    let facts = sample::inputs::World::proxy(world, &proxy.config.name);
+    let facts = sample::inputs::ProcessView::proxy(world, &proxy.config.name);
     facts.map_or(0, |facts| facts.queued)
 }
 

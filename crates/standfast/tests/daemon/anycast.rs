@@ -62,7 +62,7 @@ fn meddled(stage: &mut Stage) {
     let ip = |words: &str| stage.lab.node(1).command(&format!("ip link {words}")).expect("ip");
     let status = || text(&stage.run("standfast", &["status"]).stdout);
     ip("set sf-announced down");
-    let told = || status().contains("sf-announced is switched off").then_some(());
+    let told = || status().contains("sf-announced is down").then_some(());
     assert!(wait_until(LIMIT, told).is_some(), "{}", status());
     ip("delete sf-announced");
     ip("delete sf-service");

@@ -373,7 +373,7 @@ fn suspended(stage: &mut Stage) {
     ip(stage, "ip address del 198.51.100.99/32 dev lo");
     reload(stage, &config);
     stage.wait_line("Suspending healthcheckers for VS [198.51.100.99]");
-    restart_without(stage, "bind", "addresses of this host are not known");
+    restart_without(stage, "bind", "ha_suspend: cannot read the local addresses");
     let since = stage.lab.now();
     ip(stage, "ip address add 198.51.100.99/32 dev lo");
     stage.wait_line_since("Activating healthcheckers for VS [198.51.100.99]", since);

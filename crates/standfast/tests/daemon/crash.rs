@@ -123,8 +123,8 @@ fn fault_wakes(stage: &mut Stage) {
     };
     after("link set lo down", "Entering FAULT STATE");
     change_reason("link set eth0 down");
-    after("link set lo down", "interface lo: it is switched off");
-    after("link set eth0 up", "interface eth0 works again");
+    after("link set lo down", "interface lo: it is administratively down");
+    after("link set eth0 up", "interface eth0 is up again");
     change_reason("-4 address flush dev eth0");
     stage.stop();
     assert_eq!((stage.lines("Entering BACKUP"), stage.lines("Entering FAULT")), (1, 1));

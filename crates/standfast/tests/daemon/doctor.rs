@@ -111,7 +111,7 @@ fn enclosed(stage: &mut Stage) {
     let rules = "table inet filter {\n chain output {\n \
                  type filter hook output priority 0; policy drop;\n }\n}\n";
     node.feed(&["nft", "-f", "-"], rules).expect("nft");
-    wait_told("CRITICAL: A: the firewall drops adverts that leave");
+    wait_told("CRITICAL: A: the firewall drops outgoing adverts");
     node.command("nft delete table inet filter").expect("nft");
     wait_told("OK: ");
 }
@@ -413,8 +413,8 @@ fn forwarding(stage: &mut Stage) {
 fn hindered(stage: &mut Stage) {
     let strangers = "version 3\n unicast_src_ip 198.51.100.2\n unicast_peer {\n 198.51.100.3\n }";
     for (config, words) in [
-        (format!("global_defs {{\n vrrp_strict\n}}\n{CONFIG}"), "will not answer"),
-        (CONFIG.replace("version 3", strangers), "198.51.100.2 is no address of eth0"),
+        (format!("global_defs {{\n vrrp_strict\n}}\n{CONFIG}"), "will not respond"),
+        (CONFIG.replace("version 3", strangers), "198.51.100.2 is not an address of eth0"),
     ] {
         stage.write(PATH, &config);
         let said = text(&stage.run("standfast", &["doctor", PATH]).stdout);

@@ -322,7 +322,7 @@ fn word_in_a_file(stage: &mut Stage) {
     let file = "track_file f {\n file /run/maintenance\n weight 0\n}\n";
     let tracking = CONFIG.replace("version 3", "version 3\n track_file {\n f\n }");
     stage.launch(&format!("{file}{tracking}"), &["-D"]);
-    stage.wait_line("track_file f: /run/maintenance: the file holds no number");
+    stage.wait_line("track_file f: /run/maintenance: the file does not contain a number");
 }
 
 fn questions(stage: &mut Stage) {
@@ -358,7 +358,7 @@ fn handover(stage: &mut Stage) {
     let output = stage.run("standfast", &["handover", "A"]);
     assert_eq!(output.status.code(), Some(1));
     let told = text(&output.stderr);
-    assert!(told.contains("nobody took over within") && told.contains("A stays MASTER"), "{told}");
+    assert!(told.contains("no node took over within") && told.contains("A stays MASTER"), "{told}");
     stage.wait_line("handover failed");
     assert_eq!(stage.removals(), 0);
     // A sync group stands for its members.
@@ -382,7 +382,7 @@ fn handover(stage: &mut Stage) {
     assert!(output.status.success(), "{}", text(&output.stderr));
     let back = stage.lab.wait_address(1, VIP, true, since, LIMIT);
     assert!(back.is_some(), "it does not take part again");
-    assert_eq!(text(&output.stdout), "A takes part in elections again\n");
+    assert_eq!(text(&output.stdout), "A has rejoined the election\n");
     let again = stage.run("standfast", &["handover", "A", "--undo"]);
     assert!(again.status.success(), "{}", text(&again.stderr));
     assert_eq!(text(&again.stdout), "A is not handed over on this node\n");
@@ -460,9 +460,9 @@ fn partial_handover(stage: &mut Stage) {
     stage.start_second(&slow.replace("200", "150"));
     stage.wait_advert();
     let told = text(&stage.run("standfast", &["handover", "G"]).stderr);
-    assert!(told.contains("B was given up") && told.contains("--undo"), "{told}");
+    assert!(told.contains("B was released") && told.contains("--undo"), "{told}");
     let again = stage.run("standfast", &["handover", "G"]);
-    assert!(!again.status.success() && text(&again.stderr).contains("B was given up"), "{again:?}");
+    assert!(!again.status.success() && text(&again.stderr).contains("B was released"), "{again:?}");
     let status = || text(&stage.run("standfast", &["status"]).stdout);
     let is_told = || status().contains("B: receives no adverts").then_some(());
     assert!(wait_until(LIMIT, is_told).is_some(), "{}", status());

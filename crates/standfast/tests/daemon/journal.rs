@@ -74,7 +74,7 @@ fn life(stage: &mut Stage) {
             // All this within a second is one incident, whose cause comes first.
             "the failover role died: signal: 9",
             "the failover role of Standfast",
-            "A BACKUP → MASTER because no master was heard",
+            "A BACKUP → MASTER because no advert was received from a master",
             "was restarted",
             "(generation 2): -keepalived.conf:8 priority; +keepalived.conf:8 priority: requested by",
             "is stopping: requested by",
@@ -91,7 +91,10 @@ fn life(stage: &mut Stage) {
     let again = told(stage, &["replay"]);
     in_order(
         &again,
-        &["A BACKUP → MASTER\n    because no master was heard", "all matching the journal"],
+        &[
+            "A BACKUP → MASTER\n    because no advert was received from a master",
+            "all matching the journal",
+        ],
     );
 }
 

@@ -354,7 +354,7 @@ fn other_user(stage: &mut Stage) {
     let _daemon = confined(stage, "--bounding-set=-all,+net_admin,+net_raw", &config);
     stage.wait_vip();
     let said = || stage.lab.read(1, "/run/said");
-    let logged = wait_until(LIMIT, || said().find("the daemon may not become user nobody"));
+    let logged = wait_until(LIMIT, || said().find("the daemon may not switch to user nobody"));
     assert!(logged.is_some(), "{}", said());
 }
 

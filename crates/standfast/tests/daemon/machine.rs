@@ -51,7 +51,7 @@ fn script(stage: &mut Stage) {
     std::fs::remove_file(stage.lab.node(1).outside("/run/check.sh")).expect("it was there");
     let since = stage.reload(&config);
     stage.wait_line_since("Reload complete", since);
-    stage.wait_line_since("taken to be as it was", since);
+    stage.wait_line_since("assuming that it is unchanged", since);
     wait_unrunnable(stage, true);
     // One that never was there is misspelt: it would make the node unfit.
     let since = stage.reload(&config.replace("check.sh", "chek.sh"));
@@ -226,7 +226,7 @@ fn key(stage: &mut Stage) {
     std::fs::remove_file(stage.lab.node(1).outside("/run/key")).expect("it was there");
     let since = stage.reload(&config);
     stage.wait_line_since("Reload complete", since);
-    stage.wait_line_since("the last one stays", since);
+    stage.wait_line_since("keeping the previous key", since);
     assert!(state(stage).contains("master"), "{}", state(stage));
     // Another program would not have it.
     let told = text(&stage.run("standfast", &["upgrade"]).stderr);

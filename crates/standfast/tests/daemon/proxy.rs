@@ -380,7 +380,8 @@ fn a_new_proxy_without_servers_moves_nothing(play: &mut Play) {
 /// The same, and the VRRP role is replaced while no proxy runs.
 fn a_new_role_knows_that_the_backend_was_down(play: &mut Play) {
     play.cluster.program(1, "haproxy").expect("it runs").kill_tree();
-    let is_absent = || play.get("/v1/node").contains("last result: no proxy runs").then_some(());
+    let is_absent =
+        || play.get("/v1/node").contains("last result: no proxy is running").then_some(());
     wait_until(LIMIT, is_absent).expect("the daemon misses the proxy");
     play.cluster.lab().node(1).command("/run/lab/standfast upgrade").expect("an upgrade");
     a_new_proxy_without_servers_moves_nothing(play);
@@ -423,11 +424,12 @@ fn a_handover_outlasts_the_proxy(play: &mut Play) {
     let (node, since) = (play.cluster.lab().node(1), play.now());
     send(play.pid("haproxy"), Signal::SIGTERM);
     let is_accepted = node.command("/run/lab/standfast handover WEB").is_ok();
-    let is_absent = || play.get("/v1/node").contains("last result: no proxy runs").then_some(());
+    let is_absent =
+        || play.get("/v1/node").contains("last result: no proxy is running").then_some(());
     wait_until(LIMIT, is_absent).expect("the daemon misses the proxy");
     play.settled(2, since);
     let said = node.command("/run/lab/standfast handover WEB --undo").expect("an answer");
-    assert!(!is_accepted || said.contains("takes part in elections again"), "{said}");
+    assert!(!is_accepted || said.contains("has rejoined the election"), "{said}");
     play.start_proxy();
 }
 
@@ -437,7 +439,8 @@ fn a_handover_is_repeated_in_fault(play: &mut Play) {
     node.command("/run/lab/standfast handover WEB").expect("n2 takes over");
     play.settled(2, since);
     send(play.pid("haproxy"), Signal::SIGTERM);
-    let is_absent = || play.get("/v1/node").contains("last result: no proxy runs").then_some(());
+    let is_absent =
+        || play.get("/v1/node").contains("last result: no proxy is running").then_some(());
     wait_until(LIMIT, is_absent).expect("the daemon misses the proxy");
     let said = node.command("/run/lab/standfast handover WEB").expect("no error");
     assert!(said.contains("WEB is handed over"), "{said}");
@@ -489,7 +492,8 @@ pub(crate) fn the_address_follows_the_proxy() {
     assert!(noticed.failed <= 1, "{noticed:?} {:?}", play.client.complaint());
     let ended = play.cluster.program(1, "haproxy").expect("it ran").wait_exit(LIMIT);
     assert!(ended.is_some(), "the proxy stops when the address is gone");
-    let is_absent = || play.get("/v1/node").contains("last result: no proxy runs").then_some(());
+    let is_absent =
+        || play.get("/v1/node").contains("last result: no proxy is running").then_some(());
     assert!(wait_until(LIMIT, is_absent).is_some(), "{}", play.get("/v1/node"));
     play.start_proxy();
 

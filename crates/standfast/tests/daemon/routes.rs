@@ -68,7 +68,7 @@ fn source_later(stage: &mut Stage) {
 
     let since = stage.lab.now();
     address(stage, "del", false);
-    stage.wait_line_since("the kernel refuses", since);
+    stage.wait_line_since("the kernel rejected", since);
     let since = stage.reload(&config.replace("100.100/24", "100.100/24\n 198.51.100.101/24"));
     stage.wait_line_since("Reload complete", since);
     address(stage, "add", true);
@@ -78,7 +78,7 @@ fn source_later(stage: &mut Stage) {
     address(stage, "del", false);
     let since = stage.lab.now();
     send(role, Signal::SIGKILL);
-    stage.wait_line_since("the kernel refuses", since);
+    stage.wait_line_since("the kernel rejected", since);
     address(stage, "add", true);
 }
 

@@ -299,14 +299,14 @@ fn other_fault(stage: &mut Stage) {
     ip("link set lo down");
     stage.wait_line("Entering FAULT STATE");
     ip("link set eth0 down");
-    stage.wait_line("interface eth0: it is switched off");
+    stage.wait_line("interface eth0: it is administratively down");
     ip("link set lo up");
     stage.wait_line("interface lo works again");
     upgrade();
 
     ip("-4 address flush dev eth0");
     ip("link set eth0 up");
-    stage.wait_line("interface eth0 works again");
+    stage.wait_line("interface eth0 is up again");
     upgrade();
 }
 

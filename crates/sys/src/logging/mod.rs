@@ -229,7 +229,7 @@ impl Logger {
         };
         let lost = self.lost.swap(0, Ordering::Relaxed);
         if lost > 0 {
-            let note = format!("{lost} log line(s) lost: the log did not take them in time");
+            let note = format!("{lost} log line(s) lost: the log destination was too slow");
             if !self.deliver(Level::Warn, &note, &[], paths) {
                 self.lost.fetch_add(lost, Ordering::Relaxed);
             }

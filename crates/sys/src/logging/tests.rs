@@ -2,12 +2,12 @@ use std::os::unix::net::UnixDatagram;
 
 use super::*;
 
-struct Place {
+struct Fixture {
     directory: tempfile::TempDir,
     paths: Paths,
 }
 
-impl Place {
+impl Fixture {
     fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let paths = Paths {
@@ -38,7 +38,7 @@ fn received(socket: &UnixDatagram) -> String {
 
 #[test]
 fn syslog_lines_look_as_those_of_the_c_library() {
-    let place = Place::new();
+    let place = Fixture::new();
     let receiver = UnixDatagram::bind(&place.paths.syslog).unwrap();
     let logger = place.logger(Settings { facility: 17, ..Settings::syslog("Keepalived_vrrp") });
     place.log(&logger, Level::Info, "(A) Entering MASTER STATE");
@@ -54,7 +54,7 @@ fn syslog_lines_look_as_those_of_the_c_library() {
 
 #[test]
 fn the_journal_gets_fields() {
-    let place = Place::new();
+    let place = Fixture::new();
     let receiver = UnixDatagram::bind(&place.paths.journal).unwrap();
     let logger = place.logger(Settings::syslog("Keepalived_vrrp"));
     let values = [("instance", "A"), ("new state", "MASTER"), ("1", "x")];
@@ -80,7 +80,7 @@ fn the_journal_gets_fields() {
 
 #[test]
 fn a_receiver_that_is_full_or_gone_costs_lines_but_no_time() {
-    let place = Place::new();
+    let place = Fixture::new();
     let receiver = UnixDatagram::bind(&place.paths.syslog).unwrap();
     let logger = place.logger(Settings::syslog("test"));
     let long = "x".repeat(8_000);
@@ -98,7 +98,7 @@ fn a_receiver_that_is_full_or_gone_costs_lines_but_no_time() {
     let receiver = UnixDatagram::bind(&place.paths.syslog).unwrap();
     place.log(&logger, Level::Info, "here again");
     assert!(
-        received(&receiver).ends_with(": 3 log line(s) lost: the log did not take them in time")
+        received(&receiver).ends_with(": 3 log line(s) lost: the log destination was too slow")
     );
     assert!(received(&receiver).ends_with(": here again"));
     assert_eq!(logger.lost.load(Ordering::Relaxed), 0);
@@ -106,7 +106,7 @@ fn a_receiver_that_is_full_or_gone_costs_lines_but_no_time() {
 
 #[test]
 fn a_file_gets_keepalived_s_lines() {
-    let place = Place::new();
+    let place = Fixture::new();
     let (path, moved) = (place.directory.path().join("k.log"), place.directory.path().join("k.1"));
     let settings = Settings {
         console: false,
@@ -130,7 +130,7 @@ fn a_file_gets_keepalived_s_lines() {
 
 #[test]
 fn a_file_is_not_told_of_lines_that_an_absent_syslog_misses() {
-    let place = Place::new();
+    let place = Fixture::new();
     let path = place.directory.path().join("k.log");
     let logger = place.logger(Settings { file: Some(path.clone()), ..Settings::syslog("test") });
     place.log(&logger, Level::Info, "first");

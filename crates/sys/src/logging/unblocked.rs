@@ -1,5 +1,5 @@
-//! Standard output or error as a target of access logs. These fill a pipe as soon as its reader stalls, and whoever else
-//! writes there would stand still, as `print` in Lua on a thread that serves clients.
+//! Non-blocking standard output and error for access logs. These logs fill a pipe as soon as its reader stalls,
+//! which would block every other writer, such as Lua's `print` on a thread that serves clients.
 
 use std::io::{self, IsTerminal as _};
 use std::os::fd::AsFd;

@@ -1,5 +1,5 @@
-//! Starts programs on threads of their own. `execve` waits for the program's file system and for virus
-//! scanners, perhaps for ever: nobody else must wait with it.
+//! Starts programs on separate threads. `execve` can block indefinitely on a file system or a virus scanner, and
+//! must not block the caller.
 
 use std::collections::VecDeque;
 use std::io;
@@ -13,9 +13,9 @@ use super::spawn::{self, Birth};
 use super::{Child, Command, SpawnError, Step};
 
 /// How long a caller waits for `execve`, which also tells why a program cannot be executed.
-const PATIENCE: Duration = Duration::from_millis(200);
+const EXEC_TIMEOUT: Duration = Duration::from_millis(200);
 /// The same while another program hangs there: there may be many more on the same file system.
-const LITTLE_PATIENCE: Duration = Duration::from_millis(5);
+const SHORT_EXEC_TIMEOUT: Duration = Duration::from_millis(5);
 
 /// Stack of a thread: a locked process keeps all of it in memory.
 const STACK: usize = 256 << 10;
@@ -54,7 +54,7 @@ struct Work {
     idle: usize,
 }
 
-/// Starts a program. After [`PATIENCE`] the process is returned as it is: if its program cannot be
+/// Starts a program. After [`EXEC_TIMEOUT`] the process is returned as it is: if its program cannot be
 /// executed after all, it ends with status 127.
 pub(super) fn spawn(command: Command) -> Result<Child, SpawnError> {
     let birth = Arc::new(Birth::default());
@@ -73,7 +73,7 @@ pub(super) fn spawn(command: Command) -> Result<Child, SpawnError> {
     };
     starters.run(Box::new(start)).map_err(|error| SpawnError::new(Step::Process, error))?;
     let is_quiet = starters.hanging.load(Ordering::Relaxed) <= 0;
-    let patience = if is_quiet { PATIENCE } else { LITTLE_PATIENCE };
+    let patience = if is_quiet { EXEC_TIMEOUT } else { SHORT_EXEC_TIMEOUT };
     loop {
         match told.recv_timeout(patience) {
             Ok(result) => return result,

@@ -1,8 +1,8 @@
-//! One SIGTERM for a child when this process ends.
+//! Sends a child one SIGTERM when this process exits.
 //!
-//! `PR_SET_PDEATHSIG` does not do for scripts. It sends a signal for each of our threads, and the second one breaks off
-//! a shell's clean-up. And the kernel forgets it when a program gains capabilities, as each script of root does.
-//! But a pipe can send a signal too, when the first of its ends is closed. We hold both.
+//! `PR_SET_PDEATHSIG` is unsuitable for scripts. It sends a signal for each of our threads, and the second one
+//! interrupts a shell's cleanup. The kernel also clears it when a program gains capabilities, as every root script
+//! does. A pipe can send a signal instead, when either end is closed, so this process holds both ends.
 
 use std::ffi::c_int;
 use std::io;

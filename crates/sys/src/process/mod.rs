@@ -396,12 +396,12 @@ impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Prepare => "prepare the start",
-            Self::Process => "make a process",
-            Self::Group => "make a process group",
-            Self::Descriptors => "hand over descriptors",
+            Self::Process => "create a process",
+            Self::Group => "create a process group",
+            Self::Descriptors => "pass file descriptors",
             Self::Groups => "change the group",
             Self::User => "change the user",
-            Self::Parent => "tie it to its parent",
+            Self::Parent => "set the parent-death signal",
             Self::Execute => "execute the file",
         })
     }

@@ -1,5 +1,5 @@
-//! Runs of checks that were terminated before their timeout, by a reload for example. They may hold a lock until they
-//! have ended, so some other runs wait for them.
+//! Tracks check runs that were terminated before their timeout, for example by a reload. They may hold a lock until
+//! they exit, so some other runs wait for them.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Whether somebody other than root can replace a program (`enable_script_security`).
+//! Checks whether a user other than root can replace a program (`enable_script_security`).
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};

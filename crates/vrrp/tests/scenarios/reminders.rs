@@ -1,4 +1,4 @@
-//! After a false takeover: how a master that has heard nothing of it is made to announce its addresses again.
+//! After a false takeover, a master that did not notice it is prompted to announce its addresses again.
 
 use vrrp::State::{Backup, Master};
 use vrrp::{EventKind, Input, RouterConfig, Version};

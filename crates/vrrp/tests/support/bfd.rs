@@ -1,7 +1,7 @@
-//! BFD between the nodes, as far as an engine sees it: who watches whom, and what is heard.
+//! Simulated BFD between the nodes, as the engine sees it.
 //!
-//! The other side of a session is up as long as its machine works; what it sends is lost, delayed and cut
-//! like everything else.
+//! The remote side of a session is up while its machine runs. Its packets are subject to the same loss, delay and
+//! partitions as all others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -14,7 +14,7 @@ use std::time::Duration;
 use fastrand::Rng;
 use vrrp::State::{Backup, Master};
 use vrrp::{
-    AntiReplay, Auth, Config, Event, Facts, Family, GroupConfig, HmacConfig, HmacKey, HmacMode,
+    AntiReplay, Auth, Changes, Config, Event, Family, GroupConfig, HmacConfig, HmacKey, HmacMode,
     Input, Recorded, RouterConfig, Secret, State, Track, TrackKind, TrackerId, TrackerState,
     Version,
 };
@@ -320,7 +320,7 @@ impl Story {
         let script = if self.rng.bool() { TrackerState::Up } else { TrackerState::Down };
         let file = TrackerState::Value(if self.rng.bool() { self.rng.i64(-300..=100) } else { 0 });
         let trackers = [(TrackerId(SCRIPT), script), (TrackerId(FILE), file)];
-        let mut facts = Facts { trackers: trackers.into(), ..Facts::default() };
+        let mut facts = Changes { trackers: trackers.into(), ..Changes::default() };
         for name in &self.names {
             let source = match self.rng.u8(0..6) {
                 0 => Ok(None),
@@ -330,7 +330,7 @@ impl Story {
             facts.sources.insert(self.lan.id(node, name), source);
         }
         self.lan.nodes[node].trackers.extend(trackers);
-        self.lan.input(node, Input::Facts(facts));
+        self.lan.input(node, Input::Changes(facts));
     }
 
     /// One clock or all of them are set: a little or much, ahead or back.

@@ -1,6 +1,5 @@
-//! Random clusters under loads at which adverts alone hold, and BFD must hold as well: packets that are lost
-//! now and then, overtake each other or come twice, machines that are busy, roles that die and go on, filters
-//! that drop BFD. Nobody may change his state.
+//! Random clusters under conditions that adverts tolerate and BFD must tolerate too: packet loss, reordering and
+//! duplication, busy machines, restarted roles, filters that drop BFD. No router may change state.
 
 use std::time::Duration;
 

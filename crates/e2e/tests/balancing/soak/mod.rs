@@ -1,11 +1,12 @@
-//! Endurance: servers fail, the file changes, operators give orders, processes are killed and others change the table,
-//! up to three of these at a time.
+//! Soak test: servers fail, the configuration changes, operators issue commands, processes are
+//! killed and other programs change the table, up to three of these at a time.
 //!
-//! After each step the kernel's table becomes what the model says, each virtual server leads clients to a server of that
-//! table, and a connection that was opened at the start still works. No process is killed in the second half, in which
-//! memory and descriptors must not grow.
+//! After each step the kernel's table must match the model, each virtual server must forward to a
+//! server in that table, and a connection opened at the start must still work. In the second half
+//! no process is killed, and memory and descriptor use must not grow.
 //!
-//! It runs only on request (`make soak`): for `STANDFAST_SOAK` seconds, with `STANDFAST_SEED` or a seed by chance.
+//! It runs only on request (`make soak`), for `STANDFAST_SOAK` seconds, with `STANDFAST_SEED` or a
+//! random seed.
 
 mod model;
 

@@ -1,4 +1,5 @@
-//! What the soak has done so far, and the file and the kernel's table that follow from it.
+//! The soak test's model: the current state, and the configuration and kernel table that follow
+//! from it.
 
 use e2e::dice::Dice;
 use lab::farm::VIP;

@@ -1,4 +1,5 @@
-//! Who may begin a connection: the rules of `quic-initial`, and the client's port. And who may stay after a reload.
+//! Admission of connections by `quic-initial` rules and client port, and which connections survive
+//! a reload.
 
 use std::fs;
 use std::net::Ipv4Addr;

@@ -1,4 +1,4 @@
-//! Bodies over QUIC where one side takes them slowly, or not at all.
+//! Flow control over QUIC when one side reads slowly or not at all.
 
 use std::io::{Read as _, Write as _};
 use std::sync::Arc;

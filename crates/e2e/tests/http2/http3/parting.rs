@@ -1,4 +1,5 @@
-//! The end of an idle connection: a request that crosses `GOAWAY` is served (RFC 9114, section 5.2).
+//! Closing an idle connection: a request that races with `GOAWAY` is served (RFC 9114, section
+//! 5.2).
 
 use std::time::Duration;
 

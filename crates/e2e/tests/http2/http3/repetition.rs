@@ -1,4 +1,4 @@
-//! Which requests a client is told that it may send again (RFC 9114, section 4.1.1).
+//! Which requests the proxy marks as safe to retry (RFC 9114, section 4.1.1).
 
 use std::io::{BufRead as _, BufReader, Write as _};
 

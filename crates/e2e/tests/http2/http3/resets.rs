@@ -1,5 +1,5 @@
-//! Clients are told that their connection is gone: by a process that ends, or by others with the same `cluster-secret`
-//! (RFC 9000, section 10.3).
+//! Resets of lost connections, sent by an exiting process or by another one with the same
+//! `cluster-secret` (RFC 9000, section 10.3).
 
 use std::net::{Ipv4Addr, TcpStream, UdpSocket};
 use std::sync::Arc;

@@ -1,5 +1,4 @@
-//! Whatever goes wrong for a while, in the end the kernel has what is wanted, and nothing is gone
-//! that stood there before.
+//! After any temporary failure, the kernel reaches the desired state and no pre-existing object is lost.
 
 use netlink::{Network, NextHop, ROUTE_PROTO, RouteMode};
 use nix::errno::Errno;

@@ -1,4 +1,4 @@
-//! Static addresses stand before the virtual ones of their subnet.
+//! Static addresses come before the virtual ones of their subnet.
 
 use super::*;
 

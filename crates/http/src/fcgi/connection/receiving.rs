@@ -1,4 +1,4 @@
-//! What comes from an application, record by record. Records may be cut anywhere.
+//! Processes the records received from an application. Input may be split at any byte.
 
 use super::super::answer;
 use super::super::record::{self, kind};

@@ -1,5 +1,5 @@
-//! Streams that we have given up before the other side was done with them: what it had sent by then still
-//! comes, and is passed over (RFC 9113, section 5.1). Frames for any other closed stream are an error.
+//! Streams that we reset before the peer finished them. Frames that were already in flight are ignored (RFC 9113,
+//! section 5.1). Frames for any other closed stream are an error.
 
 use std::collections::VecDeque;
 

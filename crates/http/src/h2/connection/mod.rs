@@ -1,13 +1,13 @@
-//! A connection of HTTP/2 (RFC 9113): bytes go in, bytes come out, and between them are streams.
+//! An HTTP/2 connection (RFC 9113) without I/O: converts between bytes and streams.
 //!
 //! ```text
-//!    socket ──► receive ──► take_head, read ──► who serves a stream
+//!    socket ──► receive ──► take_head, read ──► the stream's handler
 //!    socket ◄── output  ◄── send_head, send  ◄──
 //! ```
 //!
-//! Everything that the other side can make us keep has an end: data by its windows, streams by their
-//! number, heads by [`Settings::head`], answers to its frames by [`MOST_OUTPUT`], and frames of clients that
-//! move nothing by [`PATIENCE`].
+//! Every resource that the peer can consume is bounded: data by flow control windows, streams by their
+//! count, heads by [`Settings::head`], replies to its frames by [`MOST_OUTPUT`], and client frames that make
+//! no progress by [`MAX_NUISANCE`].
 
 mod abandoned;
 mod receiving;
@@ -37,7 +37,7 @@ const MOST_OUTPUT_TO_SERVERS: usize = 4 * MOST_OUTPUT;
 /// So many frames of a client that move nothing (empty ones, pings, settings…) are forgiven. Each frame that
 /// moves data makes up for one, and so does time: see [`Connection::calm_down`]. After half of them the client is asked
 /// to open no more streams.
-const PATIENCE: u32 = 10_000;
+const MAX_NUISANCE: u32 = 10_000;
 /// A stream that is broken off counts as so many of them, and one that ends as it should makes up for that.
 const BROKEN_OFF: u32 = 10;
 /// A stream that its client gives up after so many milliseconds, or after the head of its answer, has ended as it should:
@@ -92,7 +92,7 @@ impl Default for Settings {
 
 /// What the other side asks of us.
 #[derive(Clone, Copy, Debug)]
-struct Theirs {
+struct PeerSettings {
     window: i64,
     streams: u32,
     frame: usize,
@@ -132,7 +132,7 @@ struct Block {
 pub struct Connection<W> {
     role: Role,
     ours: Settings,
-    theirs: Theirs,
+    theirs: PeerSettings,
     decoder: Decoder,
     fields: Fields,
     /// In the order of their numbers. Boxed: when one ends, all that came after it move up.
@@ -217,7 +217,7 @@ impl<W: Default> Connection<W> {
         Self {
             role,
             ours: settings,
-            theirs: Theirs {
+            theirs: PeerSettings {
                 window: FIRST_WINDOW.into(),
                 streams: 100,
                 frame: 16384,

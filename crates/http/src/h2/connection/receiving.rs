@@ -1,10 +1,11 @@
-//! What comes over a connection, frame by frame (RFC 9113, section 6).
+//! Processes received frames (RFC 9113, section 6).
 
 use super::super::frame::{self, PREFACE, Reason, flag, kind, setting};
 use super::super::message::{self, Flaw};
 use super::super::stream::Stream;
 use super::{
-    BROKEN_OFF, Block, Connection, FIRST_WINDOW, LARGEST, MOST_HEADS, PATIENCE, Pace, Role, WAITED,
+    BROKEN_OFF, Block, Connection, FIRST_WINDOW, LARGEST, MAX_NUISANCE, MOST_HEADS, Pace, Role,
+    WAITED,
 };
 use crate::h1::{self, Framing, Limits, Parsed};
 use crate::{Head, Version};
@@ -186,11 +187,11 @@ impl<W: Default> Connection<W> {
         if self.role == Role::Server {
             self.nuisance += weight;
         }
-        if self.nuisance > PATIENCE / 2 {
+        if self.nuisance > MAX_NUISANCE / 2 {
             // An honest client goes on with a new connection, and what it has under way ends on this one.
             self.part();
         }
-        if self.nuisance > PATIENCE { Err(Reason::EnhanceYourCalm) } else { Ok(()) }
+        if self.nuisance > MAX_NUISANCE { Err(Reason::EnhanceYourCalm) } else { Ok(()) }
     }
 
     /// A stream has not ended as it should. That is a nuisance only beyond its [`Pace`].

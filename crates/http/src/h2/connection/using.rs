@@ -1,10 +1,10 @@
-//! What those do who use the streams of a connection.
+//! The stream operations that users of a connection call.
 
 use super::super::frame::{self, Reason, flag, kind};
 use super::super::hpack;
 use super::super::message;
 use super::super::spare;
-use super::super::stream::{Asked, Stream};
+use super::super::stream::{RequestKind, Stream};
 use super::{BROKEN_OFF, Connection, MOST_OUTPUT, Read, Role, SHORT, Settings};
 use crate::Head;
 use crate::h1::Parsed;
@@ -186,7 +186,7 @@ impl<W: Default> Connection<W> {
         }
         let asks = head.status() == 0;
         if asks {
-            stream.asked = Asked {
+            stream.asked = RequestKind {
                 head_only: head.method() == b"HEAD",
                 connect: head.method() == b"CONNECT",
                 upgrade: message::protocol(head).is_some(),

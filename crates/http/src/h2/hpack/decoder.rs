@@ -1,4 +1,4 @@
-//! Reads fields as the other side has written them, with the table that both keep.
+//! Decodes header blocks and maintains the dynamic table.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -12,7 +12,7 @@ pub(crate) struct Broken;
 /// What each entry of the table counts besides its name and value (4.1).
 const OVERHEAD: usize = 32;
 /// A block that wastes so many times the bytes of the largest head is an attack.
-const PATIENCE: usize = 8;
+const MAX_WASTE_FACTOR: usize = 8;
 /// What stands between name and value, and after the value, in a line of HTTP/1.
 const COLON: &[u8] = b": ";
 const END: &[u8] = b"\r\n";
@@ -162,7 +162,7 @@ impl Decoder {
                 }
                 _ => self.literal(&mut input, 4, false, out)?,
             }
-            if out.wasted / PATIENCE > out.most.0 {
+            if out.wasted / MAX_WASTE_FACTOR > out.most.0 {
                 return Err(Broken);
             }
             begun = true;

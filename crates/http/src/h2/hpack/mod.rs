@@ -1,7 +1,7 @@
-//! HPACK (RFC 7541): how HTTP/2 writes fields.
+//! HPACK (RFC 7541): HTTP/2 header compression.
 //!
-//! We write without a memory: known names by their numbers, everything else as it is. So a head can be
-//! written at any time, whatever order heads leave in.
+//! The encoder is stateless: it writes known names as static table indexes and everything else as literals. Heads
+//! can therefore be encoded at any time and sent in any order.
 
 mod decoder;
 pub(crate) mod huffman;

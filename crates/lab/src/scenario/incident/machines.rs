@@ -1,4 +1,4 @@
-//! What is wrong on a node: its check, its clock, or that it stands still.
+//! Incidents on a node: a flapping check, a clock jump, frozen processes.
 
 use std::path::Path;
 
@@ -35,14 +35,14 @@ pub(super) const SCRIPT: Scenario = Scenario {
         settled(&cluster)?;
         Ok(cluster)
     },
-    play: |cluster, teller| {
+    play: |cluster, narrator| {
         let mut since = cluster.lab().now();
         cluster.lab().write(1, "/etc/keepalived/check", CHECK)?;
         for _ in 0..3 {
             since = cluster.wait_holder(2, VIP.into(), since)?;
             since = cluster.wait_holder(1, VIP.into(), since)?;
         }
-        teller.line(&format!("{VIP} has moved to n2 and back three times."))
+        narrator.line(&format!("{VIP} has moved to n2 and back three times."))
     },
     answers: &[
         Answer {
@@ -96,11 +96,11 @@ pub(super) const CLOCK: Scenario = Scenario {
         settled(&cluster)?;
         Ok(cluster)
     },
-    play: |cluster, teller| {
+    play: |cluster, narrator| {
         let since = cluster.lab().now();
         cluster.lab().write(1, OFFSET, "+1h\n")?;
         cluster.wait_holder(2, VIP.into(), since)?;
-        teller.line("Neither node believes the other one any more: both are MASTER.")
+        narrator.line("Each node now rejects the other's adverts: both are MASTER.")
     },
     answers: &[
         Answer { node: 1, command: "explain WEB", says: &["clock", "NTP"] },
@@ -120,11 +120,11 @@ pub(super) const FROZEN: Scenario = Scenario {
     name: "frozen",
     about: "n1 is MASTER. Its processes are stopped (SIGSTOP), as by a debugger or a hypervisor.",
     build: healthy,
-    play: |cluster, teller| {
+    play: |cluster, narrator| {
         let since = cluster.lab().now();
         signal_all(cluster, Signal::SIGSTOP)?;
         cluster.wait_holder(2, VIP.into(), since)?;
-        teller.line("n2 has taken over; n1 has the address as well, and knows nothing.")
+        narrator.line("n2 has taken over. n1 is frozen and still has the address too.")
     },
     answers: &[
         Answer { node: 1, command: "explain WEB", says: &["is suspended", "kill -CONT"] },
@@ -141,32 +141,28 @@ pub(super) const FROZEN: Scenario = Scenario {
         Answer {
             node: 2,
             command: "timeline",
-            says: &["MASTER because nothing was heard of the master 198.51.100.1"],
+            says: &["MASTER because no advert was received from the master 198.51.100.1"],
         },
     ],
 };
 
 pub(super) const AWAKE: Scenario = Scenario {
     name: "awake",
-    about: "The same for a moment only, as for a snapshot.",
+    about: "n1 is paused again, but only briefly, as for a VM snapshot.",
     build: healthy,
-    play: |cluster, teller| {
+    play: |cluster, narrator| {
         let since = cluster.lab().now();
         signal_all(cluster, Signal::SIGSTOP)?;
         cluster.wait_holder(2, VIP.into(), since)?;
         signal_all(cluster, Signal::SIGCONT)?;
         let yields = cluster.program(2, "keepalived")?.wait_line("Entering BACKUP", since, LIMIT);
         yields.ok_or_else(|| cluster.late("n2 yields"))?;
-        teller.line("n2 took over, and gave back when n1 went on.")
+        narrator.line("n2 took over, and returned the address when n1 resumed.")
     },
     answers: &[
-        Answer {
-            node: 1,
-            command: "timeline",
-            says: &["stood still for", "suspended", "hypervisor"],
-        },
-        Answer { node: 1, command: "explain WEB", says: &["stood still for", "ago", "hypervisor"] },
-        Answer { node: 1, command: "doctor", says: &["stood still for", "ago", "hypervisor"] },
+        Answer { node: 1, command: "timeline", says: &["stalled for", "suspended", "hypervisor"] },
+        Answer { node: 1, command: "explain WEB", says: &["stalled for", "ago", "hypervisor"] },
+        Answer { node: 1, command: "doctor", says: &["stalled for", "ago", "hypervisor"] },
     ],
 };
 

@@ -1,4 +1,4 @@
-//! What is wrong between the nodes: nobody hears, or what is heard does not fit.
+//! Incidents between the nodes: blocked adverts and mismatched configurations.
 
 use std::time::Duration;
 
@@ -20,41 +20,48 @@ const RULES: &str = "table inet filter {
 
 pub(super) const FIREWALL: Scenario = Scenario {
     name: "firewall",
-    about: "n1 is MASTER. Somebody gives n2 a firewall that knows nothing of VRRP.",
+    about: "n1 is MASTER. n2 gets a firewall without a rule for VRRP.",
     build: healthy,
-    play: |cluster, teller| {
+    play: |cluster, narrator| {
         let since = cluster.lab().now();
         cluster.lab().node(2).feed(&["nft", "-f", "-"], RULES)?;
         cluster.wait_holder(2, VIP.into(), since)?;
-        teller
-            .line("n2's new firewall drops everything but SSH and the web. Both nodes are MASTER.")
+        narrator
+            .line("n2's new firewall drops everything but SSH and HTTP(S). Both nodes are MASTER.")
     },
     answers: &[
         Answer {
             node: 2,
             command: "explain WEB",
-            says: &["the firewall drops adverts that arrive by eth0", "for", "nft insert rule"],
+            says: &["the firewall drops incoming adverts on eth0", "for", "nft insert rule"],
         },
         Answer {
             node: 2,
             command: "timeline",
-            says: &["the firewall drops adverts that arrive by eth0", "nft insert rule"],
+            says: &["the firewall drops incoming adverts on eth0", "nft insert rule"],
         },
         Answer {
             node: 2,
             command: "doctor",
-            says: &["the firewall drops adverts that arrive by eth0", "nft insert rule"],
+            says: &["the firewall drops incoming adverts on eth0", "nft insert rule"],
         },
         Answer {
             node: 1,
             command: "explain WEB",
-            says: &["two nodes are MASTER", "198.51.100.2 does not hear this node", "doctor"],
+            says: &[
+                "two nodes are MASTER",
+                "198.51.100.2 does not receive this node's adverts",
+                "doctor",
+            ],
         },
         Answer { node: 1, command: "timeline", says: &["198.51.100.2 is MASTER too", "doctor"] },
         Answer {
             node: 1,
             command: "doctor",
-            says: &["two nodes are MASTER, since", "198.51.100.2 does not hear this node"],
+            says: &[
+                "two nodes are MASTER, since",
+                "198.51.100.2 does not receive this node's adverts",
+            ],
         },
     ],
 };
@@ -71,14 +78,14 @@ const PASSWORD: &str = "auth_pass must be the same";
 
 pub(super) const PASSWORDS: Scenario = Scenario {
     name: "passwords",
-    about: "Somebody has changed auth_pass on one node only.",
+    about: "auth_pass was changed on only one node.",
     build: |subjects| {
         pair(subjects, [with_password(1, 150, "spring24"), with_password(2, 100, "autumn25")])
     },
-    play: |cluster, teller| {
+    play: |cluster, narrator| {
         cluster.wait_holder(1, VIP.into(), Duration::ZERO)?;
         cluster.wait_holder(2, VIP.into(), Duration::ZERO)?;
-        teller.line("Both nodes are MASTER.")
+        narrator.line("Both nodes are MASTER.")
     },
     answers: &[
         Answer { node: 1, command: "explain WEB", says: &["two nodes are MASTER, for", PASSWORD] },
@@ -98,13 +105,14 @@ pub(super) const PRIORITIES: Scenario = Scenario {
         cluster.wait_holder(1, VIP.into(), Duration::ZERO)?;
         Ok(cluster)
     },
-    play: |cluster, teller| {
+    play: |cluster, narrator| {
         let since = cluster.lab().mute(1, 0)?;
         cluster.wait_holder(2, VIP.into(), since)?;
         cluster.lab().unmute(1, 0)?;
         let yields = || (!cluster.lab().holds(1, VIP.into())).then_some(());
         wait_until(LIMIT, yields).ok_or_else(|| cluster.late("n1 yields"))?;
-        teller.line("The switch lost some packets. Since then n2 is MASTER: its address is higher.")
+        narrator
+            .line("The switch lost some packets. n2 is now MASTER because its address is higher.")
     },
     answers: &[
         Answer { node: 1, command: "explain WEB", says: &["has the same priority 100", OWN] },
@@ -124,9 +132,9 @@ pub(super) const ADDRESS: Scenario = Scenario {
     name: "address",
     about: "n1 is MASTER. A program there removes all addresses that it did not set.",
     build: healthy,
-    play: |cluster, teller| {
+    play: |cluster, narrator| {
         cluster.lab().node(1).feed(&["sh", "-c", MANAGER], "")?;
-        teller.line(&format!("{VIP} was removed from n1 six times."))
+        narrator.line(&format!("{VIP} was removed from n1 six times."))
     },
     answers: &[
         Answer { node: 1, command: "explain WEB", says: &["removed by ip", "for", "6 times"] },

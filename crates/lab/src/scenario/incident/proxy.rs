@@ -1,4 +1,5 @@
-//! What is wrong behind the virtual IP: slow servers, expired certificates, a proxy without descriptors.
+//! Incidents behind the virtual IP: slow servers, expired certificates, a proxy out of file
+//! descriptors.
 
 use std::io::Write as _;
 use std::net::TcpStream;
@@ -52,7 +53,9 @@ fn ask(cluster: &Cluster) -> Result<(), LabError> {
         (0..5).map(|_| browser.page()).collect::<Vec<_>>()
     });
     match pages.into_iter().find_map(Result::ok) {
-        Some(page) => Err(cluster.late(&format!("the client gets no page, not {page:?}"))),
+        Some(page) => {
+            Err(cluster.late(&format!("the client's request fails, but it got {page:?}")))
+        }
         None => Ok(()),
     }
 }
@@ -64,22 +67,22 @@ done";
 
 pub(super) const SLOW: Scenario = Scenario {
     name: "slow",
-    about: "n1 has a proxy. The application on n2 takes requests and does not answer.",
+    about: "n1 has a proxy. The application on n2 accepts requests but never responds.",
     build: |subjects| {
         let busy = demo::WEB
             .replace("http-request return", "timeout tarpit 60s\n    http-request tarpit #");
         pair(subjects, PROXY, &busy)
     },
-    play: |cluster, teller| {
+    play: |cluster, narrator| {
         ask(cluster)?;
         cluster.lab().client().feed(&["sh", "-c", GO_ON], "")?;
-        teller.line("Clients get status 504.")
+        narrator.line("Clients get status 504.")
     },
     answers: &[
         Answer {
             node: 1,
             command: "timeline",
-            says: &["answered with an error", "did not respond in time", "slow queries"],
+            says: &["failed with a 5xx status", "did not respond in time", "slow queries"],
         },
         Answer {
             node: 1,
@@ -111,13 +114,13 @@ pub(super) const CERTIFICATES: Scenario = Scenario {
         let secure = format!("    bind :80\n    bind :443 ssl crt {CERTIFICATE}\n");
         pair(subjects, &PROXY.replace("    bind :80\n", &secure), demo::WEB)
     },
-    play: |cluster, teller| {
+    play: |cluster, narrator| {
         let client = cluster.lab().client();
         client.write("/run/ca.pem", EXPIRED)?;
         for _ in 0..4 {
             client.told(&["curl", "-sS", "--cacert", "/run/ca.pem", "https://198.51.100.1/"])?;
         }
-        teller.line("Browsers refuse to connect.")
+        narrator.line("Browsers refuse to connect.")
     },
     answers: &[
         Answer { node: 1, command: "explain web", says: &["refuse the certificate", "expired"] },
@@ -143,9 +146,9 @@ pub(super) const BEHIND: Scenario = Scenario {
             &demo::WEB.replace("bind :80", &secure),
         )
     },
-    play: |cluster, teller| {
+    play: |cluster, narrator| {
         ask(cluster)?;
-        teller.line("Clients get status 503.")
+        narrator.line("Clients get status 503.")
     },
     answers: &[
         Answer {
@@ -166,9 +169,9 @@ const DESCRIPTORS: usize = 64;
 
 pub(super) const FULL: Scenario = Scenario {
     name: "descriptors",
-    about: "n1 has a proxy that may open 64 files, and many clients.",
+    about: "n1 has a proxy with a limit of 64 open files, and many clients.",
     build: |subjects| pair(subjects, PROXY, demo::WEB),
-    play: |cluster, teller| {
+    play: |cluster, narrator| {
         // As a unit file without LimitNOFILE= may do it, with fewer clients.
         for worker in cluster.program(1, "haproxy")?.roles() {
             let limit = format!("--nofile={DESCRIPTORS}:{DESCRIPTORS}");
@@ -177,7 +180,7 @@ pub(super) const FULL: Scenario = Scenario {
             set.map_err(|source| LabError::Io { what: "run prlimit".into(), source })?;
         }
         crowd(cluster);
-        teller.line("New clients get no connection.")
+        narrator.line("New clients cannot connect.")
     },
     answers: &[
         Answer { node: 1, command: "timeline", says: &["Too many open files", "LimitNOFILE"] },
@@ -196,9 +199,9 @@ pub(super) const LIMIT: Scenario = Scenario {
     build: |subjects| {
         pair(subjects, &PROXY.replace("global\n", "global\n    maxconn 50\n"), demo::WEB)
     },
-    play: |cluster, teller| {
+    play: |cluster, narrator| {
         crowd(cluster);
-        teller.line("New clients wait in vain.")
+        narrator.line("New clients hang.")
     },
     answers: &[
         Answer {

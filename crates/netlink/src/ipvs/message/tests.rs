@@ -1,5 +1,5 @@
-//! Against what `ipvsadm` 1.31 and Linux 6.1 said to each other (captured with nlmon; payload of
-//! the netlink messages), and forth and back.
+//! Tests against messages between `ipvsadm` 1.31 and Linux 6.1 (netlink payloads captured with nlmon), and round
+//! trips.
 
 use std::collections::BTreeMap;
 

@@ -58,7 +58,7 @@ fn and(mut expressions: Vec<Expression>, verdict: Verdict) -> Vec<Expression> {
 
 fn dropped(chain: &str, rule: Option<u64>) -> Fate {
     let (table, chain) = ("filter".into(), chain.into());
-    Fate::Dropped(Place { family: "inet", table, chain, rule })
+    Fate::Dropped(RuleLocation { family: "inet", table, chain, rule })
 }
 
 #[test]

@@ -171,11 +171,7 @@ impl Way {
         made.inspect_err(|error| {
             connector.forget(name);
             if is_news {
-                log::warn!(
-                    "name server {} cannot be asked: {}",
-                    self.address,
-                    tls::objection(error)
-                );
+                log::warn!("cannot query nameserver {}: {}", self.address, tls::objection(error));
             }
         })
     }

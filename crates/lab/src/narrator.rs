@@ -1,4 +1,4 @@
-//! Tells what happens in a scenario, in lines that fit a terminal.
+//! Prints the progress of a scenario, in lines that fit a terminal.
 
 use std::io::Write;
 use std::time::Duration;
@@ -6,9 +6,9 @@ use std::time::Duration;
 use crate::LabError;
 
 /// Writes lines; each is there at once.
-pub struct Teller<'a>(pub &'a mut dyn Write);
+pub struct Narrator<'a>(pub &'a mut dyn Write);
 
-impl Teller<'_> {
+impl Narrator<'_> {
     /// A new chapter.
     ///
     /// # Errors

@@ -1,6 +1,8 @@
-//! Verifies servers by a file of the administrator's own authorities, as curl does with OpenSSL: an intermediate needs no root.
+//! Verifies servers against a configured CA file, as curl does with OpenSSL: an intermediate CA
+//! needs no root.
 //!
-//! Such a file may hold a server's own certificate. rustls would let its key vouch for any other server.
+//! The file may contain a server's own certificate. rustls would let that key sign for any other
+//! server.
 
 use std::path::Path;
 
@@ -13,12 +15,12 @@ use x509::{Certificate, Purpose};
 use super::{TlsFailure, provider, read_certificates};
 
 #[derive(Debug)]
-pub(super) struct Authorities {
+pub(super) struct CaFileVerifier {
     judge: Judge,
     schemes: Vec<SignatureScheme>,
 }
 
-impl Authorities {
+impl CaFileVerifier {
     pub(super) fn read(file: &Path) -> Result<Self, TlsFailure> {
         let judge = Judge::new(&read_certificates(file)?, None, Purpose::Server).map_err(|_| {
             TlsFailure::Content { file: file.to_owned(), wanted: "readable certificate" }
@@ -56,7 +58,7 @@ fn check_name(
     Err(CertificateError::NotValidForNameContext { expected: name.to_owned(), presented })
 }
 
-impl ServerCertVerifier for Authorities {
+impl ServerCertVerifier for CaFileVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,

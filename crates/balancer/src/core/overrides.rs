@@ -11,10 +11,10 @@ use netlink::ipvs::Protocol;
 
 use super::engine::Core;
 use super::event::{EventKind, WeightCause};
-use super::io::{Now, Order, Refused};
+use super::io::{Now, OperatorCommand, Refused};
 use super::key::VsKey;
 use super::plan::MOST_WEIGHT;
-use super::server::{Ordered, Override};
+use super::server::{Override, OverrideKind};
 
 /// How long there must be no established connection until a drain of TCP or SCTP ends.
 const CLOSING: Duration = Duration::from_secs(10);
@@ -30,7 +30,7 @@ impl Core {
         &mut self,
         service: &VsKey,
         server: SocketAddr,
-        order: Order,
+        order: OperatorCommand,
         now: Now,
     ) -> Result<(), Refused> {
         self.now = now;
@@ -41,7 +41,7 @@ impl Core {
         if places.is_empty() {
             return Err(Refused::NoVirtualServer(service.clone()));
         }
-        if let Order::Weight(weight) = order
+        if let OperatorCommand::Weight(weight) = order
             && weight > MOST_WEIGHT
         {
             return Err(Refused::Weight(weight));
@@ -54,7 +54,7 @@ impl Core {
                     self.carry_out(v, s, order);
                     found = true;
                 }
-                None if order == Order::Enable && vs.parked.remove(&server).is_some() => {
+                None if order == OperatorCommand::Enable && vs.parked.remove(&server).is_some() => {
                     self.unsaved.insert(v);
                     found = true;
                 }
@@ -79,9 +79,11 @@ impl Core {
             let vs = &mut self.virtual_servers[v];
             let Some(server) = vs.servers.iter().find(|rs| rs.address == address) else { continue };
             let order = match server.ordered() {
-                Some(Ordered::Draining { .. } | Ordered::Drained) => Ordered::Drained,
-                Some(Ordered::Disabled) => Ordered::Disabled,
-                Some(Ordered::Weight(_)) | None => continue,
+                Some(OverrideKind::Draining { .. } | OverrideKind::Drained) => {
+                    OverrideKind::Drained
+                }
+                Some(OverrideKind::Disabled) => OverrideKind::Disabled,
+                Some(OverrideKind::Weight(_)) | None => continue,
             };
             let plan = vs.plan_of(server);
             if plan.lookup.is_some() {
@@ -121,13 +123,13 @@ impl Core {
         all.filter(|(_, vs)| vs.plan.key == *service).map(|(v, _)| v).collect()
     }
 
-    fn carry_out(&mut self, v: usize, s: usize, order: Order) {
+    fn carry_out(&mut self, v: usize, s: usize, order: OperatorCommand) {
         let now = self.now;
         let vs = &mut self.virtual_servers[v];
         let plan = Arc::clone(&vs.plan);
         let server = &mut vs.servers[s];
         let plan = &plan.servers[server.block()];
-        if matches!(order, Order::Enable | Order::Weight(_)) {
+        if matches!(order, OperatorCommand::Enable | OperatorCommand::Weight(_)) {
             vs.names_out.remove(&plan.key);
         }
         let address = server.address;
@@ -135,21 +137,21 @@ impl Core {
         let configured = server.configured(plan);
         let earlier = server.order.as_deref().copied();
         let ordered = match order {
-            Order::Weight(weight) => Some(Ordered::Weight(weight)),
-            Order::Drain { deadline } => match earlier.map(|earlier| earlier.order) {
+            OperatorCommand::Weight(weight) => Some(OverrideKind::Weight(weight)),
+            OperatorCommand::Drain { deadline } => match earlier.map(|earlier| earlier.order) {
                 // It is already drained or disabled.
-                Some(out @ (Ordered::Drained | Ordered::Disabled)) => Some(out),
+                Some(out @ (OverrideKind::Drained | OverrideKind::Disabled)) => Some(out),
                 running => {
                     let (open, quiet) = match running {
-                        Some(Ordered::Draining { open, quiet, .. }) => (open, quiet),
+                        Some(OverrideKind::Draining { open, quiet, .. }) => (open, quiet),
                         _ => (None, None),
                     };
                     let deadline = deadline.map(|wait| now.mono.saturating_add(wait));
-                    Some(Ordered::Draining { deadline, open, quiet })
+                    Some(OverrideKind::Draining { deadline, open, quiet })
                 }
             },
-            Order::Disable => Some(Ordered::Disabled),
-            Order::Enable => None,
+            OperatorCommand::Disable => Some(OverrideKind::Disabled),
+            OperatorCommand::Enable => None,
         };
         if ordered == earlier.map(|earlier| earlier.order) {
             return;
@@ -159,13 +161,13 @@ impl Core {
             self.deadlines.remove(&(deadline, v, address));
         }
         let kind = match ordered {
-            Some(Ordered::Weight(weight)) => EventKind::OrderedWeight { weight, configured },
-            Some(Ordered::Draining { deadline, .. }) => {
+            Some(OverrideKind::Weight(weight)) => EventKind::OrderedWeight { weight, configured },
+            Some(OverrideKind::Draining { deadline, .. }) => {
                 self.deadlines.extend(deadline.map(|at| (at, v, address)));
                 let deadline = deadline.map(|at| at.saturating_sub(now.mono).as_secs());
                 EventKind::DrainBegan { deadline }
             }
-            Some(Ordered::Drained | Ordered::Disabled) => EventKind::Disabled,
+            Some(OverrideKind::Drained | OverrideKind::Disabled) => EventKind::Disabled,
             None => EventKind::Enabled,
         };
         self.event(v, Some(s), kind, None);
@@ -182,7 +184,7 @@ impl Core {
             let server = &vs.servers[s];
             let order = server.ordered();
             let out = vs.destination(server, vs.is_sorry()).is_none();
-            if out && matches!(order, Some(Ordered::Draining { .. })) {
+            if out && matches!(order, Some(OverrideKind::Draining { .. })) {
                 self.end_drain(v, s, 0);
             }
         }
@@ -214,7 +216,7 @@ impl Core {
                 continue;
             }
             let Some(s) = vs.servers.iter().position(|rs| rs.address == address) else { continue };
-            let Some(Override { order: Ordered::Draining { open, quiet, .. }, .. }) =
+            let Some(Override { order: OverrideKind::Draining { open, quiet, .. }, .. }) =
                 vs.servers[s].order.as_deref_mut()
             else {
                 continue;
@@ -238,7 +240,7 @@ impl Core {
             self.deadlines.pop_first();
             let Some(vs) = self.virtual_servers.get(v) else { continue };
             let Some(s) = vs.servers.iter().position(|rs| rs.address == address) else { continue };
-            if let Some(Ordered::Draining { open, .. }) = vs.servers[s].ordered() {
+            if let Some(OverrideKind::Draining { open, .. }) = vs.servers[s].ordered() {
                 self.end_drain(v, s, open.unwrap_or(0));
             }
         }
@@ -248,7 +250,7 @@ impl Core {
     fn end_drain(&mut self, v: usize, s: usize, left: u64) {
         let now = self.now;
         let server = &mut self.virtual_servers[v].servers[s];
-        let drained = Box::new(Override { order: Ordered::Drained, since: now });
+        let drained = Box::new(Override { order: OverrideKind::Drained, since: now });
         let Some(order) = server.order.replace(drained) else {
             server.order = None;
             return;

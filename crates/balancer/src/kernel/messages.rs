@@ -1,4 +1,4 @@
-//! Texts for refused requests and for changes by others.
+//! Messages for rejected requests and for changes by other programs.
 
 use std::io::{self, ErrorKind::NotFound};
 
@@ -29,7 +29,7 @@ pub(super) fn told(drifts: &[Drift]) -> Vec<String> {
     let mut texts: Vec<String> = drifts.iter().take(REPORTED).map(ToString::to_string).collect();
     let more = drifts.len().saturating_sub(REPORTED);
     if more > 0 {
-        texts.push(format!("{more} more changes by somebody"));
+        texts.push(format!("{more} more changes by another program"));
     }
     texts
 }
@@ -76,12 +76,12 @@ pub(super) fn described(request: &Request) -> String {
         Request::DelDestination(key, address) => {
             format!("{address} cannot be removed from {key}")
         }
-        Request::SetTimeouts(_) => "time-outs cannot be set".to_owned(),
+        Request::SetTimeouts(_) => "timeouts cannot be set".to_owned(),
         Request::StartDaemon(daemon) => {
             let (role, interface) = (role_word(daemon.role), &daemon.interface);
             format!("the {role} daemon on {interface} cannot be started")
         }
         Request::StopDaemon(role) => format!("the {} daemon cannot be stopped", role_word(*role)),
-        Request::Flush => "the table cannot be emptied".to_owned(),
+        Request::Flush => "the table cannot be flushed".to_owned(),
     }
 }

@@ -1,5 +1,5 @@
-//! A core with its surroundings: configuration as text, checks and kernel in memory, and everything
-//! that is told as lines.
+//! Test harness for the core: configuration as text, in-memory checks and kernel, and all outputs
+//! as lines of text.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -10,8 +10,8 @@ use keepalived_conf::model::Model;
 use keepalived_conf::{Options, load_text};
 use netlink::ipvs::{Entry, Forwarding, Table};
 use standfast_balancer::core::{
-    Answer, CheckId, CheckOrder, CheckResult, Core, Event, Input, Lookup, Now, Order, Output, Plan,
-    Refused, SavedService, ScriptId, VsKey, Weight,
+    Answer, CheckId, CheckRequest, CheckResult, Core, Event, Input, Lookup, Now, OperatorCommand,
+    Output, Plan, Refused, SavedService, ScriptId, VsKey, Weight,
 };
 
 /// What a configuration means.
@@ -47,11 +47,11 @@ impl Scripts {
 }
 
 /// A core and what it asked for.
-pub(crate) struct World {
+pub(crate) struct Harness {
     pub(crate) core: Core,
     pub(crate) now: Now,
     pub(crate) scripts: Scripts,
-    pub(crate) checks: BTreeMap<CheckId, CheckOrder>,
+    pub(crate) checks: BTreeMap<CheckId, CheckRequest>,
     pub(crate) suspended: Vec<CheckId>,
     pub(crate) lookups: Vec<Lookup>,
     /// The kernel's table, as `take_changes` keeps it.
@@ -63,7 +63,7 @@ pub(crate) struct World {
     told: Vec<String>,
 }
 
-impl World {
+impl Harness {
     pub(crate) fn new(text: &str) -> Self {
         Self::resumed(text, &[], Now { mono: secs(1000), unix: secs(1_700_000_000) })
     }
@@ -71,7 +71,7 @@ impl World {
     pub(crate) fn resumed(text: &str, saved: &[SavedService], now: Now) -> Self {
         let mut scripts = Scripts::default();
         let plan = scripts.plan(text);
-        let mut world = Self {
+        let mut harness = Self {
             core: Core::new(plan, saved, now),
             now,
             scripts,
@@ -84,8 +84,8 @@ impl World {
             events: Vec::new(),
             told: Vec::new(),
         };
-        world.settle();
-        world
+        harness.settle();
+        harness
     }
 
     /// Does what the core says.
@@ -189,7 +189,7 @@ impl World {
 
     /// Checks of servers whose address ends so, in the order of the file.
     pub(crate) fn checks_of(&self, server: &str) -> Vec<CheckId> {
-        let of = |order: &&CheckOrder| {
+        let of = |order: &&CheckRequest| {
             order.server.to_string() == server || order.server.ip().to_string() == server
         };
         self.checks.values().filter(of).map(|order| order.id).collect()
@@ -242,7 +242,7 @@ impl World {
         &mut self,
         service: &str,
         server: &str,
-        order: Order,
+        order: OperatorCommand,
     ) -> Result<(), Refused> {
         let result = self.core.order(&vs_key(service), address(server), order, self.now);
         self.settle();
