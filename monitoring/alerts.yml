@@ -116,7 +116,7 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} lacks IPVS, an interface or a tracked check, and takes over only as a last resort"
+          summary: "{{ $labels.instance }} lacks IPVS, an interface, a tracked check or a stable proxy, and takes over only as a last resort"
           action: "standfast status"
 
       - alert: RoleCrashed

@@ -3,10 +3,10 @@
 //! The budget is what the tightest limit leaves after the start. It is compared with the actual growth of the heap, so
 //! idle clients cost little, and stick tables and caches count too. Without a limit nothing is counted.
 //!
-//! | budget used | effect |
+//! | budget left | effect |
 //! |---|---|
-//! | 3/4 | new clients wait in the listen queue, and spare buffers are freed |
-//! | 7/8 | a connection that needs another buffer is closed |
+//! | the headroom | new clients wait in the listen queue, new streams are refused, and spare buffers are freed |
+//! | half the headroom | a connection that needs another buffer is closed |
 
 use std::sync::atomic::AtomicIsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -20,6 +20,8 @@ use crate::state::{Process, lock};
 
 /// Kept out of the budget for what the heap does not show: thread stacks, C libraries, the master process.
 const RESERVE: u64 = 16 << 20;
+/// The fixed part of the headroom, for requests in progress. A sixteenth of the budget is added for fragmentation.
+const HEADROOM: u64 = 16 << 20;
 /// Charged for each connection beside its heap: its sockets in the kernel, and the start of its next request.
 const PER_CONNECTION: isize = 8 << 10;
 /// This many clients are always served. Otherwise a full stick table or cache would stop the service for good.
@@ -73,14 +75,23 @@ pub(crate) fn is_short() -> bool {
 
 /// Whether a connection that needs a buffer must be closed instead. Logs it if so.
 pub(crate) fn refuses_buffer() -> bool {
-    if heap::growth() < READ_BELOW.load(Relaxed) {
-        return false;
-    }
+    heap::growth() >= READ_BELOW.load(Relaxed) && refuse(Effect::Closed)
+}
+
+/// Whether a new HTTP/2 or HTTP/3 stream must be refused. Logs it if so.
+#[inline]
+pub(crate) fn refuses_stream() -> bool {
+    is_short() && refuse(Effect::NotAccepted)
+}
+
+/// Logs the effect and returns `true`, unless the clients are so few that they are always served.
+#[cold]
+fn refuse(effect: Effect) -> bool {
     let process = lock(&BUDGET).as_ref().and_then(|budget| budget.process.upgrade());
     let Some(process) = process.filter(|it| it.clients.count() > ALWAYS_SERVED as usize) else {
         return false;
     };
-    report(&process, Effect::Closed);
+    report(&process, effect);
     true
 }
 
@@ -116,7 +127,8 @@ fn report(process: &Process, effect: Effect) {
 /// By how much the heap may grow until accepting stops, and until connections are closed.
 fn thresholds(left: u64) -> [isize; 2] {
     let budget = left - RESERVE.min(left / 4);
-    [budget / 4 * 3, budget / 8 * 7].map(|bytes| isize::try_from(bytes).unwrap_or(isize::MAX))
+    let headroom = (HEADROOM + budget / 16).min(budget / 4);
+    [headroom, headroom / 2].map(|kept| isize::try_from(budget - kept).unwrap_or(isize::MAX))
 }
 
 fn connections_within(bytes: isize, open: u32) -> u32 {
@@ -130,7 +142,8 @@ mod tests {
 
     #[test]
     fn the_thresholds_leave_a_reserve() {
-        assert_eq!(thresholds(272 << 20), [192 << 20, 224 << 20]);
+        assert_eq!(thresholds(272 << 20), [224 << 20, 240 << 20]);
+        assert_eq!(thresholds(1040 << 20), [944 << 20, 984 << 20]);
         assert_eq!(thresholds(32 << 20), [18 << 20, 21 << 20]);
         assert_eq!(thresholds(0), [0, 0]);
     }

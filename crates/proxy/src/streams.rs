@@ -14,6 +14,7 @@ use crate::client_list::Listed;
 use crate::clock::{self, Millis};
 use crate::flow::Side;
 use crate::h2::{self, Carrier, News};
+use crate::memory;
 use crate::session::Session;
 use crate::stream::Stream;
 use crate::timer::Timer;
@@ -172,6 +173,10 @@ impl Session {
         if stream.is_reset() {
             // A wrong frame came with the head. A session would not hear of that reset, and would ask a server.
             self.tell_malformed(true);
+            return None;
+        }
+        if memory::refuses_stream() {
+            stream.close();
             return None;
         }
         let (request, parsed) = stream.take_head()?;

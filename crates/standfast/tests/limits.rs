@@ -205,6 +205,44 @@ fn the_proxy_survives_more_clients_than_its_memory_allows() {
     });
 }
 
+/// 600 connections with 100 unfinished requests each exceed the limit, although each connection was cheap to accept.
+#[test]
+fn the_proxy_refuses_more_streams_than_its_memory_allows() {
+    const REFUSED_STREAM: &[u8] = &[0, 0, 0, 7];
+    isolated(|| {
+        let waiting = PROXY
+            .replace("    http-request", "    http-request wait-for-body time 5m\n http-request");
+        let (mut proxy, _folder) = run("ulimit -d 65536", "haproxy", "-db", &waiting);
+        wait_until(TIMEOUT, request).expect("a response");
+        let mut clients: Vec<_> = (0..600).map(|_| connect().expect("a connection")).collect();
+        for client in &mut clients {
+            // The preface, and an empty SETTINGS frame.
+            client.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").unwrap();
+        }
+        // HEADERS frames for `POST http://a/`, without END_STREAM.
+        let headers = |id| [0, 0, 6, 1, 4, 0, 0, 0, id, 0x83, 0x86, 0x84, 1, 1, b'a'];
+        let requests: Vec<u8> = (1..200).step_by(2).flat_map(headers).collect();
+        for client in &mut clients {
+            client.write_all(&requests).unwrap();
+        }
+        proxy.wait_for("memory limit of 64 MiB (ulimit -d, LimitDATA=) is nearly reached");
+
+        let mut received = vec![Vec::new(); clients.len()];
+        let is_refusal = |it: &[u8]| it.starts_with(&[0, 0, 4, 3]) && it.ends_with(REFUSED_STREAM);
+        let refusal = wait_until(TIMEOUT, || {
+            for (client, received) in clients.iter_mut().zip(&mut received) {
+                client.set_nonblocking(true).unwrap();
+                let _ = client.read_to_end(received);
+            }
+            received.iter().any(|it| it.windows(13).any(is_refusal)).then_some(())
+        });
+        assert!(refusal.is_some(), "{}", proxy.output());
+        drop(clients);
+        assert!(wait_until(TIMEOUT, request).is_some(), "{}", proxy.output());
+        assert!(proxy.child.try_wait().unwrap().is_none(), "{}", proxy.output());
+    });
+}
+
 /// The program in a process group of its own, which is killed also when the test fails.
 struct Program {
     child: Child,
