@@ -56,7 +56,7 @@ impl MarkingRules {
             match within(global, Watch::open) {
                 Ok(watch) => self.watch = Some(watch),
                 Err(error) => {
-                    log::debug!("cannot monitor nftables for changes by other programs: {error}")
+                    log::debug!("cannot monitor nftables for changes by other programs: {error}");
                 }
             }
         }

@@ -157,7 +157,7 @@ fn a_start_warns_only_of_former_addresses_of_a_name() {
 }
 
 #[test]
-fn the_status_says_whether_an_order_is_for_a_name_or_for_an_address() {
+fn the_status_says_whether_an_override_is_for_a_name_or_for_an_address() {
     let zone = Zone::default();
     zone.addresses("web.example.com.", &["203.0.113.1"]);
     let stage = scene(&zone, "4", "real_server web.example.com 80 {\n }");
@@ -166,7 +166,7 @@ fn the_status_says_whether_an_order_is_for_a_name_or_for_an_address() {
         stage.server(ServerCommand::Disable, "all", server);
         let shown = status::text::balancing::status(&stage.status());
         assert!(
-            shown.contains(&format!("by order (for {reach} address of web.example.com:80")),
+            shown.contains(&format!("by an operator (for {reach} address of web.example.com:80")),
             "{shown}"
         );
     }

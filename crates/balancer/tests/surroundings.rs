@@ -121,7 +121,7 @@ fn a_reload_reads_the_files_of_ssl_again() {
     says("cannot read");
     std::fs::write(&file, "something else").unwrap();
     stage.reload(&text, 2);
-    says("has no certificate");
+    says("contains no PEM certificate");
 }
 
 /// A script that exits with the status that a file names, and tells another file how it was called.

@@ -175,7 +175,7 @@ impl Neighbours {
             match answer.await {
                 Ok(Ok(Ok(excerpt))) => excerpts.push(excerpt),
                 Ok(Ok(Err(error))) => {
-                    log::debug!("cannot read the journal of another node: {error}")
+                    log::debug!("cannot read the journal of another node: {error}");
                 }
                 Ok(Err(_)) | Err(_) => {}
             }

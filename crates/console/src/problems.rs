@@ -649,7 +649,7 @@ mod tests {
         };
         assert_eq!(command("Layer4 timeout"), "nc -zv 192.0.2.7 80");
         assert_eq!(command("Layer7 wrong status"), "standfast explain db");
-        assert_eq!(command("Agent said: down"), "standfast explain db");
+        assert_eq!(command("Agent reported: down"), "standfast explain db");
         assert_eq!(command("External check error"), "standfast explain db");
     }
 

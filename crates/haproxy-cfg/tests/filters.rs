@@ -48,7 +48,7 @@ fn caches_that_cannot_be_are_refused() {
     }
     // HAProxy takes the digits, and says nothing.
     let loaded = read("", "cache c\n total-max-size 1\n max-age 5m", "");
-    assert!(loaded.lines(1).contains("'5m' counts as 5"), "{}", loaded.lines(1));
+    assert!(loaded.lines(1).contains("'5m' is read as 5"), "{}", loaded.lines(1));
     assert_eq!(loaded.verdict(), Verdict::Good);
 }
 

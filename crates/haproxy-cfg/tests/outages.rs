@@ -75,7 +75,7 @@ fn more_connections_than_descriptors() {
     let text = format!("global\n maxconn 10000\n ulimit-n 10000\n{rest}");
     assert_eq!(found(&text), []);
     let text = format!("global\n maxconn 4000\n{rest} maxconn 8000\n");
-    one("proxy-limit", "'a' may have 8000", &text, "8000", "4000");
+    one("proxy-limit", "'a' allows 8000", &text, "8000", "4000");
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn processes_that_connections_hold() {
 fn a_writer_that_comes_back() {
     let text = "listen a\n bind :3030\n server s 198.51.100.1:3306 check\n \
                 server t 198.51.100.2:3306 check backup\n";
-    one("returning-writer", "'s' is back", text, " backup", "");
+    one("returning-writer", "'s' recovers", text, " backup", "");
     let shut = "1:3306 check on-marked-up shutdown-backup-sessions";
     one("returning-writer", "'t'", text, "1:3306 check", shut);
     let stick = "bind :3030\n stick-table type ip size 1\n stick on dst";
@@ -122,7 +122,10 @@ fn an_address_that_the_machine_does_not_get() {
     let world = Memory::new().with("a.cfg", text.as_str());
     let config = load(&[PathBuf::from("a.cfg")], &Options::default(), &world).config.unwrap();
     let absent = outages::absent(&config, |address| address.ip().is_unspecified());
-    assert!(matches!(&absent[..], [it] if it.message.contains("has 198.51.100.9")), "{absent:?}");
+    assert!(
+        matches!(&absent[..], [it] if it.message.contains("has the address 198.51.100.9")),
+        "{absent:?}"
+    );
     assert_eq!(outages::absent(&config, |_| true), []);
 }
 

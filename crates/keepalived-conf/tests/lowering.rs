@@ -399,7 +399,7 @@ fn one_id_twice_without_an_interface() {
         )
     });
     let lowered = read(&texts.concat());
-    let said = "`red` and `blue` both are IPv4 virtual router 5 without an interface";
+    let said = "`red` and `blue` are both IPv4 virtual router 5 without an interface";
     assert_eq!(lowered.model.vrrp[1].broken.as_deref(), Some(said));
 }
 

@@ -325,7 +325,7 @@ impl fmt::Display for Finding {
                 let at = at.display();
                 match why {
                     Weakness::OwnedBy(uid) => {
-                        write!(f, "{at} is owned by user {uid}, not by root")?
+                        write!(f, "{at} is owned by user {uid}, not by root")?;
                     }
                     Weakness::GroupWritable(gid) => {
                         write!(f, "{at} is writable by group {gid}")?;

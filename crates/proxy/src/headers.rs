@@ -345,7 +345,7 @@ mod tests {
 
     #[test]
     fn merged_chunks_are_the_same_body_wherever_it_was_cut() {
-        let whole = b"1;a=b\r\na\r\n2\nbc\n1\r\nd\r\n03\r\nefg\r\n0\r\nt: v\r\n\r\n";
+        let whole = b"1;a=b\r\na\r\n2\r\nbc\r\n1\r\nd\r\n03\r\nefg\r\n0\r\nt: v\r\n\r\n";
         for cut in 0..whole.len() {
             let mut input = Buffer::default();
             input.replace(&whole[..cut]);

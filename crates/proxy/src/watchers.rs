@@ -579,7 +579,10 @@ mod tests {
         agent.text = "via agent : down (disk full)".to_owned();
         agent.public = "via agent : down".len();
         health.status = "DOWN (agent)".to_owned();
-        assert_eq!(last_check(&health).unwrap(), ("Agent said: down".into(), "(disk full)".into()));
+        assert_eq!(
+            last_check(&health).unwrap(),
+            ("Agent reported: down".into(), "(disk full)".into())
+        );
     }
 
     #[test]

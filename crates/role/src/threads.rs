@@ -226,7 +226,7 @@ impl Frame {
                 );
             }
             FifoEvent::CaughtUp => {
-                log::info!("notify FIFO {path}: all buffered lines were written")
+                log::info!("notify FIFO {path}: all buffered lines were written");
             }
             FifoEvent::Dropped(count) => {
                 log::error!(

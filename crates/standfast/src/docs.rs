@@ -168,6 +168,8 @@ fn haproxy_examples_are_valid() {
         let section = if needs_section { "listen example\n mode http\n" } else { "" };
         let path = PathBuf::from("/haproxy.cfg");
         let host = haproxy_cfg::Memory::new().with_user("haproxy", 99);
+        let certificate = include_str!("../../../tests/fixtures/format-1/acme/site.pem");
+        let host = host.with("/etc/ssl/private/www.pem", certificate);
         let host = host.with(&path, format!("{section}{text}"));
         let options = haproxy_cfg::Options { ignore_unresolved: true, ..Default::default() };
         let counts = |it: &&haproxy_cfg::Finding| match it.code {

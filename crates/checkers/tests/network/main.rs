@@ -152,12 +152,13 @@ impl Watched {
 /// `connection refused by 127.0.0.1:80 after 3 ms` without its last part, which differs every time.
 fn timeless(text: &str) -> String {
     match text.rsplit_once(" after ") {
+        // A script's timeout is a setting, not a measurement.
+        Some(("timed out", _)) | None => text.to_owned(),
         Some((start, time)) => {
             let millis = time.strip_suffix(" ms").unwrap_or_else(|| panic!("no time in {text}"));
             millis.parse::<u64>().unwrap_or_else(|_| panic!("no time in {text}"));
             start.to_owned()
         }
-        None => text.to_owned(),
     }
 }
 

@@ -268,11 +268,8 @@ impl Body {
 
 /// The size in a line, and whether the line is nothing but that size.
 fn size_line(line: &[u8]) -> Result<(u64, bool), Malformed> {
-    let text = match line {
-        [text @ .., b'\r', b'\n'] | [text @ .., b'\r'] => text,
-        [.., b'\n'] => return Err(Malformed::new(BARE_LINE_FEED, line.len() - 1)),
-        incomplete => incomplete,
-    };
+    let text = line.strip_suffix(b"\n").unwrap_or(line);
+    let text = text.strip_suffix(b"\r").unwrap_or(text);
     let digits = text.iter().take_while(|byte| byte.is_ascii_hexdigit()).count();
     if digits == 0 {
         return Err(Malformed::new("a chunk without a size", 0));
@@ -288,6 +285,10 @@ fn size_line(line: &[u8]) -> Result<(u64, bool), Malformed> {
     let plain = digits == text.len() && digits <= 16;
     if !(rest.is_empty() || rest[0] == b';') || text.contains(&b'\r') {
         return Err(Malformed::new("unexpected characters after the chunk size", digits));
+    }
+    // Checked last, so that the error does not depend on how much of the line has arrived.
+    if line[text.len()..] == *b"\n" {
+        return Err(Malformed::new(BARE_LINE_FEED, text.len()));
     }
     Ok((size, plain))
 }

@@ -51,7 +51,7 @@ fn a_reference_that_keepalived_passes_over_is_not_tracked() {
 
 #[test]
 fn slips_in_a_tracked_file_count_as_in_keepalived() {
-    for (defined, line) in [("weight \u{2212}20", "f"), ("weight 9", "f weight high")] {
+    for (defined, line) in [("weight --20", "f"), ("weight 9", "f weight high")] {
         let file =
             format!("track_file f {{\n file /run/f\n {defined}\n init_file 1 overwite\n}}\n");
         let lowered = read(&(file + &router(&format!("track_file {{\n {line}\n }}"))));

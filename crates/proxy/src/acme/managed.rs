@@ -302,7 +302,7 @@ fn remarks(state: &State, directory: &str) -> String {
         Some(_) => {}
         None if state.pem.is_empty() => parts.push("using a temporary certificate".to_owned()),
         None => {
-            parts.push("the current certificate does not cover all configured names".to_owned())
+            parts.push("the current certificate does not cover all configured names".to_owned());
         }
     }
     if let Some(origin) = other_origin(&state.pem, directory) {

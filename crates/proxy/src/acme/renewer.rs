@@ -168,7 +168,7 @@ impl Renewer {
                 let text = format!("{renews}, as the CA suggests");
                 match info.explanation_url {
                     Some(url) => {
-                        self.say(certificate, level::NOTICE, &format!("{text}; see {url}"))
+                        self.say(certificate, level::NOTICE, &format!("{text}; see {url}"));
                     }
                     None => self.say(certificate, level::INFO, &text),
                 }

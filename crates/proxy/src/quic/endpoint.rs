@@ -341,7 +341,7 @@ impl Socket {
         let ways = Rc::new(RefCell::new(ways));
         ways.borrow_mut().paths.retain(|_, path| {
             let lost = |error: &io::Error| {
-                log::debug!("dropping the connection of {}: {error}", path.ends.0)
+                log::debug!("dropping the connection of {}: {error}", path.ends.0);
             };
             let own = own(path.ends).inspect_err(lost).ok();
             let gate = own.as_ref().map(|(_, gate)| Arc::clone(gate));

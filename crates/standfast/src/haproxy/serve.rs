@@ -357,7 +357,7 @@ impl Server {
             match inbox.read(master) {
                 Ok(MasterMessage::Nothing) => return true,
                 Ok(MasterMessage::Generation(generation, listeners)) => {
-                    self.reload(&generation, listeners)
+                    self.reload(&generation, listeners);
                 }
                 Ok(MasterMessage::Client(client)) => self.proxy.answer(client),
                 Ok(MasterMessage::WatchSocket(listener)) => self.be_watched(listener),

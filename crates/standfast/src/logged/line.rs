@@ -177,7 +177,7 @@ fn loaded(out: &mut Explained, bytes: &str, load: &str, queues: &str) {
         out.row("load", text);
         match retries.strip_prefix('+') {
             Some(many) => {
-                out.row("retries", format!("{many}, then redispatched to another server"))
+                out.row("retries", format!("{many}, then redispatched to another server"));
             }
             None if retries != "0" => out.row("retries", retries),
             None => {}

@@ -230,7 +230,7 @@ impl Report {
                 row("service", name);
             }
             (None, None) => {
-                row("server", &format!("the destination address set by backend {backend}"))
+                row("server", &format!("the destination address set by backend {backend}"));
             }
         }
         row("because", &self.because);
