@@ -17,7 +17,7 @@ const NAMED: usize = 3;
 const CRASH_SHOWN_FOR: f64 = 600.0;
 
 /// What follows from a backend without a server.
-const TURNED_AWAY: &str = "clients are rejected, in mode http with status 503";
+const TURNED_AWAY: &str = "clients are rejected (HTTP clients get status 503)";
 
 /// The subject of what concerns a whole proxy.
 pub const PROXY: &str = "haproxy";

@@ -249,10 +249,9 @@ impl<'a> Subject<'a> {
             Finding::advice(Node::NeedsNonlocal, message)
                 .at(self.proxy.span(bind.place), "only the MASTER has this address")
                 .help(format!(
-                    "run sysctl -w net.{family}.ip_nonlocal_bind=1, and add the setting to \
-                     /etc/sysctl.d"
-                ))
-                .help("Standfast's own proxy does not need it"),
+                    "only for the original HAProxy: run sysctl -w net.{family}.ip_nonlocal_bind=1, and \
+                     add the setting to /etc/sysctl.d"
+                )),
         );
     }
 

@@ -127,7 +127,7 @@ fn doubt(router: &RouterSnapshot) -> Option<String> {
              a check fails there, or the weights are too small to move the address"
         )
     } else if highest - theirs >= least {
-        format!("was {highest} earlier: a check fails there, or its configuration has changed")
+        format!("was {highest} before: a check may be failing there, or its configuration changed")
     } else {
         return None;
     };

@@ -146,7 +146,7 @@ impl Barrier {
         if self.leaves {
             "no other node receives adverts from this one: when it is MASTER, another becomes MASTER too"
         } else {
-            "this node receives no adverts and becomes MASTER: two nodes hold the virtual IP"
+            "this node receives no adverts, so it becomes MASTER even if another node is MASTER"
         }
     }
 

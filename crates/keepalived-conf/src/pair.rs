@@ -343,6 +343,7 @@ fn authentication(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnost
             .at(place(other), b_text)
             .also(place(one), a_text)
             .help("they drop each other's adverts, and both become MASTER")
+            .help("set the same authentication on both nodes")
     };
     match (a, b) {
         (Auth::None, Auth::None) => {}

@@ -122,11 +122,12 @@ fn splits(instance: &Instance, now: Timestamp, found: &mut Vec<Problem>) {
     }
 }
 
-/// Nodes of higher priority that fell silent as MASTER, so that this one took over. Who has made way is silent as
-/// well, as every BACKUP is, and its last priority says nothing of today.
+/// Nodes of higher priority that fell silent as MASTER, so that this one took over. A node that resigned is silent
+/// too, like every BACKUP, and is not reported. Neither is any node while the local firewall drops adverts.
 fn silent(instance: &Instance, now: Timestamp, found: &mut Vec<Problem>) {
     if instance.state != State::Master
         || instance.settings.nopreempt
+        || !instance.barriers.is_empty()
         || instance.counters.master_reason != MasterReason::MasterNoResponse
     {
         return;

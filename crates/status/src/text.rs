@@ -133,7 +133,7 @@ fn bfd(session: &Session, now: Timestamp) -> String {
 fn takeovers(out: &mut String, instances: &[Instance]) {
     let mut times: Vec<(String, Vec<&str>)> = Vec::new();
     for (i, takeover) in instances.iter().filter_map(|i| Some((i, i.takeover.as_ref()?))) {
-        let by = if takeover.bfd.is_some() { "BFD" } else { "adverts" };
+        let by = if takeover.bfd.is_some() { "BFD" } else { "advert timeout" };
         let text = format!("{:.1} s ({by})", takeover.within);
         match times.iter_mut().find(|(other, _)| *other == text) {
             Some((_, names)) => names.push(&i.name),
@@ -145,7 +145,7 @@ fn takeovers(out: &mut String, instances: &[Instance]) {
             few if few.len() <= 4 => few.join(", "),
             many => format!("{} instances", many.len()),
         };
-        let _ = writeln!(out, "if its master dies, this node takes over within {text}: {names}");
+        let _ = writeln!(out, "{names}: takeover within {text} if the master fails");
     }
 }
 
@@ -216,10 +216,10 @@ pub fn explain(
     row(
         "timers",
         &format!(
-            "an advert every {} s; the master is declared down after {:.3} s without one{}",
+            "an advert every {} s; master down timer {:.3} s{}",
             i.master_interval,
             i.master_down,
-            i.master_down_in.map_or(String::new(), |s| format!(", {s:.2} s from now")),
+            i.master_down_in.map_or(String::new(), |s| format!(" ({s:.2} s left)")),
         ),
     );
     if let Some(takeover) = &i.takeover {
@@ -240,11 +240,12 @@ pub fn explain(
         } else {
             "adverts were received, but all were rejected"
         };
-        row("others", text);
+        row("peers", text);
     }
-    rows(&mut out, "others", i.peers.iter().map(peer_text));
-    let held =
-        |item: &Item| format!("{} ({})", item.text, if item.set { "set" } else { "not set" });
+    rows(&mut out, "peers", i.peers.iter().map(peer_text));
+    let held = |item: &Item| {
+        format!("{} ({})", item.text, if item.set { "assigned" } else { "not assigned" })
+    };
     for (label, list) in [("addresses", &i.addresses), ("routes", &i.routes), ("rules", &i.rules)] {
         rows(&mut out, label, list.iter().map(held));
     }
@@ -269,7 +270,7 @@ fn explain_group(
 }
 
 fn takeover_text(takeover: &Takeover) -> String {
-    let within = format!("within {:.2} s if the master dies", takeover.within);
+    let within = format!("within {:.2} s if the master fails", takeover.within);
     match (takeover.bfd, takeover.distrusted) {
         (Some(detection), _) => {
             format!(
@@ -297,7 +298,7 @@ fn history<'a>(
     if records.is_empty() {
         return;
     }
-    out.push_str("what happened\n");
+    out.push_str("history\n");
     let left_out = records.len().saturating_sub(HISTORY_SHOWN);
     if left_out > 0 {
         let _ = writeln!(out, "  ({left_out} earlier events: --json shows all)");

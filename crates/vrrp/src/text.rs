@@ -402,7 +402,7 @@ impl fmt::Display for EventKind {
             }
             Self::PreemptDelayStopped => write!(f, "stop preempt delay"),
             Self::Yielding { longest, .. } => {
-                write!(f, "sent 0 priority; waiting for a successor, {} at most", secs(*longest))
+                write!(f, "sent 0 priority; waiting up to {} for a new master", secs(*longest))
             }
             Self::Yielded { successor: Some(successor), after } => {
                 write!(f, "{successor} has taken over after {}", secs(*after))

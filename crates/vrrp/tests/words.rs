@@ -95,7 +95,7 @@ fn a_life_in_lines() {
     assert_eq!(
         told(&mut lan, 0),
         [
-            "(V) sent 0 priority; waiting for a successor, 1.046 s at most",
+            "(V) sent 0 priority; waiting up to 1.046 s for a new master",
             "(V) no advert from a successor within 1.046 s",
             "(V) Entering INIT STATE (stop) | of a planned stop",
         ]

@@ -16,8 +16,8 @@ pub(super) fn firewall(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         let mut why = format!("{}{rest}.", first.to_uppercase());
         let remedy = barrier.remedy();
         if !remedy.contains("--permanent") {
-            why += " Such a rule is lost when the firewall is reloaded or the machine reboots: add it to \
-                 the firewall's configuration too.";
+            why += " The command below lasts until the next firewall reload or reboot. Add the accept rule to \
+                 the permanent configuration too.";
         }
         found.push(Complaint::error("firewall-drops-vrrp", barrier.to_string(), &why).fix(remedy));
     }

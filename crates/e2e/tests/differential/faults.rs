@@ -94,7 +94,7 @@ fn await_watch(stage: &Stage) {
     if stage.watches() {
         let watched = || {
             let status = stage.lab.node(2).command("/run/lab/standfast status").ok()?;
-            status.contains("s (BFD): A").then_some(())
+            status.contains("s (BFD) if the master fails").then_some(())
         };
         assert!(wait_slowly(s(10.0), watched).is_some(), "{}", stage.lab.story());
     }

@@ -60,8 +60,8 @@ pub(crate) enum Command {
     },
     /// Show the state of virtual IPs and virtual servers, and current problems
     ///
-    /// Exit status: 0 success; 1 the daemon is unreachable; 3 two nodes are MASTER at once, or a
-    /// node rejects another's adverts. With --check: 0 this node is healthy; 2 it is not; 3 the
+    /// Exit status: 0 success; 1 the daemon is unreachable; 3 this node sees a second MASTER, or
+    /// rejects another's adverts. With --check: 0 this node is healthy; 2 it is not; 3 the
     /// daemon does not respond.
     Status {
         #[command(flatten)]
@@ -170,7 +170,7 @@ pub(crate) enum Command {
     /// Show what happened, when and why, including before a restart or crash
     ///
     /// Each incident starts with its cause. A running daemon includes the other nodes if their
-    /// consoles are linked; without a daemon, the local journals are read. To merge two nodes by
+    /// APIs are connected; without a daemon, the local journals are read. To merge two nodes by
     /// hand: `standfast timeline --with <(ssh lb2 standfast timeline --json)`
     Timeline {
         #[command(flatten)]

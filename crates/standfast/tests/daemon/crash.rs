@@ -119,7 +119,7 @@ fn fault_wakes(stage: &mut Stage) {
         ip("link set lo up");
         ip(failure);
         send(role, Signal::SIGCONT);
-        stage.wait_line_since("interface lo works again", since);
+        stage.wait_line_since("interface lo is up again", since);
     };
     after("link set lo down", "Entering FAULT STATE");
     change_reason("link set eth0 down");

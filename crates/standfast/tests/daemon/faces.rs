@@ -166,7 +166,7 @@ fn check(stage: &mut Stage) {
     let cases: [(&[&str], i32, &str); 19] = [
         (&["h.cfg"], 0, "warning[SH0405]"),
         (&["a.conf", "--strict", "h.cfg"], 1, "CREATE USER 'haproxy'@'%', then write `option"),
-        (&["j.cfg"], 0, "no interface has 198.51.100.77"),
+        (&["j.cfg"], 0, "no interface has the address 198.51.100.77"),
         (&["--elsewhere", "j.cfg"], 0, "j.cfg: 1 warning"),
         (&["i.cfg"], 2, "'bind' maybe"),
         (&["--explain", "SH0405"], 0, "max_connect_errors"),

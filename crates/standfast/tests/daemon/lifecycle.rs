@@ -281,7 +281,7 @@ fn background_failures(stage: &mut Stage) {
 fn fatal_starts(stage: &mut Stage) {
     let twice = format!("{CONFIG}{}", CONFIG.replace("instance A", "instance B"));
     let cases = [
-        (twice.as_str(), "`A` and `B` both are IPv4 virtual router"),
+        (twice.as_str(), "`A` and `B` are both IPv4 virtual router"),
         (&CONFIG.replace("virtual_router_id 51", ""), "vrrp_instance A cannot be used"),
         (&CONFIG.replace("priority 200", "priority"), "priority"),
     ];
@@ -319,7 +319,9 @@ fn confined(stage: &Stage, options: &str, config: &str) -> Reaped {
         "chmod a+rwx /run; chmod a+r {CONFIG_PATH}; \
          exec setpriv {options} /run/lab/keepalived -n -l -f {CONFIG_PATH} 2>/run/said"
     );
-    let daemon = stage.lab.node(1).run(move || Command::new("sh").args(["-c", &line]).spawn());
+    let daemon = stage.lab.node(1).run(move || {
+        Command::new("sh").args(["-c", &line]).env("STATE_DIRECTORY", lab::daemon::STATE).spawn()
+    });
     Reaped(daemon.expect("a process"))
 }
 
@@ -647,6 +649,7 @@ fn first_process(stage: &mut Stage) {
         Command::new("unshare")
             .args(["--pid", "--fork", "--kill-child", "--mount-proc"])
             .args(["/run/lab/keepalived", "-n", "-l", "-f", CONFIG_PATH])
+            .env("STATE_DIRECTORY", lab::daemon::STATE)
             .spawn()
     });
     let mut container = Reaped(container.expect("a process"));

@@ -301,7 +301,7 @@ fn other_fault(stage: &mut Stage) {
     ip("link set eth0 down");
     stage.wait_line("interface eth0: it is administratively down");
     ip("link set lo up");
-    stage.wait_line("interface lo works again");
+    stage.wait_line("interface lo is up again");
     upgrade();
 
     ip("-4 address flush dev eth0");
@@ -657,7 +657,11 @@ exec /run/lab/keepalived \"$@\"
 fn without_environment(stage: &mut Stage) {
     stage.start(CONFIG);
     let role = stage.wait_pid("/run/vrrp.pid");
-    install(stage, "#!/bin/sh\nexec env -i /run/lab/keepalived \"$@\"\n");
+    let state = lab::daemon::STATE;
+    install(
+        stage,
+        &format!("#!/bin/sh\nexec env -i STATE_DIRECTORY={state} /run/lab/keepalived \"$@\"\n"),
+    );
     let _client = Reaped(stage.spawn("client", &["upgrade"], &[]));
     stage.wait_line("resumed as MASTER");
     wait_gone(role);

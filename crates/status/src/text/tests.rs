@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::record::Severity;
-use crate::snapshot::{MasterReason, Priority, Rejected, SecondMaster};
+use crate::snapshot::{Barrier, MasterReason, Priority, Rejected, SecondMaster};
 
 fn snapshot() -> Snapshot {
     let history = vec![Record {
@@ -134,6 +134,10 @@ fn who_has_made_way_is_a_backup_and_no_failure() {
     snapshot.instances[0].rejected = vec![rejected];
     assert!(!warns(&snapshot));
     snapshot.instances[0].rejected = Vec::new();
+    // The local firewall drops its adverts.
+    snapshot.instances[0].barriers = vec![Barrier::default()];
+    assert!(!warns(&snapshot));
+    snapshot.instances[0].barriers = Vec::new();
     // It is back, and takes this node for the master.
     snapshot.instances[0].watched_by = vec![address];
     assert!(!warns(&snapshot));

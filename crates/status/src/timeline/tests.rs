@@ -216,3 +216,14 @@ fn nodes_with_one_router_id_are_told_apart() {
     all.extend(other);
     assert!(of(all).text(&time).contains("LVS (2): A BACKUP"));
 }
+
+#[test]
+fn counting_repeats_keeps_the_final_state_last() {
+    let up = |at| transition("a", at, 0.0, "BACKUP", "MASTER", "of a timeout");
+    let down = |at| transition("a", at, 0.0, "MASTER", "BACKUP", "of an advert");
+    let events = of(vec![up(100.0), down(100.2), up(100.4), down(100.6), up(100.8)]);
+    let text = events.text(&time);
+    let last = text.lines().rfind(|line| line.contains('→')).unwrap();
+    assert_eq!(last, "    +0.80 s  A BACKUP → MASTER because of a timeout", "{text}");
+    assert_eq!(text.matches("2 times within").count(), 2, "{text}");
+}

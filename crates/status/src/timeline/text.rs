@@ -55,15 +55,7 @@ impl Timeline {
 
 impl Incident {
     fn write(&self, out: &mut String, names_node: bool, time: &dyn Fn(Timestamp) -> String) {
-        let mut lines: Vec<Line<'_>> = Vec::new();
-        let mut known = HashMap::new();
-        for moment in &self.events {
-            let place = *known.entry(moment.gist()).or_insert(lines.len());
-            match lines.get_mut(place) {
-                Some(line) => (line.again, line.last) = (line.again + 1, moment.at),
-                None => lines.push(Line { moment, again: 0, last: moment.at }),
-            }
-        }
+        let lines = lines(&self.events);
         let Some((cause, rest)) = lines.split_first() else { return };
         let begin = cause.moment.at;
         let mark = if self.severity() == Severity::Info { ' ' } else { '!' };
@@ -94,6 +86,29 @@ struct Line<'a> {
     moment: &'a Moment,
     again: usize,
     last: Timestamp,
+}
+
+/// One line per event. A repeat is counted in the line of its first occurrence, unless that would hide how
+/// its subject ended: the last line about a subject is always its last event.
+fn lines(events: &[Moment]) -> Vec<Line<'_>> {
+    fn topic(moment: &Moment) -> (&str, &str, Option<&str>) {
+        (&moment.node, &moment.event.kind, moment.event.subject.as_deref())
+    }
+    let last_event: HashMap<_, _> = events.iter().map(topic).zip(0..).collect();
+    let mut lines: Vec<Line<'_>> = Vec::new();
+    let (mut first_line, mut last_line) = (HashMap::new(), HashMap::new());
+    for (index, moment) in events.iter().enumerate() {
+        let place = *first_line.entry(moment.gist()).or_insert(lines.len());
+        let hides_the_end =
+            last_event[&topic(moment)] == index && last_line.get(&topic(moment)) != Some(&place);
+        if let Some(line) = lines.get_mut(place).filter(|_| !hides_the_end) {
+            (line.again, line.last) = (line.again + 1, moment.at);
+        } else {
+            last_line.insert(topic(moment), lines.len());
+            lines.push(Line { moment, again: 0, last: moment.at });
+        }
+    }
+    lines
 }
 
 fn seconds(from: Timestamp, to: Timestamp) -> f64 {
