@@ -153,7 +153,7 @@ fn checked(subject: &Subject, verdict: Verdict) {
     let Some(outcome) = verdict.status.outcome() else {
         if !was_put_off {
             let text = format!(
-                "Server {} temporarily cannot be checked: {}.",
+                "Server {} cannot be checked at the moment: {}.",
                 subject.name(),
                 verdict.info
             );

@@ -130,7 +130,7 @@ pub(super) const CERTIFICATES: Scenario = Scenario {
             command: "timeline --since 1h",
             says: &["site.pem", "the certificate has expired", "renew it"],
         },
-        Answer { node: 1, command: "doctor", says: &["refuse the certificate", "since"] },
+        Answer { node: 1, command: "doctor", says: &["site.pem expired", "handshakes fail"] },
     ],
 };
 
@@ -204,11 +204,7 @@ pub(super) const LIMIT: Scenario = Scenario {
         narrator.line("New clients hang.")
     },
     answers: &[
-        Answer {
-            node: 1,
-            command: "timeline",
-            says: &["maxconn 50 is reached", "new clients wait"],
-        },
+        Answer { node: 1, command: "timeline", says: &["maxconn 50 reached", "new clients wait"] },
         Answer { node: 1, command: "explain web", says: &["no more connections", "maxconn"] },
         Answer { node: 1, command: "doctor", says: &["no more connections", "maxconn"] },
     ],
