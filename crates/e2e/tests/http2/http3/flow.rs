@@ -293,6 +293,8 @@ fn requests_may_run_into_a_short_deadline_again_and_again() {
                 sending.write_all(&head("GET", "/")).await.expect("it may stay");
                 sending.finish().expect("it may stay");
                 hearing.read_to_end(9999).await.expect("it may stay");
+                // The deadline. Without it, a fast machine resets streams at the rate of a flood.
+                tokio::time::sleep(Duration::from_millis(5)).await;
                 for (mut sending, mut hearing) in streams {
                     let _ = sending.reset(VarInt::from_u32(0x10c));
                     let _ = hearing.stop(VarInt::from_u32(0x10c));
