@@ -48,6 +48,7 @@ impl Subject {
         let process = Command::new(&program)
             .arg("-f")
             .arg(&file)
+            .env("STATE_DIRECTORY", folder)
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("a log"))
             .stderr(log)

@@ -52,6 +52,7 @@ impl Proxy {
         let master = Command::new(&program)
             .args(["-W", "-f"])
             .arg(&file)
+            .env("STATE_DIRECTORY", folder.path())
             .stdin(Stdio::null())
             .stdout(log.try_clone().map_err(|error| error.to_string())?)
             .stderr(log)
