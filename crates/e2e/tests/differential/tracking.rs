@@ -196,6 +196,7 @@ fn interface_weight(stage: &mut Stage) {
     let pulled = stage.lab.pull(1, 1).expect("pull");
     stage.log(1, "Changing effective priority from 150 to 90", pulled, s(0.0));
     stage.gets(2, VIP, pulled, high.down());
+    stage.loses(1, VIP, pulled, high.down());
     let plugged = stage.lab.plug(1, 1).expect("plug");
     stage.log(1, "Changing effective priority from 90 to 150", plugged, s(0.0));
     stage.gets(1, VIP, plugged, high.down());
@@ -213,6 +214,7 @@ fn file_weight(stage: &mut Stage) {
     stage.lab.write(1, "/tmp/track", "-20\n").expect("write");
     stage.log(1, "Changing effective priority from 160 to 110", changed, s(0.0));
     stage.gets(2, VIP, changed, high.down());
+    stage.loses(1, VIP, changed, high.down());
     let changed = stage.lab.now();
     stage.lab.write(1, "/tmp/track", "0\n").expect("write");
     stage.gets(1, VIP, changed, high.down());
