@@ -8,10 +8,11 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use haproxy_cfg::{Config, Memory, Options, load};
-use proxy::api::{Running, Token, say};
+use proxy::api::say;
 use proxy::listen::Listeners;
 use proxy::restore_states;
-use proxy::state::{Process, World};
+use proxy::state::World;
+use proxy::{Running, Token};
 
 const CONFIG: &str = "\
 defaults
@@ -88,7 +89,7 @@ fn first() -> Config {
 
 impl Still {
     fn new() -> Self {
-        let process = Arc::new(Process::new());
+        let process = Arc::new(proxy::new_process());
         Self(Mutex::new(Arc::new(World::new(FIRST.with(Arc::clone), process, None, 1))))
     }
 }

@@ -6,148 +6,43 @@ mod counters;
 use std::cell::RefCell;
 use std::convert::Infallible;
 use std::io;
-use std::net::{Shutdown, SocketAddr};
-use std::os::fd::AsRawFd as _;
+use std::net::SocketAddr;
+use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::rc::Rc;
-use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use haproxy_cfg::model::bind::{Bind, Endpoint};
+use haproxy_cfg::model::action::Admission;
+use haproxy_cfg::model::bind::Endpoint;
 use haproxy_cfg::model::proxy::TcpProbes;
+use haproxy_cfg::model::{Config, Proxy};
 use sample::inputs::{Connection, Transport};
-use socket2::{Protocol, SockRef};
+use socket2::SockRef;
 use sys::accept::Choice;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
+use crate::admission::{BindState, Current, Ends, Frontend, is_privileged};
+use crate::arrival::{Admitted, Arrival, Origin};
+use crate::listen::persist;
+use crate::lock::lock;
+use crate::pause::{SWITCHING, listen, stop_listening};
+use crate::reserve::is_exhausted;
+use crate::running::Notices;
+use crate::session::{self, is_session_at_once};
+use crate::state::{Awaited, Counted, NOBODY, World, count};
+use crate::stream::Stream;
+use crate::thread::here;
+use crate::transaction::Transaction;
+use crate::worker::{BoundSocket, Order, Worker};
+use crate::{clock, memory, sockopt, tls};
+
 pub(crate) use self::counters::SocketCounters;
-use crate::client_list::Served;
-use crate::datagrams::Talk;
-use crate::h2::upstream;
-use crate::listen::{Listeners, persist};
-use crate::session::{self, Accepted, BindState, is_session_at_once};
-use crate::state::{Counted, NOBODY, Process, ProxyState, World, count, lock};
-use crate::stream::{self, Stream};
-use crate::worker::{BoundSocket, Order, Worker, here};
-use crate::{clock, memory};
-
-/// A connection on its way to its thread.
-#[derive(Debug)]
-pub(crate) struct Arrival {
-    socket: Origin,
-    connection: Connection,
-    bind_state: Arc<BindState>,
-    front: Arc<ProxyState>,
-    world: Arc<World>,
-    counted: Counted,
-    served: Arc<Served>,
-    /// See [`ProxyState::arriving`].
-    _arriving: Option<Arc<()>>,
-    /// See [`Process::expect_session`].
-    _expected: [Option<Arc<()>>; 2],
-}
-
-/// What a client is heard through.
-#[derive(Debug)]
-pub(crate) enum Origin {
-    /// Its connection.
-    Connection(socket2::Socket),
-    /// Its datagrams.
-    Talk(Box<Talk>),
-    /// Its connection of HTTP/3.
-    #[cfg(feature = "http3")]
-    Quic(Box<crate::quic::Connection>),
-}
-
-#[cfg(feature = "http3")]
-impl From<crate::quic::Connection> for Origin {
-    fn from(connection: crate::quic::Connection) -> Self {
-        Self::Quic(Box::new(connection))
-    }
-}
-
-impl From<Talk> for Origin {
-    fn from(talk: Talk) -> Self {
-        Self::Talk(Box::new(talk))
-    }
-}
-
-impl Arrival {
-    /// Takes it into the event loop of this thread.
-    pub(crate) fn arrive(self) -> io::Result<Accepted> {
-        let Self { socket, connection, bind_state, front, world, counted, served, .. } = self;
-        let stream = match (socket, connection.source) {
-            (Origin::Connection(socket), Some(_)) => {
-                Stream::Plain(std::net::TcpStream::from(socket).into())
-            }
-            (Origin::Connection(socket), None) => {
-                Stream::Plain(tokio::net::UnixStream::from_std(socket.into())?.into())
-            }
-            (Origin::Talk(talk), _) => Stream::Plain(talk.into()),
-            #[cfg(feature = "http3")]
-            (Origin::Quic(connection), _) => Stream::Quic(connection),
-        };
-        Ok(Accepted { stream, connection, bind_state, front, world, counted, served })
-    }
-}
-
-/// Counts a connection until it ends.
-#[derive(Debug)]
-pub(crate) struct Admitted {
-    process: Arc<Process>,
-    socket: Arc<AtomicU32>,
-    worker: Arc<AtomicU32>,
-    pub(crate) served: Arc<Served>,
-    /// It is [left behind](crate::former), and has no place.
-    is_former: bool,
-}
-
-impl Admitted {
-    /// Gives up its places when a reload has left it behind, and takes them again when it has gone over.
-    #[inline]
-    pub(crate) fn follow_reloads(&mut self) {
-        if self.served.is_left_behind(&self.process.former) != self.is_former {
-            self.change_sides();
-        }
-    }
-
-    #[cold]
-    fn change_sides(&mut self) {
-        self.is_former = !self.is_former;
-        let step: i32 = if self.is_former { 1 } else { -1 };
-        let own = self.served.socket.iter().chain([&self.served.front.counters]);
-        for former in own.map(|it| &it.former).chain([&self.process.former.count]) {
-            former.fetch_add(step.cast_unsigned(), Ordering::Relaxed);
-        }
-        self.socket.fetch_sub(step.cast_unsigned(), Ordering::Relaxed);
-    }
-}
-
-impl Drop for Admitted {
-    fn drop(&mut self) {
-        if self.is_former {
-            self.change_sides();
-        }
-        self.process.connections.fetch_sub(1, Ordering::Relaxed);
-        self.socket.fetch_sub(1, Ordering::Relaxed);
-        self.worker.fetch_sub(1, Ordering::Relaxed);
-        if let Some(own) = &self.served.socket {
-            own.end();
-        }
-        self.process.clients.leave(&self.served);
-        self.process.room.notify_waiters();
-        upstream::leave(self.served.number);
-    }
-}
 
 /// Clients that have sent their first bytes with their first packet, and are not accepted yet.
 const FAST: i32 = 1024;
-
-/// Held while sockets begin or cease to listen: a thread gets to a configuration in its own time, and must not undo an
-/// order that comes meanwhile.
-static SWITCHING: Mutex<()> = Mutex::new(());
 
 /// A listener at work, and what it deals connections out by. A reload changes that while it waits.
 #[derive(Debug)]
@@ -204,7 +99,7 @@ impl ListenerContext {
         // A unix socket knows none of them.
         let _ = socket.set_tcp_nodelay(true);
         let _ = match wanted.probes {
-            Some(probes) => stream::probe(&socket, probes),
+            Some(probes) => sockopt::probe(&socket, probes),
             None => socket.set_keepalive(false),
         };
         // A size that is meant for one client must not shrink a buffer that all share. The system doubles each size.
@@ -240,22 +135,6 @@ pub(crate) fn current(shared: &SharedContext) -> Rc<ListenerContext> {
         *context = Rc::new(ListenerContext { bound, world, workers });
     }
     Rc::clone(&context)
-}
-
-/// A soft stop waits as long as there is one.
-pub(crate) struct Awaited(Arc<Process>);
-
-impl Awaited {
-    pub(crate) fn begin(process: &Arc<Process>) -> Self {
-        process.awaited.fetch_add(1, Ordering::Relaxed);
-        Self(Arc::clone(process))
-    }
-}
-
-impl Drop for Awaited {
-    fn drop(&mut self) {
-        self.0.awaited.fetch_sub(1, Ordering::Relaxed);
-    }
 }
 
 /// Accepts on one socket until `closing` rings, and then those who wait there already: the system resets them when
@@ -316,7 +195,9 @@ async fn accept_all(shared: &SharedContext) -> io::Result<Infallible> {
                     }
                 }
                 Err(error) if is_exhausted(&error) => {
-                    let last = lock(&current(shared).world.process.exhausted).replace(clock::now());
+                    let last =
+                        lock(&current(shared).world.process.extension::<Notices>().exhausted)
+                            .replace(clock::now());
                     // It goes on until connections end, which needs no further lines.
                     if last.is_none_or(|last| clock::now().saturating_sub(last) > 10_000) {
                         log::error!("cannot accept connections: {error}");
@@ -342,12 +223,6 @@ async fn accept_all(shared: &SharedContext) -> io::Result<Infallible> {
         }
         tokio::task::yield_now().await;
     }
-}
-
-/// We have no descriptors or no memory left.
-pub(crate) fn is_exhausted(error: &io::Error) -> bool {
-    use nix::libc::{EMFILE, ENFILE, ENOBUFS, ENOMEM};
-    matches!(error.raw_os_error(), Some(EMFILE | ENFILE | ENOBUFS | ENOMEM))
 }
 
 fn is_of_client(error: &io::Error) -> bool {
@@ -378,61 +253,10 @@ async fn room(shared: &SharedContext) -> bool {
     }
 }
 
-fn listen(socket: &SockRef<'_>, bind: &Bind, front: &ProxyState, world: &World) {
-    let backlog = crate::listen::backlog(bind, &front.config, &world.config);
-    // One that cannot listen is noticed when it accepts.
-    let _ = sys::accept::listen_again(socket, crate::listen::queue(bind, backlog));
-}
-
-/// With [`SWITCHING`] held. A socket that is shut down while it does not listen remembers that, and passes it on to each
-/// connection that it accepts later: there the client seems to have closed whenever nothing waits to be read.
-fn stop_listening(socket: &SockRef<'_>) {
-    if socket.is_listener().unwrap_or(true) {
-        let _ = socket.shutdown(Shutdown::Read);
-    }
-}
-
-/// Makes the system refuse connections to a frontend, or take them again. `false`: it did so before.
-pub(crate) fn pause(front: &ProxyState, world: &World, listeners: &Listeners, pause: bool) -> bool {
-    let _alone = lock(&SWITCHING);
-    if front.paused.load(Ordering::Relaxed) == pause {
-        return false;
-    }
-    // While this is set nobody accepts: a socket that does not listen would be an error.
-    if pause {
-        front.paused.store(true, Ordering::Relaxed);
-    }
-    for (listener, bind) in listeners.of(&front.config, &world.config) {
-        let socket = SockRef::from(&*listener.socket);
-        match listener.endpoint {
-            // Others have this socket too: it is not enough to close it. A unix socket would never listen again.
-            Endpoint::Ip(_) if pause => stop_listening(&socket),
-            Endpoint::Ip(_) => listen(&socket, bind, front, world),
-            _ => {}
-        }
-    }
-    front.paused.store(pause, Ordering::Relaxed);
-    true
-}
-
-/// Nobody listens for a frontend that is shut down, until a reload: neither others who have its sockets too (the master),
-/// nor threads that have yet to get to an earlier configuration. All arguments are from before that.
-pub(crate) fn give_up(front: &ProxyState, world: &World, listeners: &Listeners) {
-    let _alone = lock(&SWITCHING);
-    front.paused.store(true, Ordering::Relaxed);
-    for (listener, _) in listeners.of(&front.config, &world.config) {
-        let socket = SockRef::from(&*listener.socket);
-        // Those of other protocols would never work again.
-        if socket.protocol().is_ok_and(|it| it == Some(Protocol::TCP)) {
-            stop_listening(&socket);
-        }
-    }
-}
-
 /// Reports that a `maxconn` or the memory limit keeps clients out. `fate`: what they do then.
 pub(crate) fn tell_limit(context: &ListenerContext, fate: &str) {
     let (process, front) = (&context.world.process, &context.bound.front);
-    memory::report_if_full(process);
+    memory::report_if_full(&**process);
     let of_process = (process.connections.load(Ordering::Relaxed), process.places());
     let of_front = (front.front.places_taken(), front.maxconn.load(Ordering::Relaxed));
     let limits =
@@ -475,7 +299,7 @@ pub(crate) fn free_places(context: &ListenerContext) -> u32 {
     let open = process.connections.load(Ordering::Relaxed);
     [
         (open, process.places()),
-        (stream::SECURED.load(Ordering::Relaxed), secured.unwrap_or(0)),
+        (tls::SECURED.load(Ordering::Relaxed), secured.unwrap_or(0)),
         (front.front.places_taken(), front.maxconn.load(Ordering::Relaxed)),
         (bound.connections.load(Ordering::Relaxed), bound.bind_state.bind.maxconn.unwrap_or(0)),
     ]
@@ -523,16 +347,11 @@ fn asked(
     })
 }
 
-/// Whether the port is one of the system's services (RFC 6335), which clients do not use.
-pub(crate) fn is_privileged(source: SocketAddr) -> bool {
-    source.port() < 1024
-}
-
 /// Counts a client, and gives it to the thread that has the fewest. `ends`: its address, and the one that it asked.
 pub(crate) fn admit(
     context: &ListenerContext,
     socket: Origin,
-    (source, destination): (Option<SocketAddr>, Option<SocketAddr>),
+    (source, destination): Ends,
     id: Option<Box<Transport>>,
 ) {
     let ListenerContext { bound, world, workers } = context;
@@ -561,13 +380,12 @@ pub(crate) fn admit(
     }
     let served = process.clients.enter(world.generation, &bound.front, own, source, worker.number);
     let connection = self::connection(context, (source, destination), id);
-    let admitted = Admitted {
-        process: Arc::clone(process),
-        socket: Arc::clone(&bound.connections),
-        worker: Arc::clone(&worker.connections),
-        served: Arc::clone(&served),
-        is_former: false,
-    };
+    let admitted = Admitted::new(
+        Arc::clone(process),
+        Arc::clone(&bound.connections),
+        Arc::clone(&worker.connections),
+        Arc::clone(&served),
+    );
     let arrival = Arrival {
         socket,
         connection,
@@ -576,8 +394,8 @@ pub(crate) fn admit(
         world: Arc::clone(world),
         counted: Counted::arrive(&bound.front.front),
         served,
-        _arriving: bound.front.config.session_rate.map(|_| Arc::clone(&bound.front.arriving)),
-        _expected: expected,
+        arriving: bound.front.config.session_rate.map(|_| Arc::clone(&bound.front.arriving)),
+        expected,
     };
     let arrived = Box::new((arrival, admitted));
     if worker.number == here() {
@@ -590,7 +408,7 @@ pub(crate) fn admit(
 /// What is known of a connection that has just begun.
 fn connection(
     context: &ListenerContext,
-    (source, destination): (Option<SocketAddr>, Option<SocketAddr>),
+    (source, destination): Ends,
     id: Option<Box<Transport>>,
 ) -> Connection {
     // A link-local address keeps its interface: without that the system cannot tell whose it is.
@@ -613,50 +431,60 @@ fn connection(
 }
 
 /// What expressions see of a client of QUIC that is nobody's yet.
-#[cfg(feature = "http3")]
-fn stranger(
-    context: &ListenerContext,
-    ends: (Option<SocketAddr>, Option<SocketAddr>),
-) -> crate::transaction::Transaction {
+fn stranger(context: &ListenerContext, ends: Ends) -> Transaction {
     let (world, front) = (Arc::clone(&context.world), Arc::clone(&context.bound.front));
-    crate::transaction::Transaction::new(world, front, connection(context, ends, None), true)
-}
-
-/// What the rules of `quic-initial` say of a client; `None`: nothing.
-#[cfg(feature = "http3")]
-pub(crate) fn admission(
-    context: &ListenerContext,
-    ends: (Option<SocketAddr>, Option<SocketAddr>),
-) -> Option<haproxy_cfg::model::action::Admission> {
-    use crate::rules::{Received, first_applying};
-    let rules = &context.bound.front.config.initial_rules;
-    if rules.is_empty() {
-        return None;
-    }
-    let txn = stranger(context, ends);
-    first_applying(rules, |(_, when)| when, &txn, Received::default(), |(it, _)| Some(*it))
-}
-
-/// Counts and logs a client whose handshake failed before it was anybody's.
-#[cfg(feature = "http3")]
-pub(crate) fn refuse(
-    context: &ListenerContext,
-    ends: (Option<SocketAddr>, Option<SocketAddr>),
-    error: &io::Error,
-) {
-    let mut txn = stranger(context, ends);
-    (txn.client.error, txn.client.tls_error) = crate::tls::failure(error);
-    txn.record.tls = true;
-    txn.count_front(|counters| &counters.tls[2]);
-    context.bound.front.front.failures.handshake(error);
-    context.world.logger().refused(
-        &context.bound.front.config,
-        &txn.plain(),
-        txn.client.error_text(),
-    );
+    Transaction::new(world, front, connection(context, ends, None), true)
 }
 
 /// Serves a connection on this thread.
 pub(crate) fn serve(arrived: Box<(Arrival, Admitted)>) {
     tokio::task::spawn_local(session::serve(arrived));
+}
+
+impl Frontend for ListenerContext {
+    fn socket(&self) -> &OwnedFd {
+        &self.bound.socket
+    }
+
+    fn endpoint(&self) -> &Endpoint {
+        &self.bound.listening.endpoint
+    }
+
+    fn bind_state(&self) -> &BindState {
+        &self.bound.bind_state
+    }
+
+    fn section(&self) -> &Proxy {
+        &self.bound.front.config
+    }
+
+    fn config(&self) -> &Config {
+        &self.world.config
+    }
+
+    fn free_places(&self) -> u32 {
+        free_places(self)
+    }
+
+    fn tell_limit(&self, fate: &str) {
+        tell_limit(self, fate);
+    }
+
+    fn initial_rules(&self, ends: Ends) -> Option<Admission> {
+        let has_rules = !self.bound.front.config.initial_rules.is_empty();
+        has_rules.then(|| session::quic_initial_rules(&stranger(self, ends)))?
+    }
+
+    fn handshake_failed(&self, ends: Ends, error: &io::Error) {
+        session::log_failed_quic_handshake(stranger(self, ends), error);
+    }
+
+    fn admit(&self, stream: Stream, ends: Ends) {
+        admit(self, Origin::Ready(stream), ends, None);
+    }
+}
+
+/// How a UDP or QUIC listener finds its frontend.
+pub(crate) fn frontend_of(shared: SharedContext) -> Current {
+    Box::new(move || current(&shared))
 }

@@ -30,22 +30,19 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
-use acme::{Curve, Key, KeyKind, certificate};
-use haproxy_cfg::model::Config;
-use haproxy_cfg::model::acme::Managed;
-use haproxy_cfg::model::bind::Certificate;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
-use managed::ManagedCertificate;
-pub(crate) use managed::ManagedCertificates;
-use renewer::Renewer;
-
-use crate::api::Running;
+use self::managed::ManagedCertificate;
+use self::renewer::Renewer;
+use self::stapling::Stapling;
 use crate::background::Background;
+use crate::running::Running;
 use crate::state::World;
+
+pub(crate) use managed::ManagedCertificates;
 
 /// Writes the files of certificates and accounts, which a proxy without privileges may not.
 pub trait Keeper: std::fmt::Debug + Send + Sync {
@@ -59,36 +56,6 @@ pub trait Keeper: std::fmt::Debug + Send + Sync {
 /// Seconds after 1970.
 fn now() -> i64 {
     i64::try_from(sys::clock::unix_now().as_secs()).unwrap_or(i64::MAX)
-}
-
-/// The certificate of this file on all `bind` and `server` lines, also on those that only name it or its folder.
-pub(crate) fn in_use<'a>(
-    config: &'a Config,
-    file: &'a Path,
-) -> impl Iterator<Item = &'a Certificate> {
-    let binds = config.proxies.iter().flat_map(|proxy| &proxy.binds);
-    let binds = binds.chain(config.peers.iter().flat_map(|section| &section.binds));
-    let binds = binds.chain(config.forwards.iter().flat_map(|section| &section.binds));
-    let of_binds = binds.filter_map(|bind| bind.tls.as_ref()).flat_map(|tls| &tls.certificates);
-    let servers =
-        config.proxies.iter().flat_map(|proxy| &proxy.servers).map(|it| it.tls.as_deref());
-    let peers = config.peers.iter().flat_map(|section| &section.peers).map(|it| it.tls.as_deref());
-    let rings = config.rings.iter().flat_map(|ring| &ring.servers).map(|it| it.tls.as_deref());
-    let of_servers = servers.chain(peers).chain(rings).filter_map(|tls| tls?.certificate.as_ref());
-    let is_it = move |it: &&Certificate| match &it.managed {
-        Some(own) => own.file == file,
-        None => it.file == file || config.other_paths.get(&it.file).is_some_and(|it| it == file),
-    };
-    of_binds.map(|it| &**it).chain(of_servers).filter(is_it)
-}
-
-/// What serves as long as an authority has made no certificate: PEM, with its key.
-pub(crate) fn temporary(managed: &Managed) -> Result<String, String> {
-    static KEY: LazyLock<Option<Key>> =
-        LazyLock::new(|| Key::generate(KeyKind::Ecdsa(Curve::P256)).ok());
-    let key = KEY.as_ref().ok_or("cannot generate a key for the temporary certificate")?;
-    let made = certificate::temporary(key, &managed.subjects, now().unsigned_abs());
-    made.map_err(|error| error.to_string())
 }
 
 /// The thread on which certificates are tended. It ends when this is dropped.
@@ -106,7 +73,7 @@ impl Authorities {
     ) -> io::Result<Self> {
         // The runtime API may be asked about them before the thread runs.
         let world = running.world();
-        world.process.acme.arrange(&world);
+        world.process.extension::<ManagedCertificates>().arrange(&world);
         let work = |mut received: mpsc::UnboundedReceiver<Arc<World>>| async move {
             tokio::task::spawn_local(stapling::tend(Arc::clone(&running)));
             let renewer = Rc::new(Renewer::new(running, keeper));
@@ -117,8 +84,8 @@ impl Authorities {
                 while let Ok(newer) = received.try_recv() {
                     world = newer;
                 }
-                world.process.stapling.changed.notify_one();
-                let certificates = world.process.acme.arrange(&world);
+                world.process.extension::<Stapling>().changed.notify_one();
+                let certificates = world.process.extension::<ManagedCertificates>().arrange(&world);
                 tended.retain(|_, (own, task)| {
                     let stays = certificates.iter().any(|it| Arc::ptr_eq(it, own));
                     if !stays {

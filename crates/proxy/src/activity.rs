@@ -1,11 +1,13 @@
 //! What the process did in the last second: how long it had nothing to do, and how much it sent.
 
 use std::collections::HashSet;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use crate::state::{World, lock};
+use crate::lock::lock;
+use crate::state::World;
 
 /// Taken once a second by one thread, and read by whoever asks (`show info`).
 #[derive(Debug, Default)]

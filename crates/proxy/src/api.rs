@@ -41,45 +41,21 @@ use std::io;
 use std::os::unix::net::UnixStream as StdUnixStream;
 use std::sync::Arc;
 
-use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::{Bind, Endpoint};
 use tokio::net::{TcpListener, UnixListener, UnixStream};
-use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::task::JoinSet;
 
+use crate::listen::{Listener, persist};
+use crate::state::Awaited;
+
+pub use crate::running::Running;
+
+pub use crate::certificates::revocation_lists;
 pub use pattern::Drafts;
-pub use pem_files::revocation_lists;
 pub use process::usage;
 pub(crate) use show::states;
 pub use talk::{follows, is_http, last_border, split, with_payload};
-
-use crate::accept::Awaited;
-use crate::listen::{Listener, Listeners, persist};
-use crate::state::World;
-
-/// Somebody waits until all copies of it are dropped.
-pub type Token = mpsc::Sender<()>;
-
-/// What the API needs of the running proxy.
-pub trait Running: Send + Sync + 'static {
-    /// Its present configuration and state.
-    fn world(&self) -> Arc<World>;
-    /// Everything that it listens on.
-    fn listeners(&self) -> Listeners;
-    /// Goes over to a configuration with other servers or other settings of them, if the one with this
-    /// number is still in force.
-    fn change(&self, config: Config, from: u64) -> bool;
-    /// How many connections each thread serves.
-    fn threads(&self) -> Vec<u32>;
-    /// Gives each thread, if there are any, a copy of this, which it drops when it has done what was to be done now.
-    fn catch_up(&self, token: Token);
-    /// Changes the configuration that is in force at that moment, also its listeners: a reload may have been
-    /// under way when the order came.
-    ///
-    /// # Errors
-    /// It cannot be used with the change.
-    fn amend(&self, change: &mut dyn FnMut(&mut Config)) -> Result<(), String>;
-}
 
 /// Says a command with all rights, for a script of the files with this `World::loaded`; returns the answer.
 pub fn say(words: &[String], payload: Option<&str>, loaded: u64, proxy: &dyn Running) -> String {

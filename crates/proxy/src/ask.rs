@@ -1,30 +1,24 @@
 //! Asks servers until one has answered: a request that failed may be repeated, as `retry-on` says.
 
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use balance::stick::Data;
-use http::Head;
-use http::h1::{self, Body, Framing, Limits, Parsed};
+use http::h1::{self, Framing, Parsed};
 
 use crate::buffer::Text;
-use crate::clock;
 use crate::connect_spec::{ConnectSpec, Protocol};
-use crate::fcgi;
-use crate::flow::{Exchange, Flow, Halt, Side};
-use crate::h2;
-use crate::headers;
-use crate::health;
+use crate::flow::{Exchange, Flow, Halt};
 use crate::link::{self, Held, Link, visitor};
-use crate::own;
 use crate::request::Rest;
 use crate::script::filter::{self, Sieve};
 use crate::session::{End, Session};
+use crate::side::Side;
 use crate::slot::Slot;
 use crate::state::ProxyState;
 use crate::stream::Stream;
 use crate::transaction::{Transaction, size};
+use crate::{clock, fcgi, framing, h2, headers, health, own};
 
 /// So much of a body most servers of HTTP/2 let come before they have looked at its request: the first window of a stream.
 const UNASKED: usize = 65536;
@@ -62,73 +56,6 @@ fn is_http2(link: &Link) -> bool {
     matches!(&link.side.stream, Stream::Http2(it) if !it.is_script())
 }
 
-/// Reads once, and waits no longer than `silence` for it.
-async fn more(side: &mut Side, silence: Option<Duration>) -> io::Result<usize> {
-    let reading = side.input.fill(&mut side.stream);
-    match silence {
-        Some(time) => tokio::time::timeout(time, reading).await?,
-        None => reading.await,
-    }
-}
-
-/// The body of an answer, whole.
-///
-/// # Errors
-/// It ended too early, cannot be understood, is longer than `most` bytes, or has stalled for `silence`.
-pub(crate) async fn body(
-    side: &mut Side,
-    framing: Framing,
-    most: usize,
-    silence: Option<Duration>,
-) -> io::Result<Vec<u8>> {
-    let (mut body, mut data) = (Body::new(framing), Vec::new());
-    while !body.is_done() {
-        if side.input.is_empty() && more(side, silence).await? == 0 {
-            if body.may_close() {
-                break;
-            }
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        let bytes = side.input.bytes();
-        let piece = body.advance(bytes).map_err(|_| io::ErrorKind::InvalidData)?;
-        data.extend_from_slice(&bytes[piece.data.clone()]);
-        side.input.consume(piece.consumed);
-        if data.len() > most {
-            return Err(io::ErrorKind::OutOfMemory.into());
-        }
-    }
-    Ok(data)
-}
-
-/// The final answer to a request with this method, whole.
-///
-/// # Errors
-/// See [`body`].
-pub(crate) async fn answer(
-    side: &mut Side,
-    method: &[u8],
-    most: usize,
-    silence: Option<Duration>,
-) -> io::Result<(Head, Vec<u8>)> {
-    let broken = |_| io::Error::from(io::ErrorKind::InvalidData);
-    let mut head = Head::default();
-    let framing = loop {
-        // What has room in the buffer, which follows `tune.bufsize`.
-        let limits = Limits { head: usize::MAX, fields: usize::MAX };
-        let parsed = h1::parse_response(side.input.bytes(), &mut head, method, &limits, true);
-        if let Some(parsed) = parsed.map_err(broken)? {
-            side.input.consume(parsed.length);
-            if !matches!(head.status(), 100..=199) {
-                break parsed.framing;
-            }
-        } else if more(side, silence).await? == 0 {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-    };
-    let data = body(side, framing, most, silence).await?;
-    Ok((head, data))
-}
-
 impl Session {
     /// Sends a request to a server of the backend, and waits for the head of the answer.
     ///
@@ -150,7 +77,7 @@ impl Session {
         let idempotent = matches!(self.txn.request.method(), b"GET" | b"HEAD" | b"OPTIONS")
             && !self.txn.overrides.no_retry
             && (answers || retry.connect);
-        let unchunked = headers::unchunk(&self.txn.request, &mut self.client.input, rest.body);
+        let unchunked = framing::unchunk(&self.txn.request, &mut self.client.input, rest.body);
         rest.body = unchunked.map_or(rest.body, Framing::Length);
         let sent = filter::framing(&self.txn, false, rest.body);
         headers::frame(&mut self.txn.request, sent);
@@ -207,7 +134,7 @@ impl Session {
             let heard = self.hear(back, &mut link, &mut up, rest.upgrade, &mut interim).await;
             let is_cut = self.timer.cut().is_some();
             // As in HAProxy, a server whose sessions are shut down is like one that has closed the connection.
-            let is_lost = self.timer.served.as_ref().is_some_and(|it| it.has_lost_server());
+            let is_lost = self.txn.served.as_ref().is_some_and(|it| it.has_lost_server());
             let heard = match heard {
                 Err(Halt::ServerTimeout | Halt::ClientTimeout) if is_lost => Err(Halt::Server),
                 heard => heard,
@@ -299,7 +226,7 @@ impl Session {
             let ended = if again && may_repeat {
                 self.repeat(back, slot.as_ref(), &mut attempts);
                 drop((link, slot));
-                if let Some(served) = &self.timer.served {
+                if let Some(served) = &self.txn.served {
                     served.outlive_server();
                 }
                 match self.reach(back, &mut attempts, Framing::None).await {
@@ -349,7 +276,7 @@ impl Session {
         // Nobody reads the request's body.
         self.count_unsent(rest.body);
         let mut up = Flow::message(Framing::None);
-        if !headers::consume(&mut self.client.input, std::mem::take(&mut rest.body)) {
+        if !framing::consume(&mut self.client.input, std::mem::take(&mut rest.body)) {
             up.abandon();
             // Nobody knows any more where it ends.
             rest.keep_alive = false;
@@ -502,7 +429,7 @@ impl Session {
                 }
             };
             // Nothing of it has gone yet: the client can still be told.
-            if headers::is_broken(&input[parsed.length..], parsed.framing) {
+            if framing::is_broken(&input[parsed.length..], parsed.framing) {
                 return Err(Halt::BadServer);
             }
             // Nobody has asked for another protocol, or the server does not speak it.

@@ -13,20 +13,19 @@ use sample::Value;
 use sample::variables::{Name, Scope};
 
 use crate::answer::Body;
-use crate::ask::{self, Asked};
-use crate::client_list::Served;
-use crate::clock;
-use crate::flow::{Gone, Halt, Side, unless_gone};
-use crate::link;
+use crate::ask::Asked;
+use crate::flow::Halt;
 use crate::log::level;
 use crate::own::OwnLinks;
 use crate::request::Rest;
 use crate::rules::set_variable;
 use crate::session::{End, Session};
+use crate::side::{Gone, Side, unless_gone};
 use crate::state::{Counted, ProxyState, count};
 use crate::stream::Stream;
 use crate::timer::Timer;
 use crate::transaction::Transaction;
+use crate::{clock, fetch, link};
 
 /// More than this of an answer is not passed on.
 const LARGEST: usize = 1 << 20;
@@ -114,8 +113,8 @@ impl Session {
         let proxy = self.txn.back.as_ref().unwrap_or(&self.txn.front);
         let may_leave = [back, proxy].iter().any(|it| it.config.options.abort_on_close);
         let client = may_leave.then_some((&mut self.client, Gone::Anyhow));
-        let served = self.timer.served.clone();
-        let judging = judge(&self.txn, served, self.own.share(), service, back);
+
+        let judging = judge(&self.txn, self.own.share(), service, back);
         let judged = unless_gone(client, judging).await;
         if let Some(served) = &self.txn.served {
             match &self.txn.back {
@@ -178,7 +177,7 @@ impl Session {
 /// There is no answer; the log's letters tell why.
 async fn judge(
     asking: &Transaction,
-    served: Option<Arc<Served>>,
+
     links: OwnLinks,
     service: &AuthRequest,
     back: &Arc<ProxyState>,
@@ -188,8 +187,7 @@ async fn judge(
     txn.back = Some(Arc::clone(back));
     // It ends with the sessions of the service's server.
     txn.served.clone_from(&asking.served);
-    let mut timer = Timer::default();
-    timer.served = served;
+    let timer = Timer::for_session(txn.served.clone());
     let nobody = Side::new(Stream::silent());
     let mut own = Session::new(txn, nobody, timer, (None, None));
     own.own = links;
@@ -207,7 +205,7 @@ async fn judge(
     };
     let Ok(Asked { mut link, slot, parsed, .. }) = asked else { return Err(why(&own)) };
     let limits = clock::span(back.config.timeouts.server);
-    let reading = ask::body(&mut link.side, parsed.framing, LARGEST, None);
+    let reading = fetch::body(&mut link.side, parsed.framing, LARGEST, None);
     let read = own.timer.within(clock::now().saturating_add(limits), reading).await;
     let head = std::mem::take(&mut own.txn.response);
     let server = slot.as_ref().map(|slot| &slot.server().counters);

@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinSet;
 
-use crate::worker::runtime;
+use crate::runtime::runtime;
 
 /// Starts a thread whose event loop runs `work` to its end.
 ///

@@ -14,8 +14,8 @@ use haproxy_cfg::model::proxy::{BandwidthLimit, Mode};
 use sample::Found;
 
 use crate::clock::{self, Millis};
+use crate::lock::lock;
 use crate::rules::Received;
-use crate::state::lock;
 use crate::timer::Timer;
 use crate::transaction::{Transaction, time};
 

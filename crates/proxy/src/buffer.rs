@@ -6,16 +6,15 @@ use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io;
 use std::ops::{Deref, DerefMut};
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker, ready};
 use std::thread::LocalKey;
 
-use tokio::io::{AsyncRead as _, ReadBuf};
+use tokio::io::ReadBuf;
 use tokio::task::coop::unconstrained;
 
-use crate::stream::Stream;
-use crate::{guarded, memory};
+use crate::{memory, thread};
 
 /// Room of a buffer: as large as is worth it for long bodies.
 const ROOM: usize = 65536;
@@ -57,7 +56,7 @@ pub(crate) fn free_spares() {
 #[cold]
 fn admit_read() -> io::Result<()> {
     free_spares();
-    if guarded::is_serving() && memory::refuses_buffer() {
+    if thread::is_serving() && memory::refuses_buffer() {
         return Err(io::ErrorKind::OutOfMemory.into());
     }
     Ok(())
@@ -116,6 +115,16 @@ impl Drop for Text {
 /// From now on buffers have room for so many bytes at least.
 pub(crate) fn make_room(least: usize) {
     WANTED.store(least.min(LARGEST), Ordering::Relaxed);
+}
+
+/// A connection that a [`Buffer`] can read from.
+pub(crate) trait Source {
+    /// Reads once. Nothing is read at the end of the stream.
+    fn poll_read_into(
+        &mut self,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>>;
 }
 
 /// Bytes that came and were not used yet. Without any it holds no memory.
@@ -200,7 +209,7 @@ impl Buffer {
     pub(crate) fn poll_fill(
         &mut self,
         context: &mut Context<'_>,
-        stream: &mut Stream,
+        stream: &mut impl Source,
     ) -> Poll<io::Result<usize>> {
         if memory::is_short() && self.data.is_empty() {
             admit_read()?;
@@ -213,13 +222,7 @@ impl Buffer {
             self.start = 0;
         }
         let mut room = ReadBuf::new(&mut self.data[self.end..]);
-        let read = match stream {
-            Stream::Plain(socket) => Pin::new(socket).poll_read(context, &mut room),
-            Stream::Tls(stream, _) => crate::tls::read::poll(stream, context, &mut room),
-            Stream::Http2(stream) => stream.poll_read(context, &mut room),
-            #[cfg(feature = "http3")]
-            Stream::Quic(_) => Poll::Ready(Err(std::io::ErrorKind::NotConnected.into())),
-        };
+        let read = stream.poll_read_into(context, &mut room);
         let length = room.filled().len();
         self.end += length;
         if self.is_empty() {
@@ -231,7 +234,7 @@ impl Buffer {
 
     /// As [`Self::poll_fill`], for callers that do not wait. `Pending` always means that nothing has come:
     /// tokio's budget of operations for a task, which also yields `Pending`, does not apply.
-    pub(crate) fn fill_now(&mut self, stream: &mut Stream) -> Poll<io::Result<usize>> {
+    pub(crate) fn fill_now(&mut self, stream: &mut impl Source) -> Poll<io::Result<usize>> {
         let reading = pin!(unconstrained(poll_fn(|context| self.poll_fill(context, stream))));
         reading.poll(&mut Context::from_waker(Waker::noop()))
     }
@@ -240,7 +243,7 @@ impl Buffer {
     ///
     /// # Errors
     /// The other side has gone.
-    pub(crate) async fn fill(&mut self, stream: &mut Stream) -> io::Result<usize> {
+    pub(crate) async fn fill(&mut self, stream: &mut impl Source) -> io::Result<usize> {
         poll_fn(|context| self.poll_fill(context, stream)).await
     }
 }

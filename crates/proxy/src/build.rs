@@ -17,18 +17,19 @@ use haproxy_cfg::model::server::Server;
 use haproxy_cfg::model::stick::StickTable;
 use haproxy_cfg::model::{Config, Global, Proxy};
 
-use server::{continued, member};
-pub(crate) use server::{first_address, first_port, is_service, new_server};
-
+use self::server::{continued, member};
 use crate::cache::Cache;
 use crate::edit::Edit;
+use crate::lock::lock;
 use crate::reload::{self, Reload, keeps_table};
 use crate::spoe::EngineState;
 use crate::state::{
     Access, Counters, Entrances, Label, Listening, Process, ProxyState, ServerState, World,
-    limit_for, lock,
+    limit_for,
 };
 use crate::transaction::time;
+
+pub(crate) use server::{first_address, first_port, is_service, new_server};
 
 /// Why there is another configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

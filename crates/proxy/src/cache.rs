@@ -24,15 +24,14 @@ use haproxy_cfg::model::section::Cache as Settings;
 use http::Head;
 use http::h1::Framing;
 
+use self::policy::{Key, Life};
+use self::shelf::Shelf;
+use self::variant::{Accepts, Variant};
+use self::way::Way;
 use crate::clock::{self, Millis};
-use crate::state::lock;
+use crate::lock::lock;
 
-use policy::{Key, Life};
-use shelf::Shelf;
-use variant::{Accepts, Variant};
-use way::Way;
-
-pub(crate) use visit::{Reader, Visit, store, visit};
+pub(crate) use visit::{Visit, store, visit};
 
 /// Memory is counted in blocks of so many bytes.
 const BLOCK: usize = 1024;
@@ -104,6 +103,12 @@ impl Object {
         let fields: usize =
             self.head.fields().map(|(name, value)| FIELD + name.len() + value.len()).sum();
         OBJECT + self.head.reason().len() + fields + self.body.len()
+    }
+}
+
+impl AsRef<[u8]> for Object {
+    fn as_ref(&self) -> &[u8] {
+        &self.body
     }
 }
 

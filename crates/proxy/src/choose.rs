@@ -14,22 +14,21 @@ use http::h1::Framing;
 use sample::Found;
 use sample::inputs::Connection;
 
-use crate::answer;
 use crate::clock::{self, Millis};
 use crate::connect_spec::{ConnectSpec, Protocol};
-use crate::flow::{Gone, Halt, unless_gone};
+use crate::flow::Halt;
 use crate::h2::upstream;
-use crate::health;
 use crate::link::{self, Failure, Held, NoLink};
-use crate::own;
+use crate::lock::lock;
 use crate::remember::{StickKey, address_in, stick_key};
 use crate::rules::{Received, applies, text};
-use crate::script;
 use crate::session::{End, Session};
+use crate::side::{Gone, unless_gone};
 use crate::slot::{NoSlot, Slot};
-use crate::state::{Counters, ProxyState, Seat, ServerState, Servers, count, lock};
+use crate::state::{Counters, ProxyState, Seat, ServerState, Servers, count};
 use crate::stream::Stream;
 use crate::transaction::{Transaction, time};
+use crate::{answer, health, own, script};
 
 /// The longest pause before the same server is tried again.
 const PAUSE: Duration = Duration::from_secs(1);

@@ -12,7 +12,9 @@ use rustc_hash::FxHashSet;
 
 use crate::clock::{self, Millis};
 use crate::former::Former;
-use crate::state::{Counters, Label, Process, ProxyState, ServerState, lock};
+use crate::lock::lock;
+use crate::state::{Counters, Label, Process, ProxyState, ServerState};
+use crate::timer::Cancellation;
 
 /// Connections by their numbers, in several parts, so that threads rarely wait for each other.
 #[derive(Debug, Default)]
@@ -160,7 +162,7 @@ impl ClientList {
     pub(crate) fn hard_stop(&self, before: Option<u64>) -> usize {
         let all = self.those(|it| it.at() != 0 && before.is_none_or(|before| it.is_older(before)));
         // The youngest first: nobody in a queue is to get the slot of one that ends.
-        all.iter().rev().for_each(|served| served.cut(b'K'));
+        all.iter().rev().for_each(|served| served.cancel(b'K'));
         all.len()
     }
 
@@ -313,12 +315,6 @@ impl Served {
         }
     }
 
-    /// Ends what it waits for, so that it concludes; `cause`: the log's letter.
-    pub fn cut(&self, cause: u8) {
-        self.cut.store(cause, Ordering::Relaxed);
-        self.wake();
-    }
-
     /// Likewise, for the server that it is at. Another reason goes first.
     fn cut_with_server(&self, cause: u8) {
         let cut = cause | WITH_SERVER;
@@ -336,14 +332,19 @@ impl Served {
         let spared = |cut| (cut & WITH_SERVER != 0).then_some(0);
         let _ = self.cut.fetch_update(Ordering::Relaxed, Ordering::Relaxed, spared);
     }
+}
 
-    /// Why it is to end.
-    pub fn cause(&self) -> Option<u8> {
+impl Cancellation for Served {
+    fn cancel(&self, cause: u8) {
+        self.cut.store(cause, Ordering::Relaxed);
+        self.wake();
+    }
+
+    fn cause(&self) -> Option<u8> {
         Some(self.cut.load(Ordering::Relaxed) & !WITH_SERVER).filter(|cause| *cause != 0)
     }
 
-    /// Whether its request is to end. If not, its task is woken when it is.
-    pub fn is_cut(&self, context: &Context<'_>) -> bool {
+    fn poll_cancelled(&self, context: &Context<'_>) -> bool {
         self.wake_up(context);
         self.cause().is_some()
     }

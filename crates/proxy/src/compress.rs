@@ -226,11 +226,13 @@ impl BodyCompressor {
         let global = &txn.world.config.global;
         let busy = 100 - process.activity.idle();
         let is_busy = global.max_compression_cpu.is_some_and(|most| most < 100 && busy >= most);
-        if is_busy || process.compression.is_exceeded() {
+        if is_busy || process.extension::<CompressionLimits>().is_exceeded() {
             return None;
         }
         let memory = global.max_compression_memory.unwrap_or(MEMORY);
-        if algorithm == Algorithm::Zstd && !process.compression.claim_frame(memory) {
+        if algorithm == Algorithm::Zstd
+            && !process.extension::<CompressionLimits>().claim_frame(memory)
+        {
             return None;
         }
         let head = &mut txn.response;
@@ -334,7 +336,7 @@ impl BodyCompressor {
             }
         }
         if self.algorithm != Algorithm::Identity {
-            let pace = &self.process.compression;
+            let pace = self.process.extension::<CompressionLimits>();
             pace.input.add(input as u32, SECOND, time());
             pace.output.add(output as u32, SECOND, time());
         }
@@ -344,7 +346,7 @@ impl BodyCompressor {
 impl Drop for BodyCompressor {
     fn drop(&mut self) {
         if self.algorithm == Algorithm::Zstd {
-            self.process.compression.frames.fetch_sub(1, Ordering::Relaxed);
+            self.process.extension::<CompressionLimits>().frames.fetch_sub(1, Ordering::Relaxed);
         }
     }
 }

@@ -8,8 +8,9 @@ use std::time::SystemTime;
 
 use http::h1::Malformed;
 
+use crate::lock::lock;
 use crate::log::accept_date;
-use crate::state::{Label, ProxyState, lock};
+use crate::state::{Label, ProxyState};
 use crate::transaction::Transaction;
 
 /// Of all proxies, since the start.

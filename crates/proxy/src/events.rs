@@ -9,12 +9,10 @@
 //!
 //! Whoever tells never waits for the journal. Checks begin before there is one: the first events are kept for it.
 
-mod watch;
-
 use std::collections::HashMap;
-use std::io;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::mpsc::SyncSender;
 use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -22,24 +20,17 @@ use balance::health::{Cause, Change};
 use status::journal::{BACKEND_DOWN, BACKEND_UP};
 use status::{Record, Severity, Timestamp};
 
-use self::watch::Watch;
-pub(crate) use self::watch::served;
-use crate::api::Running;
-use crate::state::{ProxyState, ServerState, lock};
+use crate::lock::lock;
+use crate::state::{ProxyState, ServerState};
 
 /// Maximum number of queued events. Further ones are lost, and counted.
-const QUEUE: usize = 4096;
+pub(crate) const QUEUE: usize = 4096;
 /// Maximum number of events that are kept until there is a journal.
 const EARLY: usize = 256;
-/// Interval at which counters are compared.
-const LOOK: Duration = Duration::from_secs(5);
 /// A limit that is reached again and again is told once in this time.
 const SELDOM: Duration = Duration::from_secs(600);
 /// Maximum number of limits that are remembered.
 const REMEMBERED: usize = 1024;
-
-/// Takes events, and the number of those before it that were lost.
-pub type Keep = Box<dyn FnMut(Record, u64) + Send>;
 
 /// The way to the journal.
 #[derive(Debug, Default)]
@@ -149,20 +140,13 @@ impl Events {
         self.tell(|| event(Severity::Info, Some(name), "frontend-shut-down", text, None));
     }
 
-    /// From now on there is a journal. `keep` may wait: it has a thread of its own.
-    ///
-    /// # Errors
-    /// Out of threads.
-    pub(crate) fn start(&self, proxy: Box<dyn Running>, keep: Keep) -> io::Result<()> {
-        let (queue, records) = sync_channel(QUEUE);
-        std::thread::Builder::new().name("events".to_owned()).spawn(move || {
-            run(&*proxy, &records, keep);
-        })?;
-        self.open(queue);
-        Ok(())
+    /// The number of events that were dropped since the last call.
+    pub fn take_lost(&self) -> u64 {
+        self.lost.swap(0, Relaxed)
     }
 
-    fn open(&self, queue: SyncSender<Record>) {
+    /// Sends the events so far, and all later ones, to `queue`, which has room for [`QUEUE`] of them.
+    pub fn open(&self, queue: SyncSender<Record>) {
         let mut early = lock(&self.early);
         for record in early.drain(..) {
             // It has room for them all.
@@ -173,24 +157,7 @@ impl Events {
     }
 }
 
-fn run(proxy: &dyn Running, records: &Receiver<Record>, mut keep: Keep) {
-    let (mut watch, mut next) = (Watch::default(), Instant::now() + LOOK);
-    loop {
-        match records.recv_timeout(next.saturating_duration_since(Instant::now())) {
-            Ok(record) => {
-                let lost = proxy.world().process.events.lost.swap(0, Relaxed);
-                keep(record, lost);
-            }
-            Err(RecvTimeoutError::Disconnected) => return,
-            Err(RecvTimeoutError::Timeout) => {
-                watch.look(&proxy.world(), now()).into_iter().for_each(|record| keep(record, 0));
-                next = Instant::now() + LOOK;
-            }
-        }
-    }
-}
-
-fn backend_event(proxy: &ProxyState, is_empty: bool) -> Record {
+pub(crate) fn backend_event(proxy: &ProxyState, is_empty: bool) -> Record {
     let name = Some(&*proxy.config.name);
     match is_empty {
         true => event(Severity::Error, name, BACKEND_DOWN, "has no server available", None),
@@ -198,7 +165,7 @@ fn backend_event(proxy: &ProxyState, is_empty: bool) -> Record {
     }
 }
 
-fn now() -> Timestamp {
+pub(crate) fn now() -> Timestamp {
     let now = sys::clock::unix_now().as_micros();
     Timestamp::from_micros(u64::try_from(now).unwrap_or(u64::MAX))
 }
@@ -244,6 +211,8 @@ fn what_to_do(kind: &str) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::mpsc::sync_channel;
+
     use super::*;
 
     #[test]

@@ -11,7 +11,6 @@ use crate::compress::{self, BodyCompressor};
 use crate::connect_spec::Protocol;
 use crate::flow::{Exchange, Flow, Halt, Remainder};
 use crate::h2::websocket;
-use crate::headers;
 use crate::link::{self, Held};
 use crate::meter::Meter;
 use crate::request::Rest;
@@ -23,6 +22,7 @@ use crate::slot::Slot;
 use crate::state::{Counted, ProxyState};
 use crate::stream::Stream;
 use crate::transaction::{Rewriting, Transaction, size};
+use crate::{framing, headers};
 
 fn is_grpc(response: &Head) -> bool {
     response.get(b"content-type").is_some_and(|kind| kind.starts_with(b"application/grpc"))
@@ -139,7 +139,7 @@ impl Session {
                 && keep_server
                 && parsed.keep_alive
                 && matches!(link.side.stream, Stream::Plain(_) | Stream::Tls(..))
-                && headers::consume(&mut link.side.input, parsed.framing)
+                && framing::consume(&mut link.side.input, parsed.framing)
                 && link.side.input.is_empty()
             {
                 self.put_back(link, slot.as_ref(), back);
@@ -259,7 +259,7 @@ impl Session {
             && up.is_whole()
             && down.brake.is_none()
             && down.sieve.is_none()
-            && headers::is_complete(link.side.input.bytes(), parsed.framing)
+            && framing::is_complete(link.side.input.bytes(), parsed.framing)
         {
             self.client.stream.cork();
         }

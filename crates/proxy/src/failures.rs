@@ -9,8 +9,9 @@ use sample::record::Record;
 use status::proxy::{self, Nature};
 
 use crate::clock::{self, Millis};
+use crate::lock::lock;
 use crate::outage::Outage;
-use crate::state::{Counters, World, lock};
+use crate::state::{Counters, World};
 
 /// After this pause earlier failures are forgotten.
 const PAUSE: Millis = 600_000;

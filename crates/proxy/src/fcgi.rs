@@ -14,13 +14,13 @@ use http::Head;
 use http::fcgi::{CgiContext, Login, Refused, Script, Settings};
 use http::h1::{Framing, Limits};
 
-use crate::clock;
-use crate::headers;
+use crate::h2::Stderr;
 use crate::log::{Logger, level};
 use crate::rules::{self, Received};
 use crate::session::{End, Session};
 use crate::state::World;
 use crate::transaction::Transaction;
+use crate::{clock, framing};
 
 /// Fields that applications do not see without `pass-header`: those about a connection, those that tell a
 /// password, and one that programs would take for a setting of their own.
@@ -56,9 +56,10 @@ impl Listener {
         wanted
             .then(|| Self { application: Arc::clone(application), logger: world.logger().clone() })
     }
+}
 
-    /// Logs each line.
-    pub(crate) fn hear(&self, errors: &[u8]) {
+impl Stderr for Listener {
+    fn log(&self, errors: &[u8]) {
         let lines = errors.split(|byte| matches!(byte, b'\n' | b'\r' | 0));
         for line in lines.filter(|line| !line.is_empty()) {
             let line = String::from_utf8_lossy(line);
@@ -193,8 +194,8 @@ pub(crate) fn length(input: &[u8], framing: Framing) -> Option<u64> {
     match framing {
         Framing::None => Some(0),
         Framing::Length(length) => Some(length),
-        _ if headers::is_complete(input, framing) => {
-            Some(headers::payload(input, framing).len() as u64)
+        _ if framing::is_complete(input, framing) => {
+            Some(framing::payload(input, framing).len() as u64)
         }
         _ => None,
     }

@@ -1,19 +1,12 @@
 //! One direction of an exchange: a head, then a body as it comes, from one connection to the other.
 //! Two of them run at the same time; what was written last is never copied.
 
-mod backlog;
 mod both;
-mod gone;
-mod side;
 
 use std::pin::pin;
 use std::task::{Context, Poll, ready};
 
 use http::h1::{Body, Framing};
-
-pub(crate) use both::{Exchange, Halt, Remainder, SilenceLimits, more};
-pub(crate) use gone::{Gone, unless_gone};
-pub(crate) use side::Side;
 
 use crate::brake::Brake;
 use crate::buffer::Text;
@@ -22,7 +15,10 @@ use crate::clock::{self, Millis};
 use crate::compress::BodyCompressor;
 use crate::meter::Meter;
 use crate::script::filter::Sieve;
+use crate::side::Side;
 use crate::timer::Timer;
+
+pub(crate) use both::{Exchange, Halt, Remainder, SilenceLimits, more};
 
 /// The beginning of a body that is copied behind its head.
 const SHORT: usize = 1024;

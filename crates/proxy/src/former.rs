@@ -4,9 +4,11 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 
+use haproxy_cfg::model::Config;
 use haproxy_cfg::outages;
 use tokio::sync::watch;
 
+use crate::clock::Millis;
 use crate::state::{Counters, Process, World};
 
 /// What the process knows of such clients.
@@ -28,7 +30,7 @@ impl Former {
         let has = sys::limits::raise_descriptors(0).unwrap_or(0);
         let has = has.min(world.config.global.most_descriptors.unwrap_or(u64::MAX));
         let room = match world.process.memory.load(Relaxed) {
-            0 => outages::connections(has.saturating_sub(crate::run::descriptors(&world.config))),
+            0 => outages::connections(has.saturating_sub(descriptors(&world.config))),
             // The memory of `-m` is for all of them together.
             _ => 0,
         };
@@ -51,4 +53,28 @@ impl Counters {
     pub(crate) fn places_taken(&self) -> u32 {
         self.sessions.load(Relaxed).saturating_sub(self.former.load(Relaxed))
     }
+}
+
+/// So long after a reload clients that wait are reminded of it. Busy ones have learnt from an answer by then that their
+/// connection ends, which cannot cross a request.
+pub(crate) const REMINDER: Millis = 2000;
+
+/// A connection that is to end stays so long after its last answer, which did not say so: a busy client is about to ask
+/// again. It is no round number, or the end would cross the requests of those who ask every second.
+pub(crate) const RESPITE: Millis = 700;
+
+/// Descriptors that a configuration may need beside those of its connections.
+pub fn descriptors(config: &Config) -> u64 {
+    /// A listening socket, and its copy in the event loop.
+    const LISTENER: usize = 2;
+    /// An event loop.
+    const THREAD: usize = 3;
+    let proxies = || config.proxies.iter().filter(|proxy| !proxy.disabled);
+    let binds = proxies().flat_map(|proxy| &proxy.binds);
+    let listeners: usize = binds.map(|bind| bind.endpoints.len()).sum();
+    let questions = proxies().flat_map(|proxy| &proxy.servers).flat_map(|server| {
+        [server.check.enabled, server.check.agent.is_some(), server.resolvers.is_some()]
+    });
+    let questions = questions.filter(|is_asked| *is_asked).count();
+    (listeners * LISTENER + questions + config.global.wanted_threads() as usize * THREAD) as u64
 }

@@ -1,22 +1,12 @@
 //! A panic while a connection is served ends that connection; any other ends the process.
 
-use std::cell::Cell;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use pin_project_lite::pin_project;
 
-use crate::outbox;
 use crate::profile::{self, Work};
-
-thread_local! {
-    static SERVING: Cell<bool> = const { Cell::new(false) };
-}
-
-/// This thread is serving a connection at this moment: a panic costs only that one.
-pub(crate) fn is_serving() -> bool {
-    SERVING.get()
-}
+use crate::{outbox, thread};
 
 pin_project! {
     pub(crate) struct Guarded<F> {
@@ -36,10 +26,10 @@ impl<F: Future> Future for Guarded<F> {
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
         outbox::send_overdue();
-        SERVING.set(true);
+        thread::set_serving(true);
         let this = self.project();
         let done = profile::turn(this.work, || this.serving.poll(context));
-        SERVING.set(false);
+        thread::set_serving(false);
         done
     }
 }

@@ -1,15 +1,13 @@
 //! What the proxy does to the fields of heads that pass it: connection headers, `x-forwarded-for`,
 //! captures; and what of a body came already.
 
-use std::borrow::Cow;
-
 use haproxy_cfg::model::Proxy;
 use haproxy_cfg::model::proxy::{Capture, ForwardedFor};
-use http::h1::{Body, Framing, write_chunk_size};
+use http::h1::Framing;
 use http::{Head, Version, list};
 use sample::pattern::Net;
 
-use crate::buffer::{Buffer, Text};
+use crate::buffer::Text;
 use crate::h2::websocket;
 use crate::transaction::Transaction;
 
@@ -141,80 +139,6 @@ pub(crate) fn cookie(
     Some(pair)
 }
 
-/// How much of the input belongs to a body, its data, and whether it is complete.
-fn look(input: &[u8], framing: Framing) -> (usize, Cow<'_, [u8]>, bool) {
-    match framing {
-        Framing::None => (0, Cow::Borrowed(b""), true),
-        Framing::Length(length) => {
-            let there = input.len().min(usize::try_from(length).unwrap_or(usize::MAX));
-            (there, Cow::Borrowed(&input[..there]), there as u64 == length)
-        }
-        Framing::UntilClose => (input.len(), Cow::Borrowed(input), false),
-        Framing::Chunked => {
-            let (mut body, mut at, mut data) = (Body::new(framing), 0, Vec::new());
-            while at < input.len() && !body.is_done() {
-                let Ok(piece) = body.advance(&input[at..]) else { break };
-                data.extend_from_slice(&input[at..][piece.data.clone()]);
-                at += piece.consumed;
-            }
-            (at, Cow::Owned(data), body.is_done())
-        }
-    }
-}
-
-/// The data of a body that came already.
-pub(crate) fn payload(input: &[u8], framing: Framing) -> Cow<'_, [u8]> {
-    look(input, framing).1
-}
-
-/// Whether all of a body came already.
-pub(crate) fn is_complete(input: &[u8], framing: Framing) -> bool {
-    look(input, framing).2
-}
-
-/// Makes one chunk of the whole ones that came. Otherwise a sender could fill the buffer with the lines of tiny chunks,
-/// and rules would not see the data behind them.
-pub(crate) fn merge_chunks(input: &mut Buffer, framing: Framing) {
-    if framing != Framing::Chunked {
-        return;
-    }
-    let (bytes, mut body, mut at, mut whole) = (input.bytes(), Body::new(framing), 0, 0);
-    while at < bytes.len() && !body.is_done() {
-        let Ok(piece) = body.advance(&bytes[at..]) else { break };
-        at += piece.consumed;
-        if body.is_between_chunks() {
-            whole = at;
-        }
-    }
-    let data = payload(&bytes[..whole], framing);
-    let mut merged = Vec::with_capacity(bytes.len());
-    write_chunk_size(data.len() as u64, &mut merged);
-    for part in [&data[..], b"\r\n", &bytes[whole..]] {
-        merged.extend_from_slice(part);
-    }
-    // Without a whole chunk, or with only one, it is not shorter.
-    if merged.len() < bytes.len() {
-        input.replace(&merged);
-    }
-}
-
-/// Takes a body out of its chunks, if all of it has come and a rule has given the head its length: some servers take no
-/// chunks. Trailers are lost. Returns the length.
-pub(crate) fn unchunk(head: &Head, input: &mut Buffer, framing: Framing) -> Option<u64> {
-    if framing != Framing::Chunked {
-        return None;
-    }
-    let told = head.get(b"content-length")?;
-    let (end, data, complete) = look(input.bytes(), framing);
-    let length = data.len() as u64;
-    if !complete || !is_number(told, length) {
-        return None;
-    }
-    let plain = [&data[..], &input.bytes()[end..]].concat();
-    input.replace(&plain);
-    Some(length)
-}
-
 /// Whether responses with this status have no body, whatever their fields say.
 pub(crate) fn is_bodiless(status: u16) -> bool {
     matches!(status, 100..=199 | 204 | 304)
@@ -246,31 +170,12 @@ pub(crate) fn frame(head: &mut Head, framing: Framing) {
     }
 }
 
-fn is_number(digits: &[u8], wanted: u64) -> bool {
+pub(crate) fn is_number(digits: &[u8], wanted: u64) -> bool {
     let number = digits.iter().try_fold(0_u64, |sum, digit| {
         let digit = digit.is_ascii_digit().then(|| u64::from(digit - b'0'))?;
         sum.checked_mul(10)?.checked_add(digit)
     });
     !digits.is_empty() && number == Some(wanted)
-}
-
-/// Whether what came of a body cannot be a body.
-pub(crate) fn is_broken(input: &[u8], framing: Framing) -> bool {
-    let (mut body, mut at) = (Body::new(framing), 0);
-    while framing == Framing::Chunked && at < input.len() && !body.is_done() {
-        match body.advance(&input[at..]) {
-            Ok(piece) => at += piece.consumed,
-            Err(_) => return true,
-        }
-    }
-    false
-}
-
-/// Throws a body away. `false`: more of it is to come.
-pub(crate) fn consume(input: &mut Buffer, framing: Framing) -> bool {
-    let (length, _, complete) = look(input.bytes(), framing);
-    input.consume(length);
-    complete
 }
 
 #[cfg(test)]
@@ -332,28 +237,5 @@ mod tests {
             assert_eq!(framed(&[length, chunked, ("a", "b")], framing), "a:b");
         }
         assert_eq!(framed(&[("content-length", "+3")], Framing::Length(3)), "content-length:3");
-    }
-
-    #[test]
-    fn a_chunked_body_is_data_without_its_chunks() {
-        let input = b"3\r\nabc\r\n2\r\nde\r\n0\r\n\r\nGET";
-        assert_eq!(&*payload(input, Framing::Chunked), b"abcde");
-        assert!(is_complete(input, Framing::Chunked));
-        assert!(!is_complete(&input[..9], Framing::Chunked));
-        assert!(!is_complete(b"ab", Framing::Length(3)));
-    }
-
-    #[test]
-    fn merged_chunks_are_the_same_body_wherever_it_was_cut() {
-        let whole = b"1;a=b\r\na\r\n2\r\nbc\r\n1\r\nd\r\n03\r\nefg\r\n0\r\nt: v\r\n\r\n";
-        for cut in 0..whole.len() {
-            let mut input = Buffer::default();
-            input.replace(&whole[..cut]);
-            merge_chunks(&mut input, Framing::Chunked);
-            let all = [input.bytes(), &whole[cut..]].concat();
-            let (length, data, complete) = look(&all, Framing::Chunked);
-            assert_eq!((length, &*data, complete), (all.len(), &b"abcdefg"[..], true), "{cut}");
-            assert!(cut < whole.len() - 1 || all.starts_with(b"7\r\nabcdefg\r\n0\r\nt: v"));
-        }
     }
 }

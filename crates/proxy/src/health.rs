@@ -18,7 +18,7 @@
 
 mod agent;
 mod duty;
-mod effect;
+pub(crate) mod effect;
 mod expect;
 mod external;
 mod link;
@@ -45,18 +45,19 @@ use haproxy_cfg::model::check::Agent;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use duty::Duties;
-pub(crate) use duty::{follow_tracked, tracked_view};
-use effect::{Check, Why, happen};
-pub(crate) use effect::{align_backend, align_pool, doubt_sessions, observed_try, with_tracked};
-pub use effect::{observed, observed_answer, tell};
-use external::ChildReaper;
-use subject::Subject;
-
+use self::duty::Duties;
+use self::effect::{Check, Why, happen};
+use self::external::ChildReaper;
+use self::subject::Subject;
 use crate::background::Background;
 use crate::clock;
+use crate::lock::lock;
 use crate::log::level;
-use crate::state::{ServerState, World, lock};
+use crate::state::{ServerState, World};
+
+pub(crate) use duty::follow_tracked;
+pub(crate) use effect::{align_backend, align_pool, doubt_sessions, observed_try, with_tracked};
+pub use effect::{observed, observed_answer, tell};
 
 /// How often servers in a slow start get more.
 const WARMER: Duration = Duration::from_millis(500);

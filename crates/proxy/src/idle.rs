@@ -8,9 +8,11 @@ use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use crate::clock::{self, Millis};
 use crate::connect_spec::{ConnectSpec, Protocol};
+use crate::linger;
 use crate::link::Held;
-use crate::state::{Counters, ProxyState, World, lock};
-use crate::worker::here;
+use crate::lock::lock;
+use crate::state::World;
+use crate::thread::here;
 
 /// So many lists a server has; where there are more threads, some share one.
 const LISTS: usize = 64;
@@ -292,51 +294,6 @@ impl Idle {
     }
 }
 
-/// How many places of [`Lingering`] are taken.
-static LINGERING: AtomicU64 = AtomicU64::new(0);
-/// How many there are: a quarter of the descriptors.
-static MOST_LINGERING: AtomicU64 = AtomicU64::new(u64::MAX);
-/// How many of them are taken for no backend.
-static LINGERING_BESIDE: AtomicU32 = AtomicU32::new(0);
-
-/// A place for a connection that stays open for its server's sake when its client has been served. The `maxconn` of
-/// process and frontend do not count it.
-#[derive(Debug)]
-pub(crate) struct Lingering(Option<Arc<Counters>>);
-
-impl Lingering {
-    /// One of the share that belongs to no backend. `None`: that is used up.
-    pub(crate) fn begin() -> Option<Self> {
-        Self::take(None)
-    }
-
-    /// One of this backend's share.
-    pub(crate) fn of(back: &ProxyState) -> Option<Self> {
-        Self::take(Some(Arc::clone(&back.back)))
-    }
-
-    /// A share is four fifths of what the others leave.
-    fn take(owner: Option<Arc<Counters>>) -> Option<Self> {
-        let place = Self(owner);
-        let all = LINGERING.fetch_add(1, Ordering::Relaxed);
-        let own = place.share().fetch_add(1, Ordering::Relaxed);
-        let free = MOST_LINGERING.load(Ordering::Relaxed).saturating_sub(all);
-        (u64::from(own / 4) < free).then_some(place)
-    }
-
-    /// How many places its owner has.
-    fn share(&self) -> &AtomicU32 {
-        self.0.as_ref().map_or(&LINGERING_BESIDE, |owner| &owner.lingering)
-    }
-}
-
-impl Drop for Lingering {
-    fn drop(&mut self) {
-        LINGERING.fetch_sub(1, Ordering::Relaxed);
-        self.share().fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
 /// Connections that wait count for no `maxconn`. They give way before the process has no descriptors left for clients,
 /// checks and operators.
 #[derive(Debug, Default)]
@@ -355,7 +312,7 @@ impl Reserve {
     pub(crate) fn measure(&self) {
         let limit = sys::limits::raise_descriptors(0).unwrap_or(u64::MAX);
         self.from.store(limit - limit / 8, Ordering::Relaxed);
-        MOST_LINGERING.store(limit / 4, Ordering::Relaxed);
+        linger::set_descriptor_limit(limit);
     }
 
     /// A connection has got this descriptor. The system gives the lowest one that is free: all below it are taken.
@@ -377,8 +334,8 @@ impl Reserve {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::flow::Side;
     use crate::link::Link;
+    use crate::side::Side;
     use crate::stream::Stream;
 
     #[test]

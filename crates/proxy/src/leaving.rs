@@ -3,8 +3,9 @@
 use haproxy_cfg::model::proxy::Mode;
 
 use crate::clock::Millis;
-use crate::flow::{Gone, Halt, unless_gone};
+use crate::flow::Halt;
 use crate::session::{End, Session};
+use crate::side::{Gone, unless_gone};
 use crate::state::ProxyState;
 
 impl Session {

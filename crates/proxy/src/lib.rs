@@ -22,6 +22,32 @@
 extern crate self as proxy;
 
 mod accept;
+mod certificates;
+mod extension;
+mod finish;
+mod pause;
+mod running;
+mod side;
+
+mod route;
+
+mod admission;
+mod arrival;
+mod control;
+mod control_plane;
+mod driver;
+mod fetch;
+mod framing;
+mod hosts;
+mod journal;
+mod linger;
+mod lock;
+mod runtime;
+mod socket;
+mod sockopt;
+mod thread;
+mod udp;
+
 pub mod acme;
 mod activity;
 mod answer;
@@ -109,5 +135,7 @@ mod waiting;
 mod watchers;
 mod worker;
 
+pub use control_plane::new_process;
 pub use restore::restore as restore_states;
+pub use running::{Running, Token};
 pub use spoe::frames as spoe_frames;

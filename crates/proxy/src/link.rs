@@ -9,45 +9,39 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::ffi::OsStrExt as _;
-use std::sync::atomic::{AtomicU16, Ordering};
-use std::sync::{Arc, Once};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use haproxy_cfg::model::proxy::{Mode, Reuse};
-use haproxy_cfg::model::server::Source;
-use nix::sys::socket::{setsockopt, sockopt::IpBindAddressNoPort};
+use nix::sys::socket::setsockopt;
+use nix::sys::socket::sockopt::IpBindAddressNoPort;
 use sample::inputs::{Connection, Tls};
 use socket2::{Domain, SockRef, Type};
 use sys::accept::Choice;
-use tokio::net::UnixStream;
 use tokio::sync::Semaphore;
 
-pub(crate) use together::connect_or_join;
-
-use crate::accept::Awaited;
 use crate::client_list::Listed;
 use crate::clock::{self, Millis};
 use crate::connect_spec::{ConnectSpec, Protocol, To};
-use crate::datagrams;
-use crate::flow::Side;
 use crate::h2::upstream::{self, Ending, Visitor, Waits};
 use crate::h2::{Codec, Greeting};
 use crate::log::level;
 use crate::outbox::Tcp;
-use crate::own;
+use crate::side::Side;
 use crate::slot::Slot;
-use crate::socks;
+use crate::socket::Socket;
+use crate::sockopt::{self, PortTries, bind, bind_device};
 use crate::spoe::frame::Agreed;
-use crate::state::{ProxyState, ServerState, World, count};
-use crate::stream::{self, Socket, Stream};
+use crate::state::{Awaited, ProxyState, ServerState, World, count};
+use crate::stream::Stream;
+use crate::thread::here;
 use crate::timer::Timer;
-use crate::tls;
 use crate::transaction::Transaction;
-use crate::worker::here;
+use crate::udp::Outlet;
+use crate::{own, socks, tls};
 
-/// Whose turn it is in a range of `source`.
-static NEXT_PORT: AtomicU16 = AtomicU16::new(0);
-/// So many other ports of a range are tried, spread over all of it.
-const PORT_TRIES: u16 = 256;
+pub(crate) use together::connect_or_join;
+
 /// Room for the streams of [`let_end`]: each takes memory, and a descriptor may carry any number.
 static LATE: Semaphore = Semaphore::const_new(1 << 17);
 
@@ -113,7 +107,7 @@ impl From<io::Error> for NoLink {
         use io::ErrorKind as Kind;
         match error.kind() {
             Kind::AddrNotAvailable | Kind::AddrInUse | Kind::OutOfMemory => Self::Exhausted,
-            _ if crate::accept::is_exhausted(&error) => Self::Exhausted,
+            _ if crate::reserve::is_exhausted(&error) => Self::Exhausted,
             _ => Self::Refused,
         }
     }
@@ -181,15 +175,14 @@ pub(crate) fn let_end(
     patience: Millis,
 ) {
     let place = match &link.side.stream {
-        Stream::Http2(stream) if stream.is_unended() => stream.linger(back),
+        Stream::Http2(stream) if stream.is_unended() => stream.linger(&back.back.lingering),
         _ => return,
     };
     let Some(place) = place.zip(LATE.try_acquire().ok()) else { return };
     let World { process, generation, .. } = &*txn.world;
     let served = process.clients.enter(*generation, &txn.front, None, txn.client.source, here());
     served.goes_to(back, slot.as_ref().map(|slot| &**slot.server()));
-    let mut timer = Timer::default();
-    timer.served = Some(Arc::clone(&served));
+    let mut timer = Timer::for_session(Some(Arc::clone(&served)));
     let listed = Listed::new(Arc::clone(process), served);
     let awaited = Awaited::begin(process);
     tokio::task::spawn_local(async move {
@@ -209,7 +202,7 @@ impl Drop for Link {
         if !self.side.stream.is_closed_there() && !is_sending() {
             // Not in `mode tcp`, where a stream that was cut would look whole.
             if self.uses > 0 {
-                tls::write::notify_server(&mut self.side.stream);
+                self.side.stream.notify_server();
             }
             self.side.stream.reset_on_drop();
         }
@@ -342,7 +335,7 @@ async fn make(
                 if let Some(options) = socket.options() {
                     sys::closing::by_reset(&*options);
                 }
-                let made = tls::connect(tls, spec.name.as_deref(), socket).await;
+                let made = Stream::connect_tls(tls, spec.name.as_deref(), socket).await;
                 if let Some(server) = server
                     && casts_doubt(server, made.as_ref().ok().map(|(_, session)| &**session))
                 {
@@ -401,7 +394,10 @@ async fn make(
         Protocol::FastCgi(settings) => {
             // FastCGI has no windows: all that is read at once may have to wait for a client.
             side.input.keep_small(true);
-            Some(Codec::FastCgi(http::fcgi::Connection::new(settings), spec.listener.clone()))
+            Some(Codec::FastCgi(
+                http::fcgi::Connection::new(settings),
+                spec.listener.clone().map(|it| Arc::new(it) as _),
+            ))
         }
         _ => None,
     };
@@ -439,78 +435,6 @@ fn casts_doubt(server: &ServerState, session: Option<&Tls>) -> bool {
     session.is_none_or(|it| has_certificate && !it.resumed && it.version == "TLSv1.3")
 }
 
-/// `source` for a connection that has no client. An address of another family than that of `to` does not count.
-pub(crate) fn leave_from(socket: &SockRef<'_>, source: &Source, to: SocketAddr) -> io::Result<()> {
-    bind_device(socket, source.interface.as_deref());
-    let Some(from) = source.address.filter(|from| from.is_ipv4() == to.is_ipv4()) else {
-        return Ok(());
-    };
-    socket.set_reuse_address(true)?;
-    bind(|from| socket.bind(&from.into()), from, source.last_port)
-}
-
-/// How many more ports of a range a connection may try.
-pub(crate) struct PortTries {
-    left: u16,
-    step: u16,
-}
-
-impl PortTries {
-    pub(crate) fn new(from: Option<SocketAddr>, last_port: Option<u16>) -> Self {
-        let ports = from.zip(last_port).map_or(0, |(from, last)| last.saturating_sub(from.port()));
-        // A stride that has a divisor in common with the range comes to only a part of it, say to the even ports.
-        // Servers that take turns fill just such a part first.
-        let all = ports.saturating_add(1);
-        let reaches_all = |stride: u16| {
-            !(2..=stride).any(|it| stride.is_multiple_of(it) && all.is_multiple_of(it))
-        };
-        // `bind` goes on by one more.
-        let step = (ports / PORT_TRIES..ports).find(|step| reaches_all(step + 1)).unwrap_or(0);
-        Self { left: ports.min(PORT_TRIES), step }
-    }
-
-    /// A port was taken. `false`: that was the last try.
-    pub(crate) fn again(&mut self) -> bool {
-        let Some(left) = self.left.checked_sub(1) else { return false };
-        self.left = left;
-        // Connections that last have neighbouring ports.
-        NEXT_PORT.fetch_add(self.step, Ordering::Relaxed);
-        true
-    }
-}
-
-/// Gives a socket its own address; with a port of a range, if there is one.
-pub(crate) fn bind(
-    socket: impl Fn(SocketAddr) -> io::Result<()>,
-    from: SocketAddr,
-    last_port: Option<u16>,
-) -> io::Result<()> {
-    let Some(last) = last_port.filter(|last| *last > from.port()) else { return socket(from) };
-    let ports = last - from.port() + 1;
-    let mut bound = Ok(());
-    for _ in 0..ports {
-        let port = from.port() + NEXT_PORT.fetch_add(1, Ordering::Relaxed) % ports;
-        bound = socket(SocketAddr::new(from.ip(), port));
-        if !matches!(&bound, Err(error) if error.kind() == io::ErrorKind::AddrInUse) {
-            break;
-        }
-    }
-    bound
-}
-
-/// `source … interface`. As in HAProxy one that is missing keeps nobody from the servers: the routes lead there.
-pub(crate) fn bind_device(socket: &SockRef<'_>, interface: Option<&str>) {
-    static SAID: Once = Once::new();
-    let Some(interface) = interface else { return };
-    if let Err(error) = socket.bind_device(Some(interface.as_bytes())) {
-        SAID.call_once(|| {
-            log::warn!(
-                "cannot bind to interface '{interface}' of 'source' ({error}): using the routing table instead"
-            );
-        });
-    }
-}
-
 /// Sets what streams and datagrams have in common.
 pub(crate) fn prepare(socket: &SockRef<'_>, spec: &ConnectSpec, to: SocketAddr) -> io::Result<()> {
     if let Some(size) = spec.buffers.0 {
@@ -520,7 +444,7 @@ pub(crate) fn prepare(socket: &SockRef<'_>, spec: &ConnectSpec, to: SocketAddr) 
         socket.set_send_buffer_size(size as usize)?;
     }
     bind_device(socket, spec.interface.as_deref());
-    stream::mark(socket, spec.marks);
+    sockopt::mark(socket, spec.marks);
     if spec.transparent {
         match to {
             SocketAddr::V4(_) => socket.set_ip_transparent_v4(true)?,
@@ -540,14 +464,14 @@ async fn open(
     let to = match &spec.to {
         To::Ip(to) => *to,
         To::Unix(path) => {
-            return Ok((UnixStream::connect(OsStr::from_bytes(path)).await?.into(), None));
+            return Ok((Socket::connect_unix(OsStr::from_bytes(path)).await?, None));
         }
     };
     if back.config.mode == Mode::Udp {
-        let open = || datagrams::connect(spec, to);
+        let open = || udp_socket(spec, to);
         let socket = sys::netns::within(spec.namespace.as_deref(), open)?;
         let local = socket.local_addr().ok();
-        return Ok((socket.into(), local));
+        return Ok((Outlet::new(socket)?.into(), local));
     }
     let next = spec.via.unwrap_or(to);
     let mut tries = PortTries::new(spec.from, spec.last_port);
@@ -608,7 +532,7 @@ fn tcp_socket(
     }
     if let Some(probes) = &spec.probes {
         // As in HAProxy, a value that the system refuses keeps nobody from the server.
-        let _ = stream::probe(&raw, probes);
+        let _ = sockopt::probe(&raw, probes);
     }
     // With `tfo` nothing leaves before the first write, and only the first read tells whether anybody is there.
     let retry = &back.config.retry_on;
@@ -619,6 +543,24 @@ fn tcp_socket(
         let _ = sys::accept::set(&socket, Choice::FastConnect);
     }
     Ok(socket)
+}
+
+/// Opens a socket for datagrams to a server.
+///
+/// # Errors
+/// The system has no such socket or address.
+fn udp_socket(spec: &ConnectSpec, to: SocketAddr) -> io::Result<std::net::UdpSocket> {
+    let socket =
+        socket2::Socket::new(Domain::for_address(to), Type::DGRAM, Some(socket2::Protocol::UDP))?;
+    prepare(&SockRef::from(&socket), spec, to)?;
+    // Any error of this socket ends its session, and a small MTU is no reason for that.
+    let _ = sys::accept::allow_fragments(&socket, to.is_ipv6());
+    if let Some(from) = spec.from {
+        bind(|from| socket.bind(&from.into()), from, spec.last_port)?;
+    }
+    socket.connect(&to.into())?;
+    socket.set_nonblocking(true)?;
+    Ok(socket.into())
 }
 
 #[cfg(test)]

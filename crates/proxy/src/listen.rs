@@ -4,22 +4,19 @@ pub mod dedicated;
 mod unix;
 
 use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
-use std::fmt;
-use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::{Bind, Endpoint, Network, Permissions};
 use haproxy_cfg::model::proxy::Proxy;
-use nix::sys::socket::{getsockopt, sockopt};
+use nix::sys::socket::{getsockopt, setsockopt, sockopt};
 use nix::sys::stat::fstat;
 use socket2::{Domain, Protocol, SockAddr, SockRef, Socket, Type};
 use sys::readiness::Readiness;
-
-use crate::{datagrams, stream};
 
 pub use unix::is_bound;
 
@@ -60,11 +57,11 @@ impl Listener {
     pub(crate) async fn accept(
         &self,
         listening: &Readiness,
-    ) -> io::Result<(stream::Socket, Option<SocketAddr>)> {
+    ) -> io::Result<(crate::socket::Socket, Option<SocketAddr>)> {
         listening.readable().await?;
         let (socket, from) = sys::accept::accept(&self.socket)?;
         let Some(from) = from.as_socket() else {
-            return Ok((tokio::net::UnixStream::from_std(socket.into())?.into(), None));
+            return Ok((crate::socket::Socket::from_unix(socket.into())?, None));
         };
         let _ = socket.set_tcp_nodelay(true);
         Ok((crate::outbox::Tcp::new(socket.into())?.into(), Some(from)))
@@ -540,7 +537,7 @@ fn open(
                 }
             }
             if is_datagram && address.ip().is_unspecified() {
-                datagrams::tell_addresses(&socket, *address)?;
+                tell_addresses(&socket, *address)?;
             }
             match socket.bind(&(*address).into()) {
                 Err(error) if is_absent(&error) => {
@@ -632,6 +629,16 @@ pub(crate) async fn persist<T>(endpoint: &Endpoint, attempt: impl Fn() -> io::Re
         is_told = true;
         tokio::time::sleep(PAUSE).await;
     }
+}
+
+/// Each datagram is to say which of our addresses it was sent to. To be called before any can come.
+fn tell_addresses(socket: &Socket, own: SocketAddr) -> io::Result<()> {
+    if own.is_ipv6() {
+        setsockopt(socket, sockopt::Ipv6RecvPacketInfo, &true)?;
+    } else {
+        setsockopt(socket, sockopt::Ipv4PacketInfo, &true)?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

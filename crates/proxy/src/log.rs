@@ -83,6 +83,17 @@ thread_local! {
 }
 
 impl Logger {
+    /// Records a connection to a `log-forward` section until the result is dropped.
+    pub fn enter_sender(&self, from: std::net::SocketAddr) -> impl Send + use<> {
+        self.0.forwarding.enter(from)
+    }
+
+    /// Whether another process is connected to a `log-forward` section. A soft stop waits for these connections, but not
+    /// for our own, which last until the process ends.
+    pub fn has_foreign_senders(&self) -> bool {
+        !self.0.forwarding.are_among(&stream::OWN)
+    }
+
     /// Takes over `log-tag`, `log-send-hostname` and the sizes of rings, and opens all targets, which
     /// may be out of reach after `chroot`. Call it at the start and after each reload.
     pub fn configure(&self, config: &Config) {
@@ -92,8 +103,7 @@ impl Logger {
             Identity::new(log_tag.clone(), log_host.clone());
         for ring in &config.rings {
             self.0.rings.resize(&ring.name, ring.size);
-            crate::state::lock(&self.0.ring_servers)
-                .insert(ring.name.clone(), ring.servers.clone());
+            crate::lock::lock(&self.0.ring_servers).insert(ring.name.clone(), ring.servers.clone());
         }
         self.renew_followers(config);
         let followers = config.rings.iter().map(|ring| {
@@ -113,7 +123,7 @@ impl Logger {
                 && config.rings.iter().all(|ring| ring.name != *name)
             {
                 // New sessions write to it too, and their lines are not for servers that have left the file.
-                crate::state::lock(&self.0.ring_servers).remove(name);
+                crate::lock::lock(&self.0.ring_servers).remove(name);
             }
         }
         {
@@ -128,7 +138,7 @@ impl Logger {
             }
             stays
         });
-        for name in crate::state::lock(&self.0.ring_servers).keys() {
+        for name in crate::lock::lock(&self.0.ring_servers).keys() {
             if config.rings.iter().all(|ring| ring.name != *name) {
                 self.0.rings.remove(name);
             }
@@ -312,7 +322,7 @@ impl Logger {
                 for outlet in outlets {
                     push(outlet);
                 }
-            } else if let Some(servers) = crate::state::lock(&self.0.ring_servers).get(name) {
+            } else if let Some(servers) = crate::lock::lock(&self.0.ring_servers).get(name) {
                 for server in servers {
                     push(&self.outlet(&server.sink, server.tls.as_deref()));
                 }
@@ -329,7 +339,7 @@ impl Logger {
         let (mut locked, mut turns) = (None, Vec::new());
         for target in targets.clone() {
             let Some((ranges, size)) = &target.sample else { continue };
-            let seen = locked.get_or_insert_with(|| crate::state::lock(&self.0.seen));
+            let seen = locked.get_or_insert_with(|| crate::lock::lock(&self.0.seen));
             let number = seen.entry(std::ptr::from_ref(target).addr()).or_insert(0);
             *number = *number % (*size).max(1) + 1;
             turns.push(ranges.iter().any(|(first, last)| (*first..=*last).contains(number)));

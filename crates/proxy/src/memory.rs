@@ -10,13 +10,13 @@
 
 use std::sync::atomic::AtomicIsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Mutex, Weak};
 
 use sys::heap;
 use sys::memory_limits::Limit;
 
 use crate::clock::{self, Millis};
-use crate::state::{Process, lock};
+use crate::lock::lock;
 
 /// Kept out of the budget for what the heap does not show: thread stacks, C libraries, the master process.
 const RESERVE: u64 = 16 << 20;
@@ -35,10 +35,20 @@ static READ_BELOW: AtomicIsize = AtomicIsize::new(isize::MAX);
 
 static BUDGET: Mutex<Option<Budget>> = Mutex::new(None);
 
+/// The process whose clients the budget limits.
+pub(crate) trait Load: Send + Sync {
+    /// The number of open client connections.
+    fn connections(&self) -> u32;
+    /// The number of open client connections and streams.
+    fn sessions(&self) -> usize;
+    /// Records that the budget is used up.
+    fn report_shortage(&self, text: String);
+}
+
 /// What is needed once memory is short.
 struct Budget {
     limit: Limit,
-    process: Weak<Process>,
+    process: Weak<dyn Load>,
     /// When each [`Effect`] was logged last.
     reported: [Option<Millis>; 2],
 }
@@ -51,9 +61,9 @@ enum Effect {
 }
 
 /// Sets the budget: `left` bytes of `limit` are unused now.
-pub(crate) fn set_budget(process: &Arc<Process>, limit: Limit, left: u64) {
+pub(crate) fn set_budget(process: Weak<dyn Load>, limit: Limit, left: u64) {
     heap::start_counting();
-    *lock(&BUDGET) = Some(Budget { limit, process: Arc::downgrade(process), reported: [None; 2] });
+    *lock(&BUDGET) = Some(Budget { limit, process, reported: [None; 2] });
     let [accept, read] = thresholds(left).map(|bytes| heap::growth().saturating_add(bytes));
     ACCEPT_BELOW.store(accept, Relaxed);
     READ_BELOW.store(read, Relaxed);
@@ -88,21 +98,21 @@ pub(crate) fn refuses_stream() -> bool {
 #[cold]
 fn refuse(effect: Effect) -> bool {
     let process = lock(&BUDGET).as_ref().and_then(|budget| budget.process.upgrade());
-    let Some(process) = process.filter(|it| it.clients.count() > ALWAYS_SERVED as usize) else {
+    let Some(process) = process.filter(|it| it.sessions() > ALWAYS_SERVED as usize) else {
         return false;
     };
-    report(&process, effect);
+    report(&*process, effect);
     true
 }
 
 /// Logs that the budget keeps new clients out, if it does.
-pub(crate) fn report_if_full(process: &Process) {
-    if free_connections(process.connections.load(Relaxed)) == 0 {
+pub(crate) fn report_if_full(process: &dyn Load) {
+    if free_connections(process.connections()) == 0 {
         report(process, Effect::NotAccepted);
     }
 }
 
-fn report(process: &Process, effect: Effect) {
+fn report(process: &dyn Load, effect: Effect) {
     let limit = {
         let mut budget = lock(&BUDGET);
         let Some(budget) = budget.as_mut() else { return };
@@ -117,11 +127,11 @@ fn report(process: &Process, effect: Effect) {
         Effect::NotAccepted => "new clients are not accepted until memory is freed",
         Effect::Closed => "connections that need a buffer are closed",
     };
-    let open = process.connections.load(Relaxed);
+    let open = process.connections();
     let text =
         format!("memory limit of {limit} is nearly reached with {open} connections: {effect}");
     log::warn!("{text}");
-    process.events.tell_limit("memory-reached", "", || text);
+    process.report_shortage(text);
 }
 
 /// By how much the heap may grow until accepting stops, and until connections are closed.

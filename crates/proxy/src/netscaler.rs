@@ -8,7 +8,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use crate::preface::NoHeader;
+use crate::proxy_protocol::NoHeader;
 
 /// Protocol number of TCP.
 const TCP: u8 = 6;

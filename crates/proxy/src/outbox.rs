@@ -24,7 +24,7 @@ use sys::readiness::Connection;
 use tokio::io::{Interest, ReadBuf};
 
 use crate::buffer::Text;
-use crate::state::lock;
+use crate::lock::lock;
 
 /// Longer messages are not copied.
 const SHORT: usize = 8192;

@@ -29,11 +29,12 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use self::board::Boards;
+use self::plan::Plan;
+use self::section::Section;
 use crate::background::Background;
 use crate::listen::Listeners;
 use crate::state::World;
-use plan::Plan;
-use section::Section;
 
 /// How long tables may take from one process on this machine to the next: they can have millions of entries.
 const HANDOVER: Duration = Duration::from_secs(60);
@@ -80,7 +81,7 @@ impl Peers {
     /// Gives all tables to the process that takes our place on this machine, if there is one.
     /// [`Process::handing_over`](crate::state::Process) says when that is over.
     pub(crate) fn hand_over(&self, world: &Arc<World>) {
-        world.process.handing_over.store(true, Ordering::Relaxed);
+        world.process.extension::<Boards>().handing_over.store(true, Ordering::Relaxed);
         self.0.tell(Order::HandOver(Arc::clone(world)));
     }
 }
@@ -140,7 +141,7 @@ impl Work {
         }
         self.succeeds = false;
         let boards = self.sections.iter().map(|(section, _)| Arc::clone(&section.board));
-        *crate::state::lock(&world.process.peers) = boards.collect();
+        *crate::lock::lock(&world.process.extension::<Boards>().all) = boards.collect();
     }
 
     async fn hand_over(&mut self, world: &Arc<World>) {
@@ -160,7 +161,7 @@ impl Work {
             });
         }
         while tasks.join_next().await.is_some() {}
-        world.process.handing_over.store(false, Ordering::Relaxed);
+        world.process.extension::<Boards>().handing_over.store(false, Ordering::Relaxed);
     }
 }
 

@@ -5,8 +5,6 @@ use std::net::{IpAddr, SocketAddr};
 
 use sample::crc32c;
 
-use crate::preface::NoHeader;
-
 /// Version 2 begins with this.
 const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
 /// The longest header of version 1.
@@ -297,6 +295,10 @@ fn same_family((from, to): (SocketAddr, SocketAddr)) -> (SocketAddr, SocketAddr)
     };
     if from.is_ipv4() == to.is_ipv4() { (from, to) } else { (wide(from), wide(to)) }
 }
+
+/// Why there is no client behind a connection: HAProxy's number (`fc_err`) and text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NoHeader(pub u8, pub &'static str);
 
 #[cfg(test)]
 mod tests {

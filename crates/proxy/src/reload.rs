@@ -20,17 +20,17 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, PoisonError};
 
-use balance::health::{Cause, Change, Event};
-use balance::select::Usable;
+use balance::health::Event;
 use haproxy_cfg::model::server::{Host, Server};
 use haproxy_cfg::model::{Config, Proxy};
 
 use crate::build::{first_port, is_service, new_server};
-use crate::health::{align_pool, tracked_view};
-use crate::listen::Listeners;
-use crate::state::{Entrances, ProxyState, Resolution, ServerState, World, lock};
+use crate::health::align_pool;
+use crate::health::effect::tracked_view;
+use crate::lock::lock;
+use crate::restore;
+use crate::state::{Entrances, ProxyState, Resolution, ServerState, World};
 use crate::transaction::time;
-use crate::{accept, restore};
 
 /// What the servers of a new generation are built from, beside their lines.
 pub(crate) struct Reload<'a> {
@@ -152,26 +152,5 @@ pub(crate) fn align_followers(world: &World) {
     }
     for proxy in world.followers.chunk_by(|a, b| a.0 == b.0) {
         align_pool(&world.proxies[proxy[0].0]);
-    }
-}
-
-/// Resets what generations have to share, such as the state of listening sockets, and journals the servers that the
-/// reload has brought back.
-pub(crate) fn finish(world: &World, before: &World, listeners: &Listeners) {
-    let process = &world.process;
-    process.maxconn.store(process.hard_maxconn.load(Ordering::Relaxed), Ordering::Relaxed);
-    for proxy in &world.proxies {
-        if accept::pause(proxy, world, listeners, false) {
-            world.log_pause(proxy, false);
-            process.events.tell_pause(proxy, false);
-        }
-        let Some(old) = before.backend(&proxy.config.name) else { continue };
-        let serves = |server: &ServerState| lock(&server.health).usable() == Usable::Yes;
-        for server in proxy.servers.iter().filter(|it| serves(it)) {
-            if old.server(&server.config.name).is_some_and(|old| !serves(old)) {
-                let reason = Some("reset by a reload");
-                process.events.tell_server(proxy, server, &Change::Up(Cause::Check), reason);
-            }
-        }
     }
 }

@@ -22,27 +22,25 @@ use http::h1::{self, Framing, Limits, Parsed};
 use http::h2::PREFACE;
 use sample::inputs::Bytes;
 
-use crate::acme::{challenges, nodes};
-use crate::answer;
 use crate::buffer::Text;
 use crate::choose::{Affinity, PersistRule};
 use crate::client_list::Served;
 use crate::clock::{self, Millis};
-use crate::cookie;
-use crate::flow::{Gone, Halt, unless_gone};
+use crate::control::ACME_PATH;
+use crate::flow::Halt;
 use crate::h2::websocket;
-use crate::headers;
 use crate::phase::{Phase, boxed};
 use crate::rules::{self, Received, Verdict};
 use crate::script::action::{self, Inspection, Said};
 use crate::script::service::Service;
 use crate::script::task::Claim;
-use crate::service;
 use crate::session::{ClientProtocol, End, Session};
+use crate::side::{Gone, unless_gone};
 use crate::spoe::Arrived;
 use crate::state::{Counted, ProxyState, count};
 use crate::stream::Stream;
-use crate::transaction::{Rewriting, size};
+use crate::transaction::{Rewriting, Transaction, size};
+use crate::{answer, cookie, framing, headers, service};
 
 /// What is left to do for a request. The default is for one without a body that nobody else waits for.
 #[derive(Debug, Default)]
@@ -156,7 +154,7 @@ impl Session {
     pub(crate) async fn next(&mut self) -> Option<Rest> {
         let parsed = self.head().await?;
         if parsed.framing != Framing::None
-            && !headers::is_complete(self.client.input.bytes(), parsed.framing)
+            && !framing::is_complete(self.client.input.bytes(), parsed.framing)
         {
             // The client may hold the body back until the head is acknowledged (Nagle), which our system puts off.
             let _ = self.client.stream.options().map(|socket| socket.set_tcp_quickack(true));
@@ -213,7 +211,7 @@ impl Session {
             return Ok(());
         }
         self.body(clock::span(back.config.timeouts.request), None, rest).await?;
-        let body = headers::payload(self.client.input.bytes(), rest.body);
+        let body = framing::payload(self.client.input.bytes(), rest.body);
         self.txn.payload = body.into_owned();
         Ok(())
     }
@@ -229,14 +227,7 @@ impl Session {
     ) -> Result<(Arc<ProxyState>, Option<Counted>), End> {
         self.check_size_for_agents()?;
         let front = Arc::clone(&self.txn.front);
-        let mut proof = challenges::page(&self.txn.request);
-        if proof.is_none() && nodes::may_know(&self.txn) {
-            proof = Box::pin(nodes::ask(&self.txn)).await;
-        }
-        if proof.is_some() || nodes::is_passed_on(&self.txn) {
-            self.answer_here();
-            return Err(End::Answer(Some(challenges::answer(&mut self.txn.response, proof))));
-        }
+        self.acme_challenge().await?;
         let inspected = std::mem::take(&mut self.txn.inspected);
         if !inspected {
             self.begin_filters(&front)?;
@@ -279,6 +270,22 @@ impl Session {
         self.txn.admit_to_cache(&back.config);
         self.prepare(&front, &back, persist);
         Ok((back, session))
+    }
+
+    /// Responds to a CA's request for an `http-01` token, before any rule sees it.
+    async fn acme_challenge(&mut self) -> Result<(), End> {
+        let Transaction { world, request, response, trace, .. } = &mut self.txn;
+        let uses_acme = !(world.config.managed.is_empty() && world.config.nodes.is_empty());
+        if uses_acme
+            && request.path().starts_with(ACME_PATH)
+            && let Some(control) = world.process.control
+            // A dry run asks no other node.
+            && let Some(body) = control.acme_challenge(&world.config, request, response, trace.is_none()).await
+        {
+            self.answer_here();
+            return Err(End::Answer(Some(body)));
+        }
+        Ok(())
     }
 
     /// Waits for a request and reads its head. `None`: the connection ends.
@@ -387,7 +394,7 @@ impl Session {
 
     /// What came of the body together with the head cannot be one.
     fn has_broken_payload(&self, parsed: &Parsed) -> bool {
-        headers::is_broken(&self.client.input.bytes()[parsed.length..], parsed.framing)
+        framing::is_broken(&self.client.input.bytes()[parsed.length..], parsed.framing)
     }
 
     /// One that the frontend's `tcp-request content` has let in counts: who is refused there for too many
@@ -483,8 +490,8 @@ impl Session {
             }
             self.answer_here();
             let input = self.client.input.bytes();
-            let body = headers::is_complete(input, rest.body)
-                .then(|| headers::payload(input, rest.body).into_owned());
+            let body = framing::is_complete(input, rest.body)
+                .then(|| framing::payload(input, rest.body).into_owned());
             return Box::pin(self.statistics(proxy, page, body.as_deref())).await;
         }
         for (redirect, when) in &config.redirects {
@@ -519,7 +526,7 @@ impl Session {
             }
             let complete = rest.body == Framing::None;
             let bytes = self.client.input.bytes();
-            let body = headers::payload(bytes, rest.body);
+            let body = framing::payload(bytes, rest.body);
             let received =
                 Received { body: Bytes { data: &body, complete }, ..Received::default() };
             let mut verdict = rules::run(list, &mut at, &mut self.txn, received);

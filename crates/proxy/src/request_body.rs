@@ -5,7 +5,7 @@ use http::h1::Framing;
 use sample::Needs;
 
 use crate::clock::{self, Millis};
-use crate::headers;
+use crate::framing;
 use crate::request::Rest;
 use crate::session::{End, Session};
 use crate::state::ProxyState;
@@ -22,7 +22,7 @@ impl Session {
         }
         self.client.read_for_rules();
         self.client.take_what_came();
-        self.txn.body = headers::payload(self.client.input.bytes(), framing).into_owned();
+        self.txn.body = framing::payload(self.client.input.bytes(), framing).into_owned();
     }
 
     /// The same with what has come since the head was read, as far as a buffer holds it. It does not wait.
@@ -79,21 +79,21 @@ impl Session {
         }
         let deadline = clock::now().saturating_add(time);
         let silence = self.txn.client_timeout();
-        let came = |input: &[u8]| headers::payload(input, rest.body).len() as u64;
+        let came = |input: &[u8]| framing::payload(input, rest.body).len() as u64;
         // As much as a buffer holds beside the head is enough: nobody waits for the rest of a slow upload.
         let room = self.limits().head.saturating_sub(self.txn.request.size());
         let wanted = least.unwrap_or(u64::MAX).min(room as u64);
         let mut in_time = true;
         self.client.read_for_rules();
-        while !headers::is_complete(self.client.input.bytes(), rest.body)
+        while !framing::is_complete(self.client.input.bytes(), rest.body)
             && came(self.client.input.bytes()) < wanted
         {
-            if headers::is_broken(self.client.input.bytes(), rest.body) {
+            if framing::is_broken(self.client.input.bytes(), rest.body) {
                 self.txn.count_front(|counters| &counters.request_errors);
                 self.letters(b"PR");
                 return Err(self.error(400));
             }
-            headers::merge_chunks(&mut self.client.input, rest.body);
+            framing::merge_chunks(&mut self.client.input, rest.body);
             // Only trailers can fill it now.
             if self.client.input.is_full() {
                 break;
@@ -129,7 +129,7 @@ impl Session {
         self.txn.record.request = self.since_request();
         // A full buffer ends the inspection, and who only tries a configuration does not wait.
         if (rest.body == Framing::None
-            || headers::is_complete(self.client.input.bytes(), rest.body))
+            || framing::is_complete(self.client.input.bytes(), rest.body))
             && self.txn.trace.is_none()
             && self.txn.world.config.global.written_for.is_at_least(2, 8)
         {

@@ -4,7 +4,7 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Mutex;
 
-use crate::state::lock;
+use crate::lock::lock;
 
 /// `track_proxy` and `standfast tail` hold theirs, and a connection to a server may take one that is free for a moment.
 const SIZE: usize = 4;
@@ -41,4 +41,10 @@ pub(crate) fn give(descriptor: OwnedFd) {
     if kept.len() < SIZE {
         kept.push(descriptor);
     }
+}
+
+/// We have no descriptors or no memory left.
+pub(crate) fn is_exhausted(error: &io::Error) -> bool {
+    use nix::libc::{EMFILE, ENFILE, ENOBUFS, ENOMEM};
+    matches!(error.raw_os_error(), Some(EMFILE | ENFILE | ENOBUFS | ENOMEM))
 }

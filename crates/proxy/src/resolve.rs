@@ -6,10 +6,10 @@ use haproxy_cfg::model::action::Action;
 use sample::Value;
 
 use crate::clock::{Millis, NEVER};
-use crate::flow::{Gone, Halt, unless_gone};
-use crate::health::names;
+use crate::flow::Halt;
 use crate::rules::set_variable;
 use crate::session::{End, Session};
+use crate::side::{Gone, unless_gone};
 use crate::timer::Timer;
 use crate::transaction::Transaction;
 
@@ -45,8 +45,8 @@ pub(crate) async fn name(
     }
     let world = Arc::clone(&txn.world);
     let section = world.config.resolvers.iter().find(|section| section.name == *resolvers);
-    let Some(section) = section else { return };
-    let asking = names::look_up(section, *v6 == Some(false), &name);
+    let (Some(section), Some(control)) = (section, world.process.control) else { return };
+    let asking = control.resolve(section, *v6 == Some(false), &name);
     if let Ok(Some(ip)) = timer.within(deadline, asking).await {
         set_variable(txn, variable, Some(Value::Address(ip)));
     }

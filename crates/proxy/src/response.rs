@@ -13,21 +13,20 @@ use http::h1::Framing;
 use sample::Needs;
 use sample::inputs::Bytes;
 
-use crate::checkcache;
 use crate::clock::{self, Millis};
-use crate::cookie;
-use crate::flow::{self, Flow, Halt, Side};
-use crate::headers;
+use crate::flow::{self, Flow, Halt};
 use crate::log::level;
 use crate::request::Rest;
 use crate::rules::{self, Received, Verdict};
 use crate::script::action::{self, Inspection, Said};
 use crate::session::{End, Session};
+use crate::side::Side;
 use crate::spoe::Arrived;
 use crate::state::{ProxyState, count};
 use crate::stream::{Disconnect, Stream};
 use crate::timer::Elapsed;
 use crate::transaction::{Opening, Transaction, size};
+use crate::{checkcache, cookie, framing, headers};
 
 /// How long an unread rest of a request is thrown away, so that the client can read our answer.
 const LINGER: Millis = 1000;
@@ -124,7 +123,7 @@ impl Session {
         }
         let is_read = self.txn.world.config.needs.contains(Needs::BODY)
             && both.iter().any(|proxy| !proxy.config.after_rules.is_empty());
-        let data = is_read.then(|| headers::payload(coming.server.input.bytes(), coming.framing));
+        let data = is_read.then(|| framing::payload(coming.server.input.bytes(), coming.framing));
         self.after_rules(both, data.as_deref().unwrap_or_default())
             .inspect_err(|_| self.letters(b"PH"))
     }
@@ -132,7 +131,7 @@ impl Session {
     /// `stick store-response`, with as much of the answer as has come.
     pub(crate) fn remember_answer(&self, back: &ProxyState, coming: &Coming<'_>) {
         if back.config.stick_rules.iter().any(|rule| rule.kind == StickKind::StoreResponse) {
-            let data = headers::payload(coming.server.input.bytes(), coming.framing);
+            let data = framing::payload(coming.server.input.bytes(), coming.framing);
             let bytes = Bytes { data: &data, complete: true };
             let received = Received { payload: Some(bytes), body: bytes };
             self.remember(self.stick_keys(back, received));
@@ -163,11 +162,11 @@ impl Session {
                 return Err(self.error(502));
             }
             let input = &coming.server.input;
-            let data = headers::payload(input.bytes(), coming.framing);
+            let data = framing::payload(input.bytes(), coming.framing);
             // A datagram is whole, and the next one another matter.
             over |= proxy.config.mode == Mode::Udp && !input.is_empty();
             let complete =
-                over || data.len() >= room || headers::is_complete(input.bytes(), coming.framing);
+                over || data.len() >= room || framing::is_complete(input.bytes(), coming.framing);
             let enough = complete || least.is_some_and(|least| data.len() as u64 >= least);
             let bytes = Bytes { data: &data, complete };
             let opening = self.txn.opening;
@@ -245,7 +244,7 @@ impl Session {
                 Verdict::Pause(time) => self.timer.until(clock::now() + time).await,
                 Verdict::Wait if complete => at += 1,
                 Verdict::Wait | Verdict::WaitHere
-                    if headers::is_broken(coming.server.input.bytes(), coming.framing) =>
+                    if framing::is_broken(coming.server.input.bytes(), coming.framing) =>
                 {
                     self.halted(Halt::BadServer, b'H');
                     return Err(self.error(502));
@@ -257,7 +256,7 @@ impl Session {
                     {
                         at = 0;
                     }
-                    headers::merge_chunks(&mut coming.server.input, coming.framing);
+                    framing::merge_chunks(&mut coming.server.input, coming.framing);
                     // Only trailers can fill it now.
                     if coming.server.input.is_full() {
                         over = true;
@@ -365,7 +364,7 @@ impl Session {
         };
         let front = Arc::clone(&self.txn.front);
         // The client may go on only where the next request begins in what came already.
-        let read = headers::consume(&mut self.client.input, rest.body);
+        let read = framing::consume(&mut self.client.input, rest.body);
         rest.unread |= !read;
         let status = self.txn.response.status();
         let bodiless = headers::is_bodiless(status);
@@ -411,7 +410,7 @@ impl Session {
 
     /// What has come of a body counts as uploaded, although no server gets it.
     pub(crate) fn count_unsent(&mut self, body: Framing) {
-        let came = headers::payload(self.client.input.bytes(), body);
+        let came = framing::payload(self.client.input.bytes(), body);
         self.txn.record.bytes_uploaded += came.len() as u64;
     }
 

@@ -12,7 +12,8 @@ use haproxy_cfg::States;
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::server::{Host, Port, Server};
 
-use crate::state::{ServerState, World, lock};
+use crate::lock::lock;
+use crate::state::{ServerState, World};
 use crate::transaction::time;
 
 // The columns of `show servers state`.

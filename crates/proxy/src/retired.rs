@@ -7,14 +7,12 @@ use std::time::Duration;
 
 use crate::build::Cause;
 use crate::clock::{self, Millis};
+use crate::former::REMINDER;
 use crate::log::level;
 use crate::state::World;
 
 /// Interval for checking whether an earlier configuration is still in use. The next reload may need its memory.
 const LOOK: Millis = 250;
-/// So long after a reload clients that wait are reminded of it. Busy ones have learnt from an answer by then that their
-/// connection ends, which cannot cross a request.
-pub(crate) const REMINDER: Millis = 2000;
 
 /// Configurations that are not in force any more, until nobody uses them: who drops one with large lists is busy for
 /// a while, which is not to be a thread that serves clients.

@@ -14,18 +14,24 @@ use haproxy_cfg::model::Config;
 use sys::memory_limits::Limits;
 
 use crate::accept::SocketCounters;
-use crate::acme::{Authorities, Keeper, stapling};
-pub use crate::build::Cause;
-use crate::events::Keep;
+use crate::acme::stapling::{self, Stapling};
+use crate::acme::{Authorities, Keeper};
+use crate::admission::BindState;
+use crate::certificates::Shelves;
+use crate::journal::Keep;
 use crate::listen::{Listener, Listeners, address};
-use crate::log::forward;
+use crate::lock::lock;
+use crate::peers::board::Boards;
 use crate::retired::{self, Retired};
-use crate::session::BindState;
-use crate::state::{Process, World, lock};
-use crate::worker::{self, BoundSocket, Order, Worker, runtime};
-use crate::{
-    accept, api, clock, guarded, health, memory, peers, reload, restore, script, tls, watchers,
-};
+use crate::running::{self, Notices, Started};
+use crate::runtime::runtime;
+use crate::state::{Process, World};
+use crate::watchers::{self, Watchers};
+use crate::worker::{self, BoundSocket, Order, Worker};
+use crate::{api, clock, health, memory, pause, peers, restore, script, thread, tls};
+
+pub use crate::build::Cause;
+pub use crate::former::descriptors;
 
 /// What the command line and the system say.
 #[derive(Clone, Debug, Default)]
@@ -56,23 +62,7 @@ pub struct StartError(String);
 
 /// A panic ends the process, but for one that costs only the connection in which it happens.
 pub fn heed_panics() {
-    sys::panics::end_the_process_unless(guarded::is_serving);
-}
-
-/// Descriptors that a configuration may need beside those of its connections.
-pub fn descriptors(config: &Config) -> u64 {
-    /// A listening socket, and its copy in the event loop.
-    const LISTENER: usize = 2;
-    /// An event loop.
-    const THREAD: usize = 3;
-    let proxies = || config.proxies.iter().filter(|proxy| !proxy.disabled);
-    let binds = proxies().flat_map(|proxy| &proxy.binds);
-    let listeners: usize = binds.map(|bind| bind.endpoints.len()).sum();
-    let questions = proxies().flat_map(|proxy| &proxy.servers).flat_map(|server| {
-        [server.check.enabled, server.check.agent.is_some(), server.resolvers.is_some()]
-    });
-    let questions = questions.filter(|is_asked| *is_asked).count();
-    (listeners * LISTENER + questions + config.global.wanted_threads() as usize * THREAD) as u64
+    sys::panics::end_the_process_unless(thread::is_serving);
 }
 
 /// The running proxy. It ends with the process.
@@ -111,14 +101,15 @@ impl Proxy {
         listeners: Listeners,
     ) -> Result<Self, StartError> {
         clock::tick();
-        let mut process = Process::new();
+        let mut process = crate::new_process();
         process.threads = config.global.wanted_threads();
         let process = Arc::new(process);
         process.allow(options.maxconn.max(1));
         process.memory.store(options.memory.unwrap_or(0), Ordering::Relaxed);
         restore::restore_settings(&mut config, options.states.as_deref());
         let config = Arc::new(config);
-        let openings = openings(&config, &listeners, &process.sockets).map_err(StartError)?;
+        let openings = openings(&config, &listeners, process.extension::<SocketCounters>())
+            .map_err(StartError)?;
         let world = Arc::new(World::new(Arc::clone(&config), Arc::clone(&process), None, 1));
         restore::restore(&world, options.states.as_deref());
         let bound_sockets = openings.into_iter().filter_map(|it| it.belongs_to(&world)).collect();
@@ -148,7 +139,7 @@ impl Proxy {
             talkers: Mutex::default(),
             states: OnceLock::new(),
         });
-        let _ = world.process.orders.0.set(Arc::new(Handle(Arc::clone(&shared))));
+        let _ = world.process.extension::<Started>().0.set(Arc::new(Handle(Arc::clone(&shared))));
         // Clients may be waiting already.
         shared.measure_memory();
         // A task must not put another configuration in force before this one is.
@@ -178,11 +169,11 @@ impl Proxy {
         if cause == Cause::Renewal {
             restore::restore_settings(&mut config, Some(&api::states(&self.world())));
         }
-        self.0.process.stapling.pass_on(&mut config);
+        self.0.process.extension::<Stapling>().pass_on(&mut config);
         self.0.go_over(config, listeners, cause, maxconn)?;
         drop(alone);
         // Not before: orders hold the shelves while they wait for their turn to change something.
-        *lock(&self.0.process.pem_files) = api::pem_files::Shelves::default();
+        *Shelves::lock(&self.0.process) = Shelves::default();
         lock(&self.0.retired).add(before, &self.world(), cause);
         if let Some(maxconn) = maxconn {
             self.0.process.allow(maxconn.max(1));
@@ -217,12 +208,12 @@ impl Proxy {
 
     /// Remembers what was said at the start, for `show startup-logs`.
     pub fn remember_start(&self, text: String) {
-        *lock(&self.0.process.startup) = text;
+        *lock(&self.0.process.extension::<Notices>().startup) = text;
     }
 
     /// Remembers why the last reload was refused; `None`: it was not.
     pub fn remember_refusal(&self, reason: Option<String>) {
-        *lock(&self.0.process.refusal) = reason;
+        *lock(&self.0.process.extension::<Notices>().refusal) = reason;
     }
 
     /// From now on `stopping` holds: who watches `monitor-uri` can send clients elsewhere during `grace`.
@@ -236,7 +227,7 @@ impl Proxy {
         let shared = &self.0;
         let _ = shared.process.stopped.set(clock::now());
         shared.process.stopping.store(true, Ordering::Relaxed);
-        shared.process.watchers.tell();
+        shared.process.extension::<Watchers>().tell();
         // A change that is under way would give the threads their sockets back.
         let alone = lock(&shared.changing);
         let world = shared.world();
@@ -277,7 +268,7 @@ impl Proxy {
     /// # Errors
     /// Out of threads.
     pub fn keep_events(&self, keep: Keep) -> io::Result<()> {
-        self.0.process.events.start(Box::new(Handle(Arc::clone(&self.0))), keep)
+        crate::journal::start(Box::new(Handle(Arc::clone(&self.0))), keep)
     }
 
     /// Tells `keep` what is known of the servers, and again when that has changed: for a process that may have
@@ -316,12 +307,12 @@ impl Proxy {
 
     /// Tells those who depend on this proxy that it is going to stop. `false`: nobody does.
     pub fn leave(&self) -> bool {
-        self.0.process.watchers.leave()
+        self.0.process.extension::<Watchers>().leave()
     }
 
     /// Nobody who depends on this proxy needs it any more.
     pub fn is_released(&self) -> bool {
-        self.0.process.watchers.is_released()
+        self.0.process.extension::<Watchers>().is_released()
     }
 
     /// Refuses connections, or takes them again: another process wants to try its luck with our addresses.
@@ -329,9 +320,9 @@ impl Proxy {
         let listeners = lock(&self.0.listeners).clone();
         let world = self.world();
         for front in &world.proxies {
-            accept::pause(front, &world, &listeners, pause);
+            pause::pause(front, &world, &listeners, pause);
         }
-        self.0.process.watchers.tell();
+        self.0.process.extension::<Watchers>().tell();
     }
 
     /// Answers a client of the runtime API who came by the master's and may do everything.
@@ -361,8 +352,8 @@ impl Proxy {
         process.awaited.load(Ordering::Relaxed) == 0
             && process.connections.load(Ordering::Relaxed) == 0
             && crate::outbox::is_idle()
-            && forward::is_idle(process)
-            && !process.handing_over.load(Ordering::Relaxed)
+            && !process.logger.has_foreign_senders()
+            && !process.extension::<Boards>().handing_over.load(Ordering::Relaxed)
     }
 
     /// Configuration and state.
@@ -378,7 +369,7 @@ impl Shared {
 
     fn measure_memory(&self) {
         if let Some((limit, left)) = self.memory_limits.as_ref().and_then(|it| it.tightest()) {
-            memory::set_budget(&self.process, limit, left);
+            memory::set_budget(Arc::downgrade(&self.process) as _, limit, left);
         }
     }
 
@@ -410,7 +401,7 @@ impl Shared {
         // The same sockets: who accepts on them goes on.
         let listeners = listeners.as_known(&lock(&self.listeners));
         // Everything that can be refused comes before the first change.
-        let openings = openings(&config, &listeners, &self.process.sockets)?;
+        let openings = openings(&config, &listeners, self.process.extension::<SocketCounters>())?;
         let before = self.world();
         let world = Arc::new(before.next(config, cause, maxconn));
         let other = |scripts: &Arc<lua::Scripts>| {
@@ -426,7 +417,7 @@ impl Shared {
         *self.world.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&world);
         self.process.activity.go_over(&before, &world);
         if cause == Cause::Reload {
-            reload::finish(&world, &before, &listeners);
+            crate::finish::finish(&world, &before, &listeners);
         }
         *lock(&self.listeners) = listeners;
         // Orders go by the new configuration already, requests do not yet.
@@ -536,7 +527,7 @@ impl Shared {
 #[derive(Debug)]
 struct Handle(Arc<Shared>);
 
-impl api::Running for Handle {
+impl running::Running for Handle {
     fn world(&self) -> Arc<World> {
         self.0.world()
     }
@@ -553,7 +544,7 @@ impl api::Running for Handle {
         self.0.workers.iter().map(|worker| worker.connections.load(Ordering::Relaxed)).collect()
     }
 
-    fn catch_up(&self, token: api::Token) {
+    fn catch_up(&self, token: running::Token) {
         for worker in self.0.workers.iter() {
             // A thread that has ended has nothing to do.
             let _ = worker.orders.send(Order::CatchUp(token.clone()));

@@ -25,32 +25,21 @@ pub(crate) mod task;
 mod wait;
 
 use std::cell::Cell;
-use std::fmt;
 use std::rc::Rc;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use lua::{Datum, Kept, Kind, Step};
 use sample::inputs::{Call, Inputs};
 use sample::record::RuleError;
 use sample::{Type, Value};
 
-use crate::api::Running;
+use self::host::{About, Stage};
 use crate::state::World;
+use crate::thread::here;
 use crate::transaction::Transaction;
-use crate::worker::here;
+
 pub(crate) use client::configure;
 pub(crate) use host::forget_former;
-use host::{About, Stage};
-
-/// How scripts give orders to the runtime API, once the proxy runs.
-#[derive(Default)]
-pub struct Orders(pub(crate) OnceLock<Arc<dyn Running>>);
-
-impl fmt::Debug for Orders {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Orders")
-    }
-}
 
 /// Runs a fetch or a converter, which cannot wait.
 pub(crate) fn look(world: &World, call: Call<'_>, inputs: &Inputs<'_>) -> Option<Value<'static>> {

@@ -9,17 +9,18 @@ use haproxy_cfg::model::Proxy;
 use haproxy_cfg::model::proxy::Stats;
 use http::h1::Framing;
 use http::{Head, Version};
+use sample::base64;
 
 use crate::answer;
 use crate::ask::Asked;
-use crate::flow::Side;
+use crate::control::{LocalBody, LocalResponse, PIECE, Report};
 use crate::guarded::guarded;
 use crate::request::Rest;
 use crate::rules::{self, Received};
 use crate::session::{End, Session};
+use crate::side::Side;
+use crate::socket::Socket;
 use crate::state::ProxyState;
-use crate::stats;
-use crate::stats::report::{PIECE, Report};
 use crate::stream::Stream;
 use crate::transaction::Transaction;
 
@@ -27,12 +28,12 @@ use crate::transaction::Transaction;
 #[derive(Debug)]
 pub(crate) struct Reporting {
     pub head: Head,
-    pub report: Report,
+    pub report: Box<dyn Report>,
 }
 
 /// The statistics page of this proxy, if the request is for it.
 pub(crate) fn page_for<'a>(config: &'a Proxy, request: &Head) -> Option<&'a Stats> {
-    config.stats.as_ref().filter(|settings| stats::is_wanted(settings, request))
+    config.stats.as_ref().filter(|settings| is_wanted(settings, request))
 }
 
 /// Whether the statistics wait for the body of this request. Who has no password is refused at once.
@@ -41,7 +42,7 @@ pub(crate) fn reads_body(settings: &Stats, txn: &Transaction) -> bool {
 }
 
 fn is_authorized(settings: &Stats, txn: &Transaction) -> bool {
-    stats::is_authorized(settings, txn.request.get(txn.record.login_field()))
+    knows_user(settings, txn.request.get(txn.record.login_field()))
 }
 
 /// `use-service prometheus-exporter`
@@ -50,22 +51,19 @@ fn is_authorized(settings: &Stats, txn: &Transaction) -> bool {
 /// The answer is no report.
 pub(crate) fn metrics(txn: &mut Transaction) -> Result<(), End> {
     txn.record.server = Some("<PROMEX>".into());
-    take(txn, stats::prometheus(&txn.request))
+    let control = txn.world.process.control.ok_or(End::Close)?;
+    take(txn, control.metrics(&txn.request))
 }
 
-fn take(txn: &mut Transaction, answer: stats::Answer) -> Result<(), End> {
+fn take(txn: &mut Transaction, LocalResponse { mut head, body }: LocalResponse) -> Result<(), End> {
     (txn.record.queue, txn.record.connect, txn.record.response) = (0, 0, 0);
-    let mut head = Head::default();
-    head.begin_response(answer.status, http::reason(answer.status).as_bytes(), Version::Http11);
-    for (name, value) in &answer.headers {
-        head.add(name.as_bytes(), value.as_bytes());
-    }
-    match answer.body {
-        stats::Body::Report(report) => {
+
+    match body {
+        LocalBody::Report(report) => {
             txn.reporting = Some(Rc::new(Reporting { head, report }));
             Ok(())
         }
-        stats::Body::Short(body) => {
+        LocalBody::Short(body) => {
             head.add(b"content-length", body.len().to_string().as_bytes());
             txn.response = head;
             Err(End::Answer(Some(body.into())))
@@ -101,7 +99,8 @@ impl Session {
             self.filter_end(false, body.unwrap_or_default())?;
         }
         let request = order.as_ref().unwrap_or(&self.txn.request);
-        let answer = stats::answer(&self.txn.world, &proxy.config, request, body, admin);
+        let control = self.txn.world.process.control.ok_or(End::Close)?;
+        let answer = control.statistics_page(&self.txn.world, &proxy.config, request, body, admin);
         take(&mut self.txn, answer.ok_or(End::Close)?)
     }
 
@@ -115,13 +114,33 @@ impl Session {
             _ => Framing::Chunked,
         };
         // A piece ends with the object that has filled it.
-        let (ours, theirs) = tokio::io::duplex(PIECE + PIECE / 4);
+        let (ours, theirs) = Socket::pair(PIECE + PIECE / 4);
         if framing != Framing::None {
             let world = Arc::clone(&self.txn.world);
             // It ends when our end of the pipe is dropped.
             let writing = async move { reporting.report.send(&world, theirs, framing).await };
             tokio::task::spawn_local(guarded(writing));
         }
-        Some(self.answered_inside(Side::new(Stream::Plain(ours.into())), framing, rest))
+        Some(self.answered_inside(Side::new(Stream::Plain(ours)), framing, rest))
     }
+}
+
+/// Whether a request is for the statistics: its target begins with `stats uri`, and it reads them or gives an
+/// order.
+pub(crate) fn is_wanted(settings: &Stats, head: &Head) -> bool {
+    matches!(head.method(), b"GET" | b"HEAD" | b"POST")
+        && head.path_and_query().starts_with(settings.uri.as_bytes())
+}
+
+/// Whether the request names one of the users of `stats auth`, if there are any. `login`: the value of its field for that.
+pub(crate) fn knows_user(settings: &Stats, login: Option<&[u8]>) -> bool {
+    let given = login.and_then(|value| {
+        let (scheme, token) = http::list::values(value).next()?.split_at_checked(6)?;
+        scheme.eq_ignore_ascii_case(b"basic ").then(|| base64(token.trim_ascii())).flatten()
+    });
+    let is_given = |(user, password): &(String, String)| {
+        let known = format!("{user}:{password}");
+        given.as_deref().is_some_and(|given| *given == *sample::raw::show(known.as_bytes()))
+    };
+    settings.users.is_empty() || settings.users.iter().any(is_given)
 }

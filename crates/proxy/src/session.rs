@@ -10,66 +10,39 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use haproxy_cfg::model::action::{Action, Rule};
-use haproxy_cfg::model::bind::Bind;
 use haproxy_cfg::model::proxy::{BackendChoice, Mode, Switch};
 use http::h1::Framing;
 use pin_project_lite::pin_project;
 use sample::Needs;
-use sample::inputs::{Bytes, Connection};
+use sample::inputs::Bytes;
 
-pub(crate) use self::begin::{begin, is_session_at_once};
-use crate::accept::{Admitted, Arrival};
 use crate::answer::Body;
+use crate::arrival::{Admitted, Arrival};
 use crate::choose::Affinity;
-use crate::client_list::{Listed, Served};
+use crate::client_list::Listed;
 use crate::clock::{self, Millis};
 use crate::cookie;
-use crate::flow::{Halt, Side};
+use crate::flow::Halt;
 use crate::guarded::guarded;
 use crate::h2::GIVEN_UP;
 use crate::own::OwnLinks;
 use crate::phase::{Phase, boxed};
 use crate::request::Rest;
 use crate::rules::{self, Received, Verdict, text};
-use crate::script::action;
-use crate::script::action::{Inspection, Said};
+use crate::script::action::{self, Inspection, Said};
 use crate::script::filter;
 use crate::script::service::{self, Service};
+use crate::side::Side;
 use crate::spoe::Arrived;
-use crate::state::{Counted, ProxyState, World, count};
+use crate::state::{Counted, ProxyState, count};
 use crate::stream::{Disconnect, Stream};
 use crate::tail::spent;
 use crate::timer::{Elapsed, Timer};
-use crate::tls;
 use crate::transaction::{Opening, SessionState, Transaction};
 
-/// A `bind` line at work.
-#[derive(Debug)]
-pub(crate) struct BindState {
-    /// The line.
-    pub bind: Bind,
-    /// How TLS is spoken.
-    pub tls: Option<Arc<tls::Acceptor>>,
-}
-
-/// A connection that was just accepted.
-#[derive(Debug)]
-pub(crate) struct Accepted {
-    /// The connection.
-    pub stream: Stream,
-    /// Both ends and the listener.
-    pub connection: Connection,
-    /// Through which it came.
-    pub bind_state: Arc<BindState>,
-    /// The frontend.
-    pub front: Arc<ProxyState>,
-    /// The configuration that it belongs to.
-    pub world: Arc<World>,
-    /// Counts as a session of the frontend.
-    pub counted: Counted,
-    /// Its place in the list of those who are served.
-    pub served: Arc<Served>,
-}
+pub(crate) use self::begin::{
+    begin, is_session_at_once, log_failed_quic_handshake, quic_initial_rules,
+};
 
 /// A client's connection.
 #[derive(Debug)]
@@ -175,8 +148,20 @@ async fn first_phase(arrival: Box<Arrival>) -> Phase {
 }
 
 async fn arrive(arrival: Box<Arrival>) -> Option<Box<Session>> {
-    let Accepted { stream, connection, bind_state, front, world, counted, served } =
-        arrival.arrive().ok()?;
+    let Arrival {
+        socket,
+        connection,
+        bind_state,
+        front,
+        world,
+        counted,
+        served,
+        arriving,
+        expected,
+    } = *arrival;
+    // From here on the rate limits count the client as a session, or not at all.
+    drop((arriving, expected));
+    let stream = socket.into_stream(connection.source.is_some()).ok()?;
     let http = front.config.mode == Mode::Http;
     let mut txn = Transaction::new(world, front, connection, http);
     txn.served = Some(served);

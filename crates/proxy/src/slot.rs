@@ -13,7 +13,8 @@ use tokio::sync::oneshot;
 use crate::client_list::Served;
 use crate::clock::Millis;
 use crate::connect_spec::ConnectSpec;
-use crate::state::{Counted, ProxyState, Seat, ServerState, Servers, lock};
+use crate::lock::lock;
+use crate::state::{Counted, ProxyState, Seat, ServerState, Servers};
 use crate::timer::Timer;
 use crate::transaction::time;
 

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use crate::stream::Socket;
+use crate::socket::Socket;
 
 /// Asks the proxy at the other end of this socket for a connection; then the socket leads there.
 ///

@@ -23,23 +23,26 @@ use sample::variables::{Name, Scope};
 use sample::{Found, Needs, Value};
 use tokio::sync::{Notify, Semaphore};
 
+use self::frame::{Action, Frame, Status};
+use self::line::Line;
+use self::way::{SPARES, Search, Way};
 use crate::clock::{self, Millis};
-use crate::flow::{Halt, Side};
-use crate::headers;
+use crate::flow::Halt;
+use crate::framing;
 use crate::link::{self, Held};
+use crate::lock::lock;
 use crate::log::level;
 use crate::rules::{self, Received, set_variable};
 use crate::session::{End, Session};
+use crate::side::Side;
 use crate::slot::Slot;
-use crate::state::{Counted, ProxyState, Rate, ServerState, World, count, lock};
+use crate::state::{Counted, ProxyState, Rate, ServerState, World, count};
+use crate::thread::here;
 use crate::timer::Timer;
 use crate::transaction::Transaction;
-use crate::worker::here;
+
 pub use frame::frames;
-use frame::{Action, Frame, Status};
-use line::Line;
 pub(crate) use line::end_former;
-use way::{SPARES, Search, Way};
 
 /// Bytes of a frame that head and body leave to other arguments, however small `tune.maxrewrite` is.
 const LEAST_RESERVE: usize = 1024;
@@ -394,13 +397,13 @@ impl Session {
             self.show_latest_body(framing);
         }
         let input = side.unwrap_or(&self.client).input.bytes();
-        let data = headers::payload(input, framing);
+        let data = framing::payload(input, framing);
         let head = if side.is_some() { &self.txn.response } else { &self.txn.request };
         let which = usize::from(side.is_some());
         // It never grows: `req.body_len` must hold for each agent that was asked.
         let before = self.txn.overrides.body_rooms[which].unwrap_or(usize::MAX);
         let room = body_room(&self.txn.world, head).min(before);
-        let complete = data.len() <= room && headers::is_complete(input, framing);
+        let complete = data.len() <= room && framing::is_complete(input, framing);
         let received = Received {
             // Nobody waits for more of it: a condition must hold or not.
             payload: Some(Bytes { data: &input[..input.len().min(room)], complete: true }),

@@ -4,11 +4,12 @@ mod counters;
 mod listening;
 mod tunnels;
 
+use std::any::Any;
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, Weak};
 
 use balance::hash::avalanche;
 use balance::health::Health;
@@ -19,17 +20,21 @@ use haproxy_cfg::model::server::{Cookie, HashKey, Host, Port, Server};
 use haproxy_cfg::model::{Config, Proxy};
 use sample::{raw, xxh32, xxh64};
 
+use crate::cache::Cache;
+use crate::clock::Millis;
+use crate::control::ControlPlane;
+use crate::edit::Edit;
+use crate::extension::SharedExtensions;
+use crate::idle::Idle;
+use crate::lock::lock;
+use crate::memory;
+use crate::slot::Waiter;
+use crate::spoe::EngineState;
+
 pub use counters::{Counted, Counters, Rate, Times, count};
 pub(crate) use listening::Access;
 pub use listening::Listening;
 pub(crate) use tunnels::Entrances;
-
-use crate::cache::Cache;
-use crate::clock::Millis;
-use crate::edit::Edit;
-use crate::idle::Idle;
-use crate::slot::Waiter;
-use crate::spoe::EngineState;
 
 /// One configuration and everything that is known of its proxies. A reload makes another one, which
 /// shares what [`crate::reload`] keeps.
@@ -187,65 +192,42 @@ pub struct Process {
     pub stopping: AtomicBool,
     /// Since when.
     pub(crate) stopped: OnceLock<Millis>,
-    /// Versions of maps and ACLs that are being prepared.
-    pub drafts: crate::api::Drafts,
-    /// What was said at the start (`show startup-logs`).
-    pub startup: Mutex<String>,
     /// New connections, sessions and TLS sessions in a second, at most; 0: without limit. In the order of
     /// [`Self::connection_rate`] and the two after it.
     pub rate_limits: [AtomicU32; 3],
-    /// How much is compressed.
-    pub compression: crate::compress::CompressionLimits,
-    /// What is counted of name servers.
-    pub name_servers: crate::health::tally::Tallies,
-    /// Letters of `email-alert`.
-    pub mail: crate::health::mail::MailQueue,
+
     /// Takes all log lines.
     pub logger: crate::log::Logger,
-    /// How scripts give orders.
-    pub orders: crate::script::Orders,
-    /// Rings when a script has registered a task.
-    pub new_tasks: tokio::sync::Notify,
-    /// Scripts for which nobody waits for that any more.
-    pub(crate) ended_tasks: crate::script::task::Ended,
+    /// `None`: the process has no control plane, as in tests of the request path.
+    pub control: Option<&'static dyn ControlPlane>,
+    /// What optional features and the control plane keep.
+    extensions: SharedExtensions,
+
     /// What it did in the last second.
     pub activity: crate::activity::Activity,
     /// Who is being served.
     pub clients: crate::client_list::ClientList,
-    /// Certificates that authorities make.
-    pub(crate) acme: crate::acme::ManagedCertificates,
-    /// What authorities say of certificates.
-    pub(crate) stapling: crate::acme::stapling::Stapling,
-    /// With whom stick tables are shared.
-    pub(crate) peers: Mutex<Vec<Arc<crate::peers::board::Board>>>,
-    /// Certificates, authorities and revocation lists that the runtime API has brought.
-    pub(crate) pem_files: Mutex<crate::api::pem_files::Shelves>,
-    /// The next process on this machine is getting our stick tables.
-    pub handing_over: AtomicBool,
     /// Rings when a connection has ended while a listener waits for that.
     pub room: tokio::sync::Notify,
-    /// Who depends on this process.
-    pub watchers: crate::watchers::Watchers,
     /// Who sees requests as they pass.
     pub(crate) tails: crate::tail::Tails,
-    /// When a connection could not be accepted for want of descriptors or memory.
-    pub(crate) exhausted: Mutex<Option<Millis>>,
     /// Descriptors that waiting connections to servers leave to others.
     pub(crate) reserve: crate::idle::Reserve,
-    /// Why the last reload was refused.
-    pub(crate) refusal: Mutex<Option<String>>,
     /// What happens, for the journal.
     pub events: crate::events::Events,
-    /// The clients of sockets that have a limit.
-    pub(crate) sockets: crate::accept::SocketCounters,
 }
 
 impl Process {
     /// One that has just started, without a limit for its connections.
-    pub fn new() -> Self {
-        let process = Self { threads: 1, ..Self::default() };
+    pub fn new(control: Option<&'static dyn ControlPlane>) -> Self {
+        let process = Self { control, threads: 1, ..Self::default() };
         process.allow(u32::MAX);
         process
+    }
+
+    /// The state of type `T` that a feature keeps for the life of the process. It starts as the default.
+    pub fn extension<T: Any + Default + Send + Sync>(&self) -> &T {
+        self.extensions.get()
     }
 
     /// So many connections are allowed.
@@ -293,7 +275,14 @@ impl Process {
         *lock(&self.current.1) = Arc::downgrade(world);
         self.current.0.store(world.generation, Ordering::Release);
         self.logger.use_backends(world);
-        self.watchers.tell();
+        self.availability_changed();
+    }
+
+    /// Reports that a frontend or backend may have become able or unable to serve.
+    pub(crate) fn availability_changed(&self) {
+        if let Some(control) = self.control {
+            control.availability_changed(self);
+        }
     }
 
     /// The configuration in force, if this one is older.
@@ -302,6 +291,20 @@ impl Process {
             true => lock(&self.current.1).upgrade(),
             false => None,
         }
+    }
+}
+
+impl memory::Load for Process {
+    fn connections(&self) -> u32 {
+        self.connections.load(Ordering::Relaxed)
+    }
+
+    fn sessions(&self) -> usize {
+        self.clients.count()
+    }
+
+    fn report_shortage(&self, text: String) {
+        self.events.tell_limit("memory-reached", "", || text);
     }
 }
 
@@ -520,7 +523,18 @@ impl ServerState {
     }
 }
 
-/// Somebody panicked with the lock; what it guards is numbers, which are right at any time.
-pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+/// A soft stop waits as long as there is one.
+pub(crate) struct Awaited(Arc<Process>);
+
+impl Awaited {
+    pub(crate) fn begin(process: &Arc<Process>) -> Self {
+        process.awaited.fetch_add(1, Ordering::Relaxed);
+        Self(Arc::clone(process))
+    }
+}
+
+impl Drop for Awaited {
+    fn drop(&mut self) {
+        self.0.awaited.fetch_sub(1, Ordering::Relaxed);
+    }
 }

@@ -26,14 +26,14 @@ use std::sync::Arc;
 
 use haproxy_cfg::model::Proxy;
 use haproxy_cfg::model::proxy::Stats;
-use http::Head;
-use sample::base64;
+use http::{Head, Version};
 
+use self::object::Selection;
+use self::output::Form;
+use self::report::Report;
 use crate::api::order::{self, Order};
+use crate::control::{LocalBody, LocalResponse};
 use crate::state::World;
-use object::Selection;
-use output::Form;
-use report::Report;
 
 pub use info::VERSION;
 pub(crate) use value::Value;
@@ -71,24 +71,19 @@ impl Answer {
     }
 }
 
-/// Whether a request is for the statistics: its target begins with `stats uri`, and it reads them or gives an
-/// order.
-pub fn is_wanted(settings: &Stats, head: &Head) -> bool {
-    matches!(head.method(), b"GET" | b"HEAD" | b"POST")
-        && head.path_and_query().starts_with(settings.uri.as_bytes())
-}
-
-/// Whether the request names one of the users of `stats auth`, if there are any. `login`: the value of its field for that.
-pub fn is_authorized(settings: &Stats, login: Option<&[u8]>) -> bool {
-    let given = login.and_then(|value| {
-        let (scheme, token) = http::list::values(value).next()?.split_at_checked(6)?;
-        scheme.eq_ignore_ascii_case(b"basic ").then(|| base64(token.trim_ascii())).flatten()
-    });
-    let is_given = |(user, password): &(String, String)| {
-        let known = format!("{user}:{password}");
-        given.as_deref().is_some_and(|given| *given == *sample::raw::show(known.as_bytes()))
-    };
-    settings.users.is_empty() || settings.users.iter().any(is_given)
+impl From<Answer> for LocalResponse {
+    fn from(answer: Answer) -> Self {
+        let mut head = Head::default();
+        head.begin_response(answer.status, http::reason(answer.status).as_bytes(), Version::Http11);
+        for (name, value) in &answer.headers {
+            head.add(name.as_bytes(), value.as_bytes());
+        }
+        let body = match answer.body {
+            Body::Short(text) => LocalBody::Short(text),
+            Body::Report(report) => LocalBody::Report(Box::new(report)),
+        };
+        Self { head, body }
+    }
 }
 
 /// Answers a request for which [`is_wanted`] and [`is_authorized`] hold. `body` is that of a POST, if it is whole;

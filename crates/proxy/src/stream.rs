@@ -1,55 +1,19 @@
 //! Connections as the proxy sees them: TCP or unix sockets, plain or with TLS.
 
-mod fresh;
-mod heard;
-
 use std::future::poll_fn;
-use std::io::{self, IoSlice, Read as _};
+use std::io::{self, IoSlice};
 use std::mem::MaybeUninit;
-use std::os::fd::AsFd as _;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker, ready};
 
-use haproxy_cfg::model::proxy::TcpProbes;
 use nix::sys::socket::{setsockopt, sockopt};
-use socket2::TcpKeepalive;
-use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
-use tokio::net::{TcpStream, UdpSocket, UnixStream};
+use sample::inputs;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsStream;
 
-use fresh::Fresh;
-pub(crate) use heard::Heard;
-
-use crate::cache::Reader;
-use crate::datagrams::{Outlet, Talk};
-use crate::outbox::Tcp;
-
-/// Gives the packets of a socket a type of service and a mark. What the system does not allow stays as it is.
-pub(crate) fn mark(socket: &socket2::SockRef<'_>, (tos, mark): (Option<u8>, Option<u32>)) {
-    if let Some(tos) = tos {
-        let _ = socket.set_tos_v4(tos.into());
-        let _ = socket.set_tclass_v6(tos.into());
-    }
-    if let Some(mark) = mark {
-        let _ = socket.set_mark(mark);
-    }
-}
-
-/// `clitcpka-…` and `srvtcpka-…`: how TCP looks after a peer that is silent.
-pub(crate) fn probe(socket: &socket2::SockRef<'_>, probes: &TcpProbes) -> io::Result<()> {
-    let mut wanted = TcpKeepalive::new();
-    if !probes.idle.is_zero() {
-        wanted = wanted.with_time(probes.idle);
-    }
-    if !probes.interval.is_zero() {
-        wanted = wanted.with_interval(probes.interval);
-    }
-    if probes.count > 0 {
-        wanted = wanted.with_retries(probes.count);
-    }
-    socket.set_tcp_keepalive(&wanted)
-}
+use crate::buffer::Source;
+use crate::socket::{Socket, lost};
+use crate::tls::{self, Secured};
 
 /// How a rule ends a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,359 +40,54 @@ pub enum Stream {
     Quic(Box<crate::quic::Connection>),
 }
 
-/// Counts a connection with TLS, to a client or to a server, until it ends.
-#[derive(Debug)]
-pub struct Secured {
-    /// `tune.ssl.maxrecord`, or what the client has asked for.
-    record: Option<u16>,
-}
-
-/// How many [`Secured`] there are now.
-pub(crate) static SECURED: AtomicU32 = AtomicU32::new(0);
-/// How many there were since the start.
-pub(crate) static SECURED_EVER: AtomicU64 = AtomicU64::new(0);
-
-impl Secured {
-    /// One more.
-    pub(crate) fn begin() -> Self {
-        SECURED.fetch_add(1, Ordering::Relaxed);
-        SECURED_EVER.fetch_add(1, Ordering::Relaxed);
-        Self { record: None }
-    }
-
-    /// At most so many bytes of data go into one record.
-    pub(crate) fn with_record(mut self, record: Option<u16>) -> Self {
-        self.record = record;
-        self
-    }
-}
-
-impl Drop for Secured {
-    fn drop(&mut self) {
-        SECURED.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
-/// A socket.
-#[derive(Debug)]
-pub struct Socket {
-    kind: Kind,
-    /// Most have nothing of it, and wait for their clients in little room.
-    kept: Option<Box<Kept>>,
-}
-
-/// Bytes that a socket keeps.
-#[derive(Debug, Default)]
-struct Kept {
-    /// They were read too early, and are read again.
-    early: Vec<u8>,
-    heard: Option<Heard>,
-}
-
-impl From<Kind> for Socket {
-    fn from(kind: Kind) -> Self {
-        Self { kind, kept: None }
-    }
-}
-
-#[derive(Debug)]
-enum Kind {
-    Fresh(Fresh),
-    Tcp(Tcp),
-    Unix(Box<UnixStream>),
-    /// Datagrams of a client.
-    Talk(Box<Talk>),
-    /// Datagrams to a server.
-    Udp(Box<Outlet>),
-    /// To a part of this program, on the same thread.
-    Inside(Box<DuplexStream>),
-    /// There is no connection: it is a response from the cache.
-    Memory(Box<Reader>),
-    /// Nobody is there who could say anything, or leave: the request is our own.
-    Silent,
-    /// It could not be taken into the event loop.
-    Lost,
-}
-
-/// A connection that was just accepted and does not block.
-impl From<std::net::TcpStream> for Socket {
-    fn from(stream: std::net::TcpStream) -> Self {
-        Kind::Fresh(stream.into()).into()
-    }
-}
-
-impl From<TcpStream> for Socket {
-    fn from(stream: TcpStream) -> Self {
-        stream.into_std().and_then(Tcp::new).map_or(Kind::Lost, Kind::Tcp).into()
-    }
-}
-
-impl From<Tcp> for Socket {
-    fn from(stream: Tcp) -> Self {
-        Kind::Tcp(stream).into()
-    }
-}
-
-impl From<Reader> for Socket {
-    fn from(reader: Reader) -> Self {
-        Kind::Memory(Box::new(reader)).into()
-    }
-}
-
-impl From<Box<Talk>> for Socket {
-    fn from(talk: Box<Talk>) -> Self {
-        Kind::Talk(talk).into()
-    }
-}
-
-impl From<UdpSocket> for Socket {
-    fn from(socket: UdpSocket) -> Self {
-        Kind::Udp(Box::new(Outlet::new(socket))).into()
-    }
-}
-
-impl From<DuplexStream> for Socket {
-    fn from(stream: DuplexStream) -> Self {
-        Kind::Inside(Box::new(stream)).into()
-    }
-}
-
-impl From<UnixStream> for Socket {
-    fn from(stream: UnixStream) -> Self {
-        Kind::Unix(Box::new(stream)).into()
-    }
-}
-
-impl Socket {
-    /// Gives bytes back: they are read again.
-    pub fn unread(&mut self, bytes: &[u8]) {
-        let kept = self.kept.get_or_insert_default();
-        kept.early.splice(0..0, bytes.iter().copied());
-    }
-
-    /// To set options of the socket, as long as there is one.
-    pub fn options(&self) -> Option<socket2::SockRef<'_>> {
-        Some(match &self.kind {
-            Kind::Fresh(fresh) => (&fresh.stream).into(),
-            Kind::Tcp(stream) => stream.socket(),
-            Kind::Unix(stream) => (&**stream).into(),
-            Kind::Udp(outlet) => (&*outlet.socket).into(),
-            // Other clients have the same socket.
-            Kind::Talk(_) | Kind::Inside(_) | Kind::Memory(_) | Kind::Silent | Kind::Lost => {
-                return None;
-            }
-        })
-    }
-
-    /// Tries something with a socket that is not in the event loop, or takes it in. `None`: the loop
-    /// says when.
-    fn at_once<T>(
-        &mut self,
-        what: impl FnMut(&mut Fresh) -> io::Result<T>,
-    ) -> Option<io::Result<T>> {
-        let Kind::Fresh(fresh) = &mut self.kind else { return None };
-        if let Some(done) = fresh.attempt(what) {
-            return Some(done);
-        }
-        if let Kind::Fresh(Fresh { stream, .. }) = std::mem::replace(&mut self.kind, Kind::Lost) {
-            match Tcp::new(stream) {
-                Ok(stream) => self.kind = Kind::Tcp(stream),
-                Err(error) => return Some(Err(error)),
-            }
-        }
-        None
-    }
-
-    /// Takes it over from the event loop of another thread.
-    fn come_here(&mut self) -> io::Result<()> {
-        match &mut self.kind {
-            Kind::Tcp(stream) => stream.come_here()?,
-            Kind::Unix(stream) => {
-                let own = stream.as_fd().try_clone_to_owned()?;
-                **stream = UnixStream::from_std(own.into())?;
-            }
-            Kind::Fresh(..)
-            | Kind::Talk(_)
-            | Kind::Udp(_)
-            | Kind::Inside(_)
-            | Kind::Memory(_)
-            | Kind::Silent
-            | Kind::Lost => {}
-        }
-        Ok(())
-    }
-}
-
-fn lost<T>() -> Poll<io::Result<T>> {
-    Poll::Ready(Err(io::ErrorKind::NotConnected.into()))
-}
-
-impl AsyncRead for Socket {
-    fn poll_read(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let this = self.get_mut();
-        let before = buffer.filled().len();
-        let read = this.poll_bytes(context, buffer);
-        if let Some(heard) = this.kept.as_mut().and_then(|kept| kept.heard.as_mut()) {
-            heard.hear(&mut buffer.filled_mut()[before..]);
-        }
-        read
-    }
-}
-
-impl Socket {
-    fn poll_parts(
-        &mut self,
-        context: &mut Context<'_>,
-        parts: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        if let Some(written) = self.at_once(|fresh| fresh.send(parts)) {
-            return Poll::Ready(written);
-        }
-        match &mut self.kind {
-            Kind::Tcp(stream) => stream.poll_write(context, parts),
-            Kind::Unix(stream) => Pin::new(stream).poll_write_vectored(context, parts),
-            Kind::Inside(stream) => Pin::new(stream).poll_write_vectored(context, parts),
-            Kind::Talk(talk) => Poll::Ready(Ok(talk.send(parts))),
-            Kind::Udp(outlet) => {
-                let datagram: Vec<u8> =
-                    parts.iter().flat_map(|part| part.iter().copied()).collect();
-                let sent = outlet.socket.poll_send(context, &datagram);
-                self.or_lost(sent)
-            }
-            Kind::Fresh(..) | Kind::Memory(_) | Kind::Silent | Kind::Lost => lost(),
-        }
-    }
-
-    /// The system tells of a server that is not there only once: the other direction is to know it too.
-    fn or_lost(&mut self, sent: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
-        if matches!(sent, Poll::Ready(Err(_))) {
-            self.kind = Kind::Lost;
-        }
-        sent
-    }
-
-    fn poll_bytes(
-        &mut self,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        if let Some(kept) = &mut self.kept
-            && !kept.early.is_empty()
-        {
-            let length = kept.early.len().min(buffer.remaining());
-            buffer.put_slice(&kept.early[..length]);
-            kept.early.drain(..length);
-            if kept.early.is_empty() && kept.heard.is_none() {
-                self.kept = None;
-            }
-            return Poll::Ready(Ok(()));
-        }
-        if let Some(read) = self.at_once(|fresh| fresh.stream.read(buffer.initialize_unfilled())) {
-            return Poll::Ready(read.map(|length| buffer.advance(length)));
-        }
-        match &mut self.kind {
-            Kind::Tcp(stream) => stream.poll_read(context, buffer),
-            Kind::Unix(stream) => Pin::new(stream).poll_read(context, buffer),
-            Kind::Inside(stream) => Pin::new(stream).poll_read(context, buffer),
-            Kind::Memory(reader) => {
-                reader.read(buffer);
-                Poll::Ready(Ok(()))
-            }
-            Kind::Talk(talk) => talk.poll_read(context, buffer),
-            Kind::Udp(outlet) => {
-                let before = buffer.filled().len();
-                // An empty datagram says nothing; nothing at all is the end of a stream.
-                while buffer.filled().len() == before {
-                    if let Err(error) = ready!(outlet.poll_read(context, buffer)) {
-                        // Nobody is there. The next datagram of the client begins a session with somebody else.
-                        self.kind = Kind::Lost;
-                        return Poll::Ready(Err(error));
-                    }
-                }
-                Poll::Ready(Ok(()))
-            }
-            Kind::Silent => Poll::Pending,
-            Kind::Fresh(..) | Kind::Lost => lost(),
-        }
-    }
-}
-
-impl AsyncWrite for Socket {
-    fn poll_write(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        let this = self.get_mut();
-        if this.listens_in() {
-            return Pin::new(this).poll_write_vectored(context, &[IoSlice::new(bytes)]);
-        }
-        if let Some(written) = this.at_once(|fresh| fresh.send(&[IoSlice::new(bytes)])) {
-            return Poll::Ready(written);
-        }
-        match &mut this.kind {
-            Kind::Tcp(stream) => stream.poll_write(context, &[IoSlice::new(bytes)]),
-            Kind::Unix(stream) => Pin::new(stream).poll_write(context, bytes),
-            Kind::Inside(stream) => Pin::new(stream).poll_write(context, bytes),
-            Kind::Talk(talk) => Poll::Ready(Ok(talk.send(&[IoSlice::new(bytes)]))),
-            Kind::Udp(outlet) => {
-                let sent = outlet.socket.poll_send(context, bytes);
-                this.or_lost(sent)
-            }
-            Kind::Fresh(..) | Kind::Memory(_) | Kind::Silent | Kind::Lost => lost(),
-        }
-    }
-
-    fn poll_write_vectored(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        parts: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        let this = self.get_mut();
-        let written = ready!(this.poll_parts(context, parts))?;
-        if let Some(heard) = this.kept.as_mut().and_then(|kept| kept.heard.as_mut()) {
-            let mut left = written;
-            for part in parts {
-                let sent = &part[..part.len().min(left)];
-                Heard::note(&mut heard.written, sent);
-                left -= sent.len();
-            }
-        }
-        Poll::Ready(Ok(written))
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        true
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.get_mut().kind {
-            Kind::Fresh(fresh) => Poll::Ready(fresh.stream.shutdown(std::net::Shutdown::Write)),
-            Kind::Tcp(stream) => stream.poll_shutdown(context),
-            Kind::Unix(stream) => Pin::new(stream).poll_shutdown(context),
-            Kind::Inside(stream) => Pin::new(stream).poll_shutdown(context),
-            Kind::Talk(_) | Kind::Udp(_) | Kind::Memory(_) | Kind::Silent => Poll::Ready(Ok(())),
-            Kind::Lost => lost(),
-        }
-    }
-}
-
 impl Stream {
+    /// Does the TLS handshake with a client. `known` gets what the client offered, for the log of a failed handshake.
+    ///
+    /// # Errors
+    /// The handshake failed.
+    pub async fn accept_tls(
+        acceptor: &tls::Acceptor,
+        socket: Socket,
+        known: &mut Option<Box<inputs::Tls>>,
+    ) -> io::Result<(Self, Box<inputs::Tls>)> {
+        let (stream, secured, session) = tls::accept(acceptor, socket, known).await?;
+        Ok((Self::Tls(stream, secured), session))
+    }
+
+    /// Does the TLS handshake with a server, and sends `name` as SNI.
+    ///
+    /// # Errors
+    /// The handshake failed.
+    pub async fn connect_tls(
+        connector: &tls::Connector,
+        name: Option<&str>,
+        socket: Socket,
+    ) -> io::Result<(Self, Box<inputs::Tls>)> {
+        let (stream, secured, session) = tls::connect(connector, name, socket).await?;
+        Ok((Self::Tls(stream, secured), session))
+    }
+
+    /// Before a connection to a server is reset: `close_notify`, if that goes at once. Without it servers report an error.
+    /// Any thread may do this, so it goes past the event loop.
+    pub(crate) fn notify_server(&mut self) {
+        if let Self::Tls(stream, _) = self
+            && let TlsStream::Client(stream) = &mut **stream
+        {
+            let (socket, session) = stream.get_mut();
+            if let Some(socket) = socket.options().filter(|_| !session.wants_write()) {
+                session.send_close_notify();
+                let _ = session.write_tls(&mut &*socket);
+            }
+        }
+    }
+
     /// Where nobody says or hears anything.
     pub(crate) fn nowhere() -> Self {
-        Self::Plain(Kind::Lost.into())
+        Self::Plain(Socket::disconnected())
     }
 
     pub(crate) fn silent() -> Self {
-        Self::Plain(Kind::Silent.into())
+        Self::Plain(Socket::silent())
     }
 
     /// The socket underneath, if it is this connection's own.
@@ -454,7 +113,7 @@ impl Stream {
             return stream.mark(marks);
         }
         if let Some(socket) = self.options() {
-            mark(&socket, marks);
+            crate::sockopt::mark(&socket, marks);
         }
     }
 
@@ -497,10 +156,7 @@ impl Stream {
 
     /// Until nothing of it waits in the outbox any more.
     pub(crate) fn poll_sent(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.socket().map(|socket| &socket.kind) {
-            Some(Kind::Tcp(stream)) => stream.poll_sent(context),
-            _ => Poll::Ready(Ok(())),
-        }
+        self.socket().map_or(Poll::Ready(Ok(())), |socket| socket.poll_sent(context))
     }
 
     /// Tells the other side that nothing more will come.
@@ -547,8 +203,9 @@ impl Stream {
 
     /// The system sends only full packets until [`Self::uncork`]. `false`: it is no connection of TCP.
     pub(crate) fn cork(&mut self) -> bool {
-        if let Self::Plain(Socket { kind: Kind::Fresh(fresh), .. }) = self {
-            fresh.cork();
+        if let Self::Plain(socket) = self
+            && socket.cork_if_fresh()
+        {
             return true;
         }
         self.options().is_some_and(|socket| socket.set_tcp_cork(true).is_ok())
@@ -594,7 +251,7 @@ impl Stream {
 
     /// It is plain TCP outside of the event loop, and keeps no bytes. A read that finds nothing would take it in.
     pub(crate) fn is_fresh(&self) -> bool {
-        matches!(self, Self::Plain(Socket { kind: Kind::Fresh(_), kept: None }))
+        matches!(self, Self::Plain(socket) if socket.is_fresh())
     }
 
     /// Something has come that nobody has read, whatever an event loop knows by now.
@@ -651,35 +308,19 @@ impl Stream {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use std::io::Write as _;
-
-    use super::*;
-
-    #[test]
-    fn nobody_keeps_a_thread_for_himself() {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let mut peer = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        let (stream, _) = listener.accept().unwrap();
-        stream.set_nonblocking(true).unwrap();
-        peer.write_all(&[0; 10_000]).unwrap();
-        let read_at_once = |context: &mut Context<'_>, socket: &mut Socket| {
-            let mut count = 0;
-            loop {
-                let mut byte = [0];
-                let mut buffer = ReadBuf::new(&mut byte);
-                match Pin::new(&mut *socket).poll_read(context, &mut buffer) {
-                    Poll::Ready(read) => read.unwrap(),
-                    Poll::Pending => return Poll::Ready(count),
-                }
-                count += 1;
-            }
-        };
-        let count = crate::worker::runtime().unwrap().block_on(async {
-            let mut socket = Socket::from(stream);
-            poll_fn(|context| read_at_once(context, &mut socket)).await
-        });
-        assert!((1..10_000).contains(&count), "{count} times without a pause");
+impl Source for Stream {
+    #[inline]
+    fn poll_read_into(
+        &mut self,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        match self {
+            Self::Plain(socket) => Pin::new(socket).poll_read(context, buffer),
+            Self::Tls(stream, _) => crate::tls::read::poll(stream, context, buffer),
+            Self::Http2(stream) => stream.poll_read(context, buffer),
+            #[cfg(feature = "http3")]
+            Self::Quic(_) => lost(),
+        }
     }
 }

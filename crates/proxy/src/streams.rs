@@ -10,17 +10,17 @@ use std::task::Poll;
 use http::h1::Parsed;
 use http::h2::{Reason, Role};
 
+use self::worker::Streams;
 use crate::client_list::Listed;
 use crate::clock::{self, Millis};
-use crate::flow::Side;
-use crate::h2::{self, Carrier, News};
-use crate::memory;
+use crate::driver::{Carrier, News};
 use crate::session::Session;
+use crate::side::Side;
 use crate::stream::Stream;
+use crate::thread::here;
 use crate::timer::Timer;
 use crate::transaction::TrackedEntries;
-use crate::worker::here;
-use worker::Streams;
+use crate::{h2, memory};
 
 /// How long a client that was told to go may take to do so, when nothing is asked of us any more.
 const PARTING: Millis = 1000;
@@ -196,10 +196,9 @@ impl Session {
             state.client.source,
             here(),
         );
-        stream.belongs_to(&served);
+        stream.belongs_to(Arc::clone(&served) as _);
         state.served = Some(Arc::clone(&served));
-        let mut timer = Timer::default();
-        timer.served = Some(Arc::clone(&served));
+        let timer = Timer::for_session(Some(Arc::clone(&served)));
         let client = Side::new(Stream::Http2(Box::new(stream)));
         let counted = (None, Some(Listed::new(process, served)));
         let mut session = Self::of_request(state, self.ready, client, timer, counted);

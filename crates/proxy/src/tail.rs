@@ -338,7 +338,7 @@ mod tests {
         let path = PathBuf::from("h.cfg");
         let here = Memory::new().with(&path, CONFIG);
         let config = haproxy_cfg::load(&[path], &Options::default(), &here).config.unwrap();
-        Arc::new(World::new(Arc::new(config), Arc::new(Process::new()), None, 1))
+        Arc::new(World::new(Arc::new(config), Arc::new(Process::new(None)), None, 1))
     }
 
     fn ended(world: &Arc<World>, line: &str, status: u16) -> Transaction {

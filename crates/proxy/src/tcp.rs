@@ -12,10 +12,10 @@ use http::{Head, Version};
 use sample::Needs;
 
 use crate::clock::{self, Millis, NEVER};
-use crate::datagrams::Route;
 use crate::flow::{Exchange, Flow, Halt, SilenceLimits};
 use crate::meter::Meter;
 use crate::response::Coming;
+use crate::route::Route;
 use crate::script::filter::Sieve;
 use crate::script::task::Claim;
 use crate::session::{End, Session};

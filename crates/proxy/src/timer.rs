@@ -11,8 +11,17 @@ use std::task::{Context, Poll, Waker};
 
 use tokio::time::{Instant, sleep_until};
 
-use crate::client_list::Served;
 use crate::clock::{self, Millis, NEVER};
+
+/// Cancels the waits of a session from outside: by an operator, a health check, or a stream's reset.
+pub trait Cancellation: std::fmt::Debug + Send + Sync {
+    /// Cancels the current request. `cause` is the first character of its termination state.
+    fn cancel(&self, cause: u8);
+    /// Why the current request was cancelled, if it was.
+    fn cause(&self) -> Option<u8>;
+    /// Whether the current request was cancelled. If not, the task is woken when it is.
+    fn poll_cancelled(&self, context: &Context<'_>) -> bool;
+}
 
 /// The timer.
 #[derive(Debug, Default)]
@@ -22,7 +31,7 @@ pub struct Timer {
     /// When it wakes its task.
     rings: Millis,
     /// Whose it is: when that session is to end, all time is over.
-    pub served: Option<Arc<Served>>,
+    cancellation: Option<Arc<dyn Cancellation>>,
 }
 
 /// The time is over.
@@ -101,14 +110,24 @@ async fn ring() {
 }
 
 impl Timer {
+    /// A timer whose waits also end when the session is cancelled.
+    pub fn for_session(session: Option<Arc<impl Cancellation + 'static>>) -> Self {
+        Self { number: 0, rings: 0, cancellation: session.map(|it| it as _) }
+    }
+
+    /// Swaps the sessions that two timers belong to. Each keeps its wake-up, which belongs to its task.
+    pub fn swap_sessions(&mut self, other: &mut Self) {
+        std::mem::swap(&mut self.cancellation, &mut other.cancellation);
+    }
+
     /// Why the session is to end at once: the log's letter.
     pub fn cut(&self) -> Option<u8> {
-        self.served.as_ref()?.cause()
+        self.cancellation.as_ref()?.cause()
     }
 
     /// Whether it is so late. If not, the task is woken when it is.
     pub fn poll(&mut self, context: &mut Context<'_>, deadline: Millis) -> Poll<Elapsed> {
-        let cut = self.served.as_ref().is_some_and(|served| served.is_cut(context));
+        let cut = self.cancellation.as_ref().is_some_and(|it| it.poll_cancelled(context));
         if cut || clock::now() >= deadline {
             return Poll::Ready(Elapsed);
         }
@@ -186,7 +205,7 @@ mod tests {
 
     #[test]
     fn timers_ring_by_their_deadlines_and_leave_nothing() {
-        crate::worker::runtime().unwrap().block_on(async {
+        crate::runtime::runtime().unwrap().block_on(async {
             let start = clock::tick();
             let mut late = Timer::default();
             let far = poll_fn(|context| Poll::Ready(late.poll(context, start + 60_000))).await;

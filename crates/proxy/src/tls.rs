@@ -3,6 +3,7 @@
 //! What rustls does not speak (TLS 1.1 and older, CBC, key exchange by RSA) the reader of the
 //! configuration warns of.
 
+pub(crate) mod acme;
 mod choice;
 mod cipher;
 mod clients;
@@ -24,6 +25,7 @@ use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::str::FromStr as _;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, Weak};
 
 use haproxy_cfg::model::bind::{Certificate, PemFile, Verify};
@@ -45,16 +47,16 @@ use sha2::{Digest as _, Sha256};
 use tokio::io::AsyncWriteExt as _;
 use tokio_rustls::{StartHandshake, TlsConnector, TlsStream};
 use x509::judge::{self, Judge, covers};
+
+use self::signature::Allowed;
+use self::watch::Secrets;
+use crate::lock::lock;
+use crate::socket::Socket;
+
 pub(crate) use x509::judge::{certificates, has_answered, has_signed};
 
 pub use choice::Acceptor;
 pub(crate) use choice::{is_default, only, served_names};
-use signature::Allowed;
-use watch::Secrets;
-
-use crate::acme;
-use crate::state::lock;
-use crate::stream::{Secured, Socket, Stream};
 
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(cipher::provider);
 
@@ -102,7 +104,7 @@ fn held(certificate: &Certificate) -> Result<Arc<CertifiedKey>, String> {
     if let Some(managed) = &certificate.managed
         && certificate.pem.is_empty()
     {
-        return certified(crate::acme::temporary(managed)?.as_bytes()).map(Arc::new);
+        return certified(acme::temporary(managed)?.as_bytes()).map(Arc::new);
     }
     let name = Sha256::digest(&certificate.pem).into();
     if let Some(known) = lock(&IN_USE).get(&name).and_then(Weak::upgrade) {
@@ -242,11 +244,11 @@ impl Left {
 ///
 /// # Errors
 /// It failed.
-pub async fn accept(
+pub(crate) async fn accept(
     acceptor: &Acceptor,
     mut socket: Socket,
     known: &mut Option<Box<inputs::Tls>>,
-) -> io::Result<(Stream, Box<inputs::Tls>)> {
+) -> io::Result<Established> {
     let secrets = socket.listens_in().then(|| Arc::new(Secrets::default()));
     socket.listen_in();
     let read = odd_name::read_hello(&mut socket).await;
@@ -260,7 +262,7 @@ pub async fn accept(
     }
     turn::wait().await;
     let hello = start.client_hello();
-    if let Some(config) = acme::challenges::proving(&hello) {
+    if let Some(config) = acme::proving(&hello) {
         // Who asks so wants to see the certificate, and nothing else.
         start.into_stream(config).await?.shutdown().await?;
         return Err(io::Error::other(Proven));
@@ -298,7 +300,7 @@ pub async fn accept(
         choice.add_facts(session, &mut tls);
     }
     let secured = Secured::begin().with_record(quirks.data_record(acceptor.record));
-    Ok((Stream::Tls(Box::new(TlsStream::Server(stream)), secured), tls))
+    Ok((Box::new(TlsStream::Server(stream)), secured, tls))
 }
 
 fn curve_name(group: rustls::NamedGroup) -> &'static str {
@@ -465,11 +467,11 @@ pub(crate) fn server_name(name: Option<&str>) -> ServerName<'static> {
 ///
 /// # Errors
 /// It failed.
-pub async fn connect(
+pub(crate) async fn connect(
     connector: &Connector,
     name: Option<&str>,
     socket: Socket,
-) -> io::Result<(Stream, Box<inputs::Tls>)> {
+) -> io::Result<Established> {
     let mut config = connector.config();
     let secrets = socket.listens_in().then(|| Arc::new(Secrets::default()));
     if let Some(secrets) = &secrets {
@@ -493,7 +495,7 @@ pub async fn connect(
     if let Some((heard, secrets)) = heard.zip(secrets) {
         tls.keys = watch::keys([&heard.written, &heard.read], &secrets);
     }
-    Ok((Stream::Tls(Box::new(TlsStream::Client(stream)), Secured::begin()), tls))
+    Ok((Box::new(TlsStream::Client(stream)), Secured::begin(), tls))
 }
 
 /// Authorities that are trusted, and what they have revoked.
@@ -622,6 +624,42 @@ impl ServerCertVerifier for Verifier {
         self.signatures.offer_to_server()
     }
 }
+
+/// Counts a connection with TLS, to a client or to a server, until it ends.
+#[derive(Debug)]
+pub struct Secured {
+    /// `tune.ssl.maxrecord`, or what the client has asked for.
+    pub(crate) record: Option<u16>,
+}
+
+/// How many [`Secured`] there are now.
+pub(crate) static SECURED: AtomicU32 = AtomicU32::new(0);
+/// How many there were since the start.
+pub(crate) static SECURED_EVER: AtomicU64 = AtomicU64::new(0);
+
+impl Secured {
+    /// One more.
+    pub(crate) fn begin() -> Self {
+        SECURED.fetch_add(1, Ordering::Relaxed);
+        SECURED_EVER.fetch_add(1, Ordering::Relaxed);
+        Self { record: None }
+    }
+
+    /// At most so many bytes of data go into one record.
+    pub(crate) fn with_record(mut self, record: Option<u16>) -> Self {
+        self.record = record;
+        self
+    }
+}
+
+impl Drop for Secured {
+    fn drop(&mut self) {
+        SECURED.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// A connection after its handshake, and what expressions see of its session.
+type Established = (Box<TlsStream<Socket>>, Secured, Box<inputs::Tls>);
 
 #[cfg(test)]
 mod tests {

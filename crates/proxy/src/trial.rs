@@ -5,7 +5,6 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::os::unix::net::UnixStream;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,18 +17,21 @@ use haproxy_cfg::model::server::Host;
 use http::Head;
 use sample::inputs::{Connection, Tls};
 
-pub use crate::choose::AffinityReason;
-pub use crate::trace::{Change, Fact, Step};
-
+use crate::admission::BindState;
 use crate::clock;
 use crate::health::with_tracked;
+use crate::lock::lock;
 use crate::proxy_protocol::{self, ClientInfo};
-use crate::session::{self, BindState, End, Session};
-use crate::state::{Counted, Process, ProxyState, ServerState, World, lock};
-use crate::stream::{Socket, Stream};
+use crate::runtime::runtime;
+use crate::session::{self, End, Session};
+use crate::socket::Socket;
+use crate::state::{Counted, ProxyState, ServerState, World};
+use crate::stream::Stream;
 use crate::trace::Trace;
 use crate::transaction::{Transaction, time};
-use crate::worker::runtime;
+
+pub use crate::choose::AffinityReason;
+pub use crate::trace::{Change, Fact, Step};
 
 /// A configuration in which requests can be tried.
 #[derive(Debug)]
@@ -145,7 +147,7 @@ impl Trial {
     /// See [`Error`].
     pub fn follow(&self, question: &Question) -> Result<Course, Error> {
         clock::tick();
-        let world = World::new(Arc::clone(&self.0), Arc::new(Process::new()), None, 1);
+        let world = World::new(Arc::clone(&self.0), Arc::new(crate::new_process()), None, 1);
         world.set_variables(&self.0.global.variables);
         // A name may mean nothing here, as in CI, or be looked up only when the proxy runs.
         for proxy in &world.proxies {
@@ -172,11 +174,11 @@ impl Trial {
                 }
             }
         }
-        runtime()?.block_on(follow(Arc::new(world), question))
+        Ok(runtime()?.block_on(follow(Arc::new(world), question)))
     }
 }
 
-async fn follow(world: Arc<World>, question: &Question) -> Result<Course, Error> {
+async fn follow(world: Arc<World>, question: &Question) -> Course {
     let front = Arc::clone(&world.proxies[question.bind.0]);
     let bind = front.config.binds[question.bind.1].clone();
     let mut bytes = Vec::new();
@@ -188,10 +190,7 @@ async fn follow(world: Arc<World>, question: &Question) -> Result<Course, Error>
         proxy_protocol::write_text(&info, &mut bytes);
     }
     bytes.extend_from_slice(&question.bytes);
-    let (ours, theirs) = UnixStream::pair()?;
-    drop(theirs);
-    ours.set_nonblocking(true)?;
-    let mut socket = Socket::from(tokio::net::UnixStream::from_std(ours)?);
+    let (mut socket, _) = Socket::pair(1);
     socket.unread(&bytes);
 
     let client = Connection {
@@ -214,15 +213,7 @@ async fn follow(world: Arc<World>, question: &Question) -> Result<Course, Error>
         let (steps, facts) = (trace.steps(), trace.facts());
         let (decisive, is_partial) = (trace.decisive(), trace.is_partial());
         let (added, backend) = (Vec::new(), None);
-        return Ok(Course {
-            steps,
-            added,
-            facts,
-            backend,
-            end: Ending::Closed,
-            decisive,
-            is_partial,
-        });
+        return Course { steps, added, facts, backend, end: Ending::Closed, decisive, is_partial };
     };
     let decided = match http {
         true => request(&mut session, &trace).await,
@@ -242,7 +233,7 @@ async fn follow(world: Arc<World>, question: &Question) -> Result<Course, Error>
             Ending::Answer { head: Box::new(session.txn.response.clone()), body }
         }
     };
-    Ok(Course {
+    Course {
         steps: trace.steps(),
         added,
         facts: trace.facts(),
@@ -250,7 +241,7 @@ async fn follow(world: Arc<World>, question: &Question) -> Result<Course, Error>
         end,
         decisive,
         is_partial: trace.is_partial(),
-    })
+    }
 }
 
 /// A request of HTTP, up to its backend.

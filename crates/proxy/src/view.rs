@@ -11,17 +11,18 @@ use balance::select::Usable;
 use balance::stick::Table;
 use findings::source::Span;
 use haproxy_cfg::model::action::Set;
-use sample::Needs;
-use sample::Value;
 use sample::inputs::{
     self, Bytes, Call, Capacity, Connection, Overrides, ProcessStatus, ProxyStatus, ServerStatus,
     SocketId, TcpState, Transport,
 };
 use sample::record::Record;
 use sample::variables::{Conditions, Name, Room, Variables};
+use sample::{Needs, Value};
 
 use crate::clock;
-use crate::state::{ProxyState, World, lock};
+use crate::compress::CompressionLimits;
+use crate::lock::lock;
+use crate::state::{ProxyState, World};
 
 /// Whether this machine has the address.
 pub(crate) fn is_local(mut address: SocketAddr) -> bool {
@@ -123,7 +124,10 @@ impl World {
         for (limit, most) in self.process.rate_limits.iter().zip(rates) {
             limit.store(most.unwrap_or(0), Relaxed);
         }
-        self.process.compression.most.store(global.max_compression.unwrap_or(0), Relaxed);
+        self.process
+            .extension::<CompressionLimits>()
+            .most
+            .store(global.max_compression.unwrap_or(0), Relaxed);
     }
 
     /// What `global` says of the process counts from now on.
@@ -131,7 +135,7 @@ impl World {
         let global = &self.config.global;
         self.set_limits();
         crate::tls::sessions::configure(global);
-        crate::script::configure(&self.config);
+        crate::script::configure(self);
         crate::profile::measure(global.profile_tasks);
         self.set_variables(&global.variables);
         // The line of a chunk must not take the place of data that rules wait for.
@@ -247,7 +251,7 @@ impl inputs::ProcessView for World {
         ProcessStatus {
             stopping: self.process.told_to_stop.load(Relaxed),
             threads: self.process.threads,
-            thread: crate::worker::here(),
+            thread: crate::thread::here(),
             host: host().into(),
             connections: self.process.connections.load(Relaxed),
             quic: cfg!(feature = "http3") && !self.config.global.tune.quic.off,

@@ -6,17 +6,14 @@ use std::task::{Context, Poll, ready};
 use crate::buffer::Buffer;
 use crate::client_list::Served;
 use crate::clock::{self, Millis};
-use crate::flow::Side;
+use crate::former::RESPITE;
 use crate::own::OwnLinks;
 use crate::session::{ClientProtocol, Session};
+use crate::side::Side;
 use crate::state::Counted;
 use crate::stream::Stream;
 use crate::timer::Timer;
 use crate::transaction::{SessionState, Transaction};
-
-/// A connection that is to end stays so long after its last answer, which did not say so: a busy client is about to ask
-/// again. It is no round number, or the end would cross the requests of those who ask every second.
-pub(crate) const RESPITE: Millis = 700;
 
 /// A session without a request.
 #[derive(Debug)]

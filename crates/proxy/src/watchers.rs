@@ -6,7 +6,8 @@ use std::convert::Infallible;
 use std::io;
 use std::net::{Shutdown, SocketAddr};
 use std::os::unix::net::UnixListener as StdListener;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -28,15 +29,17 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{mpsc, watch};
 
-use crate::api::{Running, revocation_lists};
-use crate::events::served;
+use crate::api::revocation_lists;
 use crate::failures::Totals;
+use crate::journal::served;
 use crate::listen::persist;
-use crate::state::{ServerState, World, lock};
+use crate::lock::lock;
+use crate::running::{Notices, Running};
+use crate::state::{ServerState, World};
 use crate::stats::object::{Kind, Object, Selection, objects};
 use crate::stats::view::HealthView;
 use crate::tail::Reader;
-use crate::worker::here;
+use crate::thread::here;
 use crate::{background, clock, reserve};
 
 /// A thread that has had no turn while a client asked so many times, once a second, stands still.
@@ -44,7 +47,7 @@ const STANDSTILL: u8 = 4;
 
 /// Those who watch, and what they have to be told.
 #[derive(Debug)]
-pub struct Watchers {
+pub(crate) struct Watchers {
     /// Changes when a part may serve that could not, or the other way round. `true`: the process was told
     /// to stop, and waits.
     news: watch::Sender<bool>,
@@ -121,7 +124,7 @@ impl Watchers {
 pub(crate) fn listen(listener: StdListener, proxy: Arc<dyn Running>) -> io::Result<()> {
     listener.set_nonblocking(true)?;
     let process = Arc::clone(&proxy.world().process);
-    let mut known = lock(&process.watchers.sockets);
+    let mut known = lock(&process.extension::<Watchers>().sockets);
     let sockets = match known.take() {
         Some(sockets) => sockets,
         None => {
@@ -233,12 +236,12 @@ impl Drop for Watching<'_> {
 
 async fn talk(client: &mut UnixStream, proxy: &dyn Running) -> io::Result<()> {
     let process = Arc::clone(&proxy.world().process);
-    let mut news = process.watchers.news.subscribe();
+    let mut news = process.extension::<Watchers>().news.subscribe();
     let (reading, mut writing) = client.split();
     let mut lines = BufReader::new(reading).lines();
     let mut watching: Option<Watching<'_>> = None;
     let mut tail: Option<Reader<'_>> = None;
-    let mut seen = lock(&process.watchers.standstill).clone();
+    let mut seen = lock(&process.extension::<Watchers>().standstill).clone();
     loop {
         let passing = async {
             match &mut tail {
@@ -270,9 +273,9 @@ async fn talk(client: &mut UnixStream, proxy: &dyn Running) -> io::Result<()> {
                         let stalled = match &watching {
                             // A reload asks at any time: no second has passed.
                             Some(before) if before.parts != parts => before.stalled,
-                            _ => process.watchers.is_seen_stalled(&mut seen),
+                            _ => process.extension::<Watchers>().is_seen_stalled(&mut seen),
                         };
-                        let begun = Watching::begin(&process.watchers, parts, stalled);
+                        let begun = Watching::begin(process.extension::<Watchers>(), parts, stalled);
                         watching.insert(begun).news(&proxy.world())
                     }
                     Ok(ProxyRequest::Release) => {
@@ -353,12 +356,12 @@ fn status(world: &World) -> ProxyStatus {
         pid: std::process::id(),
         uptime: crate::clock::start().elapsed().as_secs(),
         stopping: process.stopping.load(Relaxed),
-        stalled: process.watchers.is_stalled(),
+        stalled: process.extension::<Watchers>().is_stalled(),
         connections: process.connections.load(Relaxed),
         maxconn: Some(process.places()).filter(|most| (1..u32::MAX).contains(most)),
-        exhausted: lock(&process.exhausted)
+        exhausted: lock(&process.extension::<Notices>().exhausted)
             .map(|at| (clock::now().saturating_sub(at) / 1000) as u32),
-        reload_refused: lock(&process.refusal).clone(),
+        reload_refused: lock(&process.extension::<Notices>().refusal).clone(),
         ..ProxyStatus::default()
     };
     let (mut servers, mut traffic) = (Vec::new(), Traffic::default());
@@ -512,7 +515,7 @@ mod tests {
         let path = std::path::PathBuf::from("haproxy.cfg");
         let here = haproxy_cfg::Memory::new().with(&path, text);
         let config = haproxy_cfg::load(&[path], &haproxy_cfg::Options::default(), &here).config;
-        World::new(config.unwrap().into(), crate::state::Process::new().into(), None, 1)
+        World::new(config.unwrap().into(), crate::new_process().into(), None, 1)
     }
 
     #[test]

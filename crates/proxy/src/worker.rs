@@ -1,6 +1,6 @@
 //! The threads that serve clients, each with an event loop and connections of its own.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::HashMap;
 use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd, RawFd};
@@ -12,16 +12,16 @@ use std::time::Duration;
 
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::Endpoint;
-use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::AbortHandle;
 
-use crate::accept::{self, Admitted, Arrival, ListenerContext, SharedContext};
-use crate::session::BindState;
+use crate::accept::{self, ListenerContext, SharedContext};
+use crate::admission::BindState;
+use crate::arrival::{Admitted, Arrival};
 use crate::state::{Listening, ProxyState, World};
-use crate::{
-    background, buffer, clock, datagrams, idle, memory, outbox, own, profile, script, slot, spoe,
-};
+use crate::thread::{self, here};
+use crate::watchers::Watchers;
+use crate::{background, buffer, clock, datagrams, idle, memory, outbox, own, script, slot, spoe};
 
 /// A thread as others see it.
 #[derive(Debug)]
@@ -29,15 +29,6 @@ pub(crate) struct Worker {
     pub(crate) number: u32,
     pub(crate) orders: mpsc::UnboundedSender<Order>,
     pub(crate) connections: Arc<AtomicU32>,
-}
-
-thread_local! {
-    static WORKER: Cell<u32> = const { Cell::new(0) };
-}
-
-/// The number of this thread, from 0.
-pub(crate) fn here() -> u32 {
-    WORKER.get()
 }
 
 /// What a thread is told.
@@ -49,7 +40,7 @@ pub(crate) enum Order {
     /// End connections that wait for a request.
     Part,
     /// Drop this when what has happened until now is dealt with.
-    CatchUp(crate::api::Token),
+    CatchUp(crate::running::Token),
     /// Drop this, as a sign of life.
     Respond(Sender<()>),
 }
@@ -65,21 +56,6 @@ pub(crate) struct BoundSocket {
     pub(crate) front: Arc<ProxyState>,
 }
 
-/// The event loop of a thread.
-///
-/// # Errors
-/// The system has no descriptors for it.
-pub(crate) fn runtime() -> io::Result<LocalRuntime> {
-    Builder::new_current_thread()
-        .enable_all()
-        .on_thread_unpark(|| {
-            clock::tick();
-            outbox::wake();
-            profile::wake();
-        })
-        .build_local(LocalOptions::default())
-}
-
 /// Starts a thread that serves clients.
 ///
 /// # Errors
@@ -90,7 +66,7 @@ pub(crate) fn start(number: u32, config: &Config) -> io::Result<Worker> {
     let worker = Worker { number, orders, connections };
     let processors = config.global.processors.of(number + 1);
     background::spawn(format!("proxy {number}"), move || {
-        WORKER.set(number);
+        thread::set_number(number);
         sys::heap::count_in_batches();
         let bound = processors.map(|processors| sys::sched::set_affinity(&processors));
         if let Some(Err(error)) = bound {
@@ -129,12 +105,16 @@ impl Task {
         #[cfg(feature = "http3")]
         if bound.bind_state.bind.quic.is_some() {
             let closing = crate::quic::Closing::default();
-            tokio::task::spawn_local(crate::quic::receive(shared, Rc::clone(&closing)));
+            tokio::task::spawn_local(crate::quic::receive(
+                accept::frontend_of(shared),
+                Rc::clone(&closing),
+            ));
             return Self::Quic(closing);
         }
         if let Endpoint::Datagram(_) = bound.listening.endpoint {
             return Self::Plain(
-                tokio::task::spawn_local(datagrams::receive(shared)).abort_handle(),
+                tokio::task::spawn_local(datagrams::receive(accept::frontend_of(shared)))
+                    .abort_handle(),
             );
         }
         let closing = Rc::new(Notify::new());
@@ -176,7 +156,7 @@ async fn work(mut orders: mpsc::UnboundedReceiver<Order>) {
                 Some(Order::Serve(arrived)) => accept::serve(arrived),
                 Some(Order::Listen(world, sockets, workers)) => {
                     // Only a thread that has had a turn is missed, and its first client may stop it.
-                    world.process.watchers.turn();
+                    world.process.extension::<Watchers>().turn();
                     work.listen(&world, sockets, &workers);
                     spoe::end_former(&world);
                     script::forget_former(&world);
@@ -206,7 +186,7 @@ impl Work {
         if let Some(now) = world.process.newer(world) {
             *world = now;
         }
-        world.process.watchers.turn();
+        world.process.extension::<Watchers>().turn();
         spoe::end_former(world);
         if here() == 0 {
             world.process.activity.beat(world);

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use haproxy_cfg::{Memory, Options};
 use standfast_proxy::health::{self, Checks};
-use standfast_proxy::state::{Process, World};
+use standfast_proxy::state::World;
 
 /// What every connection of a server is answered: `None` in the place of bytes ends it.
 type Script = fn(connection: usize) -> Vec<Option<&'static [u8]>>;
@@ -91,7 +91,7 @@ impl Stage {
         let loaded = haproxy_cfg::load(&[file], &Options::default(), &files);
         let said = loaded.lines(1);
         let config = Arc::new(loaded.config.unwrap_or_else(|| panic!("{said}")));
-        let process = Arc::new(Process::new());
+        let process = Arc::new(standfast_proxy::new_process());
         process.logger.configure(&config);
         let world = Arc::new(World::new(config, process, None, 1));
         let checks = Checks::start().expect("a thread");

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use haproxy_cfg::model::bind::{Bind, Endpoint, Network};
 
-use crate::state::lock;
+use crate::lock::lock;
 
 /// Where a socket listens.
 type Address = (Endpoint, Network);

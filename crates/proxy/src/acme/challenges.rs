@@ -4,20 +4,12 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
-use acme::{Challenge, ChallengeKind, Curve, Key, KeyKind, certificate};
-use haproxy_cfg::model::bind::ServerTls;
+use acme::{Challenge, ChallengeKind};
 use http::{Head, Version};
-use rustls::ServerConfig;
-use rustls::server::ClientHello;
 use sample::pattern::{Reference, Which};
 
-use super::now;
-use crate::tls;
-
-/// Where authorities ask for a token.
-pub(super) const FOLDER: &[u8] = b"/.well-known/acme-challenge/";
-/// What authorities offer in a handshake of `tls-alpn-01`.
-const PROTOCOL: &[u8] = b"acme-tls/1";
+use crate::control::ACME_PATH;
+use crate::tls::acme::AlpnChallenge;
 
 /// There are some: all that traffic looks at as long as there are none.
 static SOME: AtomicBool = AtomicBool::new(false);
@@ -28,7 +20,7 @@ static ALL: RwLock<Vec<Arc<Proof>>> = RwLock::new(Vec::new());
 struct Proof {
     challenge: Challenge,
     /// For `tls-alpn-01`.
-    config: Option<Arc<ServerConfig>>,
+    _handshake: Option<AlpnChallenge>,
 }
 
 /// Challenges are answered as long as this lives.
@@ -45,8 +37,8 @@ pub(super) struct Open {
 pub(super) fn open(challenges: &[Challenge], map: Option<&Arc<Reference>>) -> Result<Open, String> {
     let proof = |challenge: &Challenge| {
         let is_handshake = challenge.kind == ChallengeKind::TlsAlpn;
-        let config = is_handshake.then(|| handshake(challenge)).transpose()?;
-        Ok(Arc::new(Proof { challenge: challenge.clone(), config }))
+        let _handshake = is_handshake.then(|| AlpnChallenge::open(challenge)).transpose()?;
+        Ok(Arc::new(Proof { challenge: challenge.clone(), _handshake }))
     };
     let proofs = challenges.iter().map(proof).collect::<Result<Vec<_>, String>>()?;
     for challenge in challenges {
@@ -60,15 +52,6 @@ pub(super) fn open(challenges: &[Challenge], map: Option<&Arc<Reference>>) -> Re
     all.extend(proofs.iter().cloned());
     SOME.store(true, Ordering::Release);
     Ok(Open { proofs, map: map.cloned() })
-}
-
-fn handshake(challenge: &Challenge) -> Result<Arc<ServerConfig>, String> {
-    let said = |error: acme::key::KeyError| error.to_string();
-    let key = Key::generate(KeyKind::Ecdsa(Curve::P256)).map_err(said)?;
-    let (subject, proof) = (&challenge.subject, &challenge.key_authorization);
-    let pem = certificate::tls_alpn(&key, subject, proof, now().unsigned_abs()).map_err(said)?;
-    let settings = ServerTls { alpn: vec![PROTOCOL.to_vec()], ..ServerTls::default() };
-    tls::only(&settings, pem.as_bytes())
 }
 
 impl Drop for Open {
@@ -94,7 +77,7 @@ pub(crate) fn page(request: &Head) -> Option<Vec<u8>> {
     if !SOME.load(Ordering::Acquire) {
         return None;
     }
-    let token = request.path().strip_prefix(FOLDER)?;
+    let token = request.path().strip_prefix(ACME_PATH)?;
     let found = find(|it| {
         it.challenge.kind == ChallengeKind::Http && it.challenge.token.as_bytes() == token
     })?;
@@ -109,17 +92,4 @@ pub(crate) fn answer(head: &mut Head, proof: Option<Vec<u8>>) -> Vec<u8> {
     head.add(b"content-length", body.len().to_string().as_bytes());
     head.add(b"content-type", b"application/octet-stream");
     body
-}
-
-/// How a handshake goes that proves a name. `None`: it is another one.
-pub(crate) fn proving(hello: &ClientHello<'_>) -> Option<Arc<ServerConfig>> {
-    if !SOME.load(Ordering::Acquire) {
-        return None;
-    }
-    hello.alpn()?.find(|name| *name == PROTOCOL)?;
-    let name = hello.server_name()?;
-    let found = find(|it| {
-        it.config.is_some() && it.challenge.subject.server_name().eq_ignore_ascii_case(name)
-    })?;
-    found.config.clone()
 }

@@ -15,12 +15,12 @@ use http::{Head, Version, h1};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::ask;
-use crate::flow::Side;
 use crate::health::names;
-use crate::health::names::system::{self, Asker};
-use crate::stream::{Socket, Stream};
-use crate::tls;
+use crate::hosts::{self, Asker};
+use crate::side::Side;
+use crate::socket::Socket;
+use crate::stream::Stream;
+use crate::{fetch, tls};
 
 /// How long a request may take with its answer.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -106,8 +106,8 @@ impl Client {
             let mut found = names::look_up_host(section, ipv4_first, host).await;
             // The section may be what `/etc/resolv.conf` said at the last reload, months ago or before DHCP.
             let is_unknown = found.is_empty() && tried.is_empty() && !ipv4_first;
-            if is_unknown && section.name == "default" && !system::lacks_files().await {
-                let of_system = system::look_up(Asker::Service, host, port).await;
+            if is_unknown && section.name == "default" && !hosts::lacks_files().await {
+                let of_system = hosts::look_up(Asker::Service, host, port).await;
                 found.extend(of_system.iter().map(SocketAddr::ip));
             }
             for address in found.into_iter().filter(|it| tried.insert(*it)) {
@@ -133,7 +133,7 @@ impl Client {
         socket.set_nodelay(true)?;
         let socket = Socket::from(socket);
         let stream = match url.secured {
-            true => tls::connect(&self.tls, Some(url.host), socket).await?.0,
+            true => Stream::connect_tls(&self.tls, Some(url.host), socket).await?.0,
             false => Stream::Plain(socket),
         };
         let method = request.method.as_bytes();
@@ -151,7 +151,7 @@ impl Client {
         out.extend_from_slice(&request.body);
         let mut side = Side::new(stream);
         side.stream.send(&out).await?;
-        let (head, body) = ask::answer(&mut side, method, LARGEST, None).await?;
+        let (head, body) = fetch::answer(&mut side, method, LARGEST, None).await?;
         let field =
             |name: &[u8]| head.get(name).map(|value| String::from_utf8_lossy(value).into_owned());
         Ok(Response {

@@ -11,8 +11,10 @@ use haproxy_cfg::model::acme::{Ca, Managed, Ready};
 use haproxy_cfg::model::{Config, Name};
 use tokio::sync::Notify;
 
-use super::{in_use, now};
-use crate::state::{World, lock};
+use super::now;
+use crate::certificates::in_use;
+use crate::lock::lock;
+use crate::state::World;
 
 /// Begins the first line of a file that we write; the authority's `directory` follows. Readers of PEM pass over it.
 pub(super) const ORIGIN: &str = "# ordered from ";
@@ -351,7 +353,6 @@ mod tests {
     use haproxy_cfg::{Memory, Options};
 
     use super::*;
-    use crate::state::Process;
 
     /// With one certificate, whose section `acme` has these lines too.
     fn world_with(lines: &str) -> World {
@@ -362,7 +363,7 @@ mod tests {
         let file = PathBuf::from("/haproxy.cfg");
         let here = Memory::new().with(&file, text.as_str());
         let config = haproxy_cfg::load(&[file], &Options::default(), &here).config.unwrap();
-        World::new(Arc::new(config), Arc::new(Process::new()), None, 1)
+        World::new(Arc::new(config), Arc::new(crate::new_process()), None, 1)
     }
 
     #[test]
@@ -375,7 +376,7 @@ mod tests {
         let world = world_with("");
         let certificates = ManagedCertificates::default();
         let certificate = certificates.arrange(&world).remove(0);
-        let new = crate::acme::temporary(&world.config.managed[0]).unwrap();
+        let new = crate::tls::acme::temporary(&world.config.managed[0]).unwrap();
         lock(&certificate.state).renewed(&new);
         certificates.arrange(&world);
         let state = || lock(&certificate.state);
@@ -389,7 +390,7 @@ mod tests {
     #[test]
     fn another_wish_keeps_what_the_disk_has_not_taken() {
         let (world, certificates) = (world_with(""), ManagedCertificates::default());
-        let new = crate::acme::temporary(&world.config.managed[0]).unwrap();
+        let new = crate::tls::acme::temporary(&world.config.managed[0]).unwrap();
         lock(&certificates.arrange(&world)[0].state).renewed(&new);
         let after = certificates.arrange(&world_with("contact a@example.com")).remove(0);
         let state = lock(&after.state);

@@ -12,12 +12,12 @@ use http::{Head, Version, h1};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 
-use super::challenges::FOLDER;
-use crate::ask;
-use crate::flow::Side;
-use crate::state::lock;
-use crate::stream::{Socket, Stream};
-use crate::transaction::Transaction;
+use crate::control::ACME_PATH;
+use crate::fetch;
+use crate::lock::lock;
+use crate::side::Side;
+use crate::socket::Socket;
+use crate::stream::Stream;
 
 /// Who asks for another node says so: nobody passes on such a question.
 const MARK: &[u8] = b"x-standfast-node";
@@ -43,7 +43,7 @@ fn token<'a>(request: &'a Head, nodes: &[SocketAddr]) -> Option<&'a [u8]> {
     if nodes.is_empty() {
         return None;
     }
-    let token = request.path().strip_prefix(FOLDER)?;
+    let token = request.path().strip_prefix(ACME_PATH)?;
     let fits = (1..=LONGEST).contains(&token.len()) && token.iter().all(is_letter);
     (fits && !request.has(MARK)).then_some(token)
 }
@@ -58,25 +58,17 @@ fn is_proof(body: &[u8], token: &[u8]) -> bool {
     thumbprint.is_some_and(|it| it.len() == THUMBPRINT && it.iter().all(is_letter))
 }
 
-/// Whether the others may know what this client asks for.
-pub(crate) fn may_know(txn: &Transaction) -> bool {
-    // Who only tries a configuration asks nobody.
-    token(&txn.request, &txn.world.config.nodes).is_some() && txn.trace.is_none()
-}
-
 /// Whether a node asks this for somebody else. No rule may see it: one could answer for another account, or take the
 /// node for the client, and trust or ban it.
-pub(crate) fn is_passed_on(txn: &Transaction) -> bool {
-    let request = &txn.request;
-    !txn.world.config.nodes.is_empty() && request.path().starts_with(FOLDER) && request.has(MARK)
+pub(crate) fn is_passed_on(request: &Head, nodes: &[SocketAddr]) -> bool {
+    !nodes.is_empty() && request.path().starts_with(ACME_PATH) && request.has(MARK)
 }
 
 /// What another node answers to this request. `None`: nobody knows the token.
-pub(crate) async fn ask(txn: &Transaction) -> Option<Vec<u8>> {
-    let nodes = &txn.world.config.nodes;
-    let token = token(&txn.request, nodes)?;
-    let mut question = Head::request(b"GET", txn.request.path(), Version::Http11);
-    question.add(b"host", txn.request.get(b"host").unwrap_or_default());
+pub(crate) async fn ask(request: &Head, nodes: &[SocketAddr]) -> Option<Vec<u8>> {
+    let token = token(request, nodes)?;
+    let mut question = Head::request(b"GET", request.path(), Version::Http11);
+    question.add(b"host", request.get(b"host").unwrap_or_default());
     question.add(MARK, b"1");
     question.add(b"connection", b"close");
     let mut out = Vec::new();
@@ -108,7 +100,7 @@ async fn one(
     let socket = Socket::from(sys::blocking::connect([node]).await?);
     let mut side = Side::new(Stream::Plain(socket));
     side.stream.send(&question).await?;
-    let (head, body) = ask::answer(&mut side, b"GET", LONGEST * 2, None).await?;
+    let (head, body) = fetch::answer(&mut side, b"GET", LONGEST * 2, None).await?;
     match head.status() {
         200 => Ok(body.trim_ascii_end().to_vec()),
         _ => Err(io::ErrorKind::NotFound.into()),

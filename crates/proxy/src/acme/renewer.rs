@@ -21,12 +21,12 @@ use super::addresses::{Addresses, LOOK};
 use super::client::Client;
 use super::managed::{ManagedCertificate, ORIGIN, date, timestamp};
 use super::{Keeper, challenges, now};
-use crate::api::{Running, pem_files};
 use crate::events::event;
 use crate::health::names;
+use crate::lock::lock;
 use crate::log::level;
-use crate::state::lock;
-use crate::tls;
+use crate::running::Running;
+use crate::{certificates, tls};
 
 /// Maximum number of concurrent orders, and of concurrent requests for renewal information.
 const MOST: usize = 4;
@@ -256,7 +256,7 @@ impl Renewer {
         };
         // The file comes first: a reload between both finds the new one.
         self.save(certificate);
-        match pem_files::install(&*self.running, &certificate.file, &pem) {
+        match certificates::install(&*self.running, &certificate.file, &pem) {
             Ok(()) => {
                 let text = format!("new certificate installed; renews on {}", date(due));
                 self.say(certificate, level::NOTICE, &text);
@@ -291,7 +291,7 @@ impl Renewer {
             is_displaced.then(|| String::from_utf8_lossy(state.pem()).into_owned())
         };
         let Some(pem) = pem else { return };
-        if let Err(error) = pem_files::install(&*self.running, &certificate.file, &pem) {
+        if let Err(error) = certificates::install(&*self.running, &certificate.file, &pem) {
             let text = format!("cannot install the new certificate: {error}");
             self.say(certificate, level::ERROR, &text);
         }

@@ -16,18 +16,22 @@ use sample::sha1;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
-use x509::ocsp;
+use x509::ocsp::Response;
 
 use super::addresses::{Addresses, LOOK};
 use super::client::Url;
 use super::now;
-use crate::api::{self, Running};
-use crate::flow::Side;
-use crate::health::names::{self, system::Asker};
+use crate::certificates::ocsp;
+use crate::health::names;
+use crate::hosts::Asker;
+use crate::lock::lock;
 use crate::log::level;
-use crate::state::{World, lock};
-use crate::stream::{Socket, Stream};
-use crate::{ask, tls};
+use crate::running::Running;
+use crate::side::Side;
+use crate::socket::Socket;
+use crate::state::World;
+use crate::stream::Stream;
+use crate::{fetch, tls};
 
 /// Questions at a time.
 const MOST: usize = 256;
@@ -135,7 +139,7 @@ pub(crate) enum Lack {
 
 /// Whether there is a certificate whose response is renewed, or may be by an order.
 pub(crate) fn is_needed(config: &Config) -> bool {
-    api::ocsp::certificates(config).any(|it| may_be_ordered(config, it))
+    ocsp::certificates(config).any(|it| may_be_ordered(config, it))
 }
 
 /// Whether `update ssl ocsp-response` may name it.
@@ -150,7 +154,7 @@ fn is_wanted(settings: &OcspUpdate, certificate: &Certificate) -> bool {
 
 /// When a response was known to be true, in seconds after 1970.
 fn since(der: &[u8]) -> Option<i64> {
-    x509::seconds(ocsp::Response::parse(der)?.since)
+    x509::seconds(Response::parse(der)?.since)
 }
 
 /// Whether the responder has refused the connection, or closed it too early.
@@ -162,7 +166,7 @@ fn is_turned_away(error: &io::Error) -> bool {
 /// Looks after the certificates as long as the task lives. A responder that is slow holds up no answer of another one.
 pub(super) async fn tend(running: Arc<dyn Running>) {
     let process = Arc::clone(&running.world().process);
-    let all = &process.stapling;
+    let all = process.extension::<Stapling>();
     let mut questions = JoinSet::new();
     let (mut has_news, mut gathered) = (false, Instant::now());
     let mut loaded = running.world().loaded;
@@ -200,7 +204,7 @@ impl Stapling {
     /// Gives the configuration of a reload the answers that are known: no client is to come in between, and get none.
     pub(crate) fn pass_on(&self, config: &mut Config) {
         let settings = config.global.tls.ocsp.clone();
-        api::ocsp::amend(config, |it| is_wanted(&settings, it).then(|| self.news(it))?.map(Some));
+        ocsp::amend(config, |it| is_wanted(&settings, it).then(|| self.news(it))?.map(Some));
     }
 
     /// `update ssl ocsp-response`: its authority is asked now.
@@ -232,7 +236,7 @@ impl Stapling {
             let left = it.due.map(|due| due.saturating_duration_since(Instant::now()));
             let next = now().saturating_add_unsigned(left.unwrap_or_default().as_secs());
             let path = it.question.path.clone();
-            Some(Update { id: ocsp::id(&own, &issuer), path, next, record: it.record })
+            Some(Update { id: x509::ocsp::id(&own, &issuer), path, next, record: it.record })
         };
         let known = lock(&self.known);
         let repeated = known.values().flatten().filter(|it| it.repeats);
@@ -245,7 +249,7 @@ impl Stapling {
     fn arrange(&self, config: &Config) {
         let mut known = lock(&self.known);
         let mut before = std::mem::take(&mut *known);
-        let all = api::ocsp::certificates(config);
+        let all = ocsp::certificates(config);
         for it in all.filter(|it| is_wanted(&config.global.tls.ocsp, it)) {
             known.entry(Arc::clone(&it.pem)).or_insert_with(|| match before.remove(&it.pem) {
                 Some(Ok(tended)) if tended.repeats => Ok(tended),
@@ -287,7 +291,7 @@ impl Stapling {
         let chain = tls::certificates(&certificate.pem).unwrap_or_default();
         let (own, others) = chain.split_first().ok_or(Lack::Responder)?;
         let parsed = x509::Certificate::parse(own).ok_or(Lack::Responder)?;
-        let url = ocsp::responder(&parsed).ok_or(Lack::Responder)?.to_owned();
+        let url = x509::ocsp::responder(&parsed).ok_or(Lack::Responder)?.to_owned();
         let named = |der| x509::Certificate::parse(der).filter(|it| parsed.names_issuer(it));
         let in_chain = others.iter().find(|der| named(der).is_some()).map(|der| der.to_vec());
         let elsewhere = || {
@@ -367,9 +371,8 @@ impl Stapling {
     /// Gives the certificates in force the answers that they do not have.
     fn staple(&self, running: &dyn Running) {
         let world = running.world();
-        let has_news = api::ocsp::certificates(&world.config).any(|it| self.news(it).is_some());
-        let mut change =
-            |config: &mut Config| api::ocsp::amend(config, |it| self.news(it).map(Some));
+        let has_news = ocsp::certificates(&world.config).any(|it| self.news(it).is_some());
+        let mut change = |config: &mut Config| ocsp::amend(config, |it| self.news(it).map(Some));
         if has_news
             && let Err(error) = running.amend(&mut change)
             && !world.process.stopping.load(Ordering::Relaxed)
@@ -384,7 +387,7 @@ impl Stapling {
     fn news(&self, certificate: &Certificate) -> Option<Arc<[u8]>> {
         let new = lock(&self.known).get(&certificate.pem)?.as_ref().ok()?.response.clone()?;
         let is_behind = |old: &Arc<[u8]>| {
-            *old != new && (since(old) <= since(&new) || !api::ocsp::serves(old, certificate))
+            *old != new && (since(old) <= since(&new) || !ocsp::serves(old, certificate))
         };
         certificate.response.as_ref().is_none_or(is_behind).then_some(new)
     }
@@ -438,7 +441,7 @@ impl Question {
 
     /// How long an answer counts, or why clients must not get it. It came in clear text.
     fn judge(&self, der: &[u8]) -> Result<Duration, &'static str> {
-        let parsed = self.parsed().zip(ocsp::Response::parse(der));
+        let parsed = self.parsed().zip(Response::parse(der));
         let ((own, issuer), response) =
             parsed.ok_or("the responder refused the request or sent an invalid response")?;
         if !response.is_for(&own) || sha1(issuer.key_bits) != response.key_hash {
@@ -486,7 +489,7 @@ impl Question {
                 break;
             }
         }
-        let body = ocsp::request(&own, &issuer);
+        let body = x509::ocsp::request(&own, &issuer);
         let mut head = Head::request(b"POST", target.as_bytes(), Version::Http11);
         head.add(b"host", url.authority.as_bytes());
         head.add(b"content-type", b"application/ocsp-request");
@@ -497,7 +500,7 @@ impl Question {
         out.extend(body);
         let mut side = Side::new(Stream::Plain(Socket::from(reached?)));
         side.stream.send(&out).await?;
-        let (head, body) = ask::answer(&mut side, b"POST", LARGEST, None).await?;
+        let (head, body) = fetch::answer(&mut side, b"POST", LARGEST, None).await?;
         match head.status() {
             200 => Ok(body),
             status => Err(io::Error::other(format!("status {status}"))),

@@ -1,17 +1,18 @@
 //! `acme renew`, `acme status`, `acme challenge_ready`: certificates that authorities make.
 
 use super::command::{Answer, Call};
+use crate::acme::ManagedCertificates;
 
 pub(super) fn renew(call: &mut Call<'_>) -> Answer {
     let name = call.word(0);
     if name.is_empty() {
         return Err("'acme renew' expects the name of a certificate\n".to_owned());
     }
-    call.world.process.acme.renew(name).map(|()| String::new())
+    call.world.process.extension::<ManagedCertificates>().renew(name).map(|()| String::new())
 }
 
 pub(super) fn status(call: &mut Call<'_>) -> Answer {
-    Ok(call.world.process.acme.status(&call.world.config))
+    Ok(call.world.process.extension::<ManagedCertificates>().status(&call.world.config))
 }
 
 pub(super) fn ready(call: &mut Call<'_>) -> Answer {
@@ -19,7 +20,7 @@ pub(super) fn ready(call: &mut Call<'_>) -> Answer {
     if word != "domain" || domain.is_empty() {
         return Err("'acme challenge_ready' expects <certfile> domain <domain>\n".to_owned());
     }
-    match call.world.process.acme.ready(name, domain)? {
+    match call.world.process.extension::<ManagedCertificates>().ready(name, domain)? {
         0 => Ok("All challenges are ready, starting the validation.\n".to_owned()),
         left => Ok(format!("{left} remaining challenges to be ready\n")),
     }

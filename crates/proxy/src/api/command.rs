@@ -2,17 +2,20 @@
 
 use std::sync::Arc;
 
+use Level::{Admin, Operator, User};
 use balance::health::Order;
+use certificates::Kind;
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::Level;
 
 use super::talk::{Session, Severity};
 use super::{
-    Running, acme, backend, cookie, crt_list, dynamic, limit, ocsp, pattern, peers, pem_files,
-    pem_texts, process, server, sessions, show, sni, table, ticket_keys, variable, wait,
+    acme, backend, cookie, crt_list, dynamic, limit, ocsp, pattern, peers, pem_files, pem_texts,
+    process, server, sessions, show, sni, table, ticket_keys, variable, wait,
 };
+use crate::certificates;
+use crate::running::Running;
 use crate::state::World;
-use pem_files::Kind;
 
 /// A command that somebody has said.
 pub(super) struct Call<'a> {
@@ -70,8 +73,6 @@ const fn command(
 ) -> Command {
     Command { words, level, run, usage, about }
 }
-
-use Level::{Admin, Operator, User};
 
 #[rustfmt::skip]
 static COMMANDS: &[Command] = &[

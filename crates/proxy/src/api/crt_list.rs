@@ -10,9 +10,7 @@ use haproxy_cfg::model::{Config, Proxy};
 use haproxy_cfg::{HaproxyLevel, Options};
 
 use super::command::{Answer, Call};
-use super::ocsp;
-use super::pem_files::{Kind, bases, current, keep_named, library, used};
-use crate::state::lock;
+use crate::certificates::{Kind, Shelves, bases, current, keep_named, library, ocsp, used};
 
 /// The names of all lists.
 fn lists(config: &Config) -> BTreeSet<&str> {
@@ -85,7 +83,7 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
     if is_folder && known.iter().any(|it| *it.0.list == *list && it.1.path == path) {
         return fails("file already exists in this directory!".to_owned());
     }
-    let mut shelves = lock(&call.world.process.pem_files);
+    let mut shelves = Shelves::lock(&call.world.process);
     let Some(pem) = current(config, &mut shelves, &shown) else {
         return fails(format!("certificate '{shown}' does not exist!"));
     };
@@ -171,7 +169,7 @@ pub(super) fn delete(call: &mut Call<'_>) -> Answer {
     let places: Vec<u32> = of_list.map(|it| it.0.line).collect();
     if places.is_empty() {
         let exists = used(config, Kind::Certificate).contains_key(path)
-            || lock(&call.world.process.pem_files).of(Kind::Certificate).unused.contains_key(path);
+            || Shelves::lock(&call.world.process).of(Kind::Certificate).unused.contains_key(path);
         return fails(match exists {
             true => format!("certificate '{path}' can't be found in crt-list '{list}'!"),
             false => format!("certificate '{path}' does not exist!"),
@@ -209,7 +207,7 @@ pub(super) fn delete(call: &mut Call<'_>) -> Answer {
         ));
     }
     if let Some((_, line)) = known.iter().find(|it| *it.0.list == *list && it.0.line == place) {
-        keep_named(line, &mut lock(&call.world.process.pem_files));
+        keep_named(line, &mut Shelves::lock(&call.world.process));
     }
     let pem = used(config, Kind::Certificate).remove(path);
     let mut left = false;
@@ -221,7 +219,7 @@ pub(super) fn delete(call: &mut Call<'_>) -> Answer {
         return fails(error);
     }
     if let Some(pem) = pem.filter(|_| !left) {
-        let mut shelves = lock(&call.world.process.pem_files);
+        let mut shelves = Shelves::lock(&call.world.process);
         let shelf = shelves.of(Kind::Certificate);
         shelf.unused.insert(path.to_owned(), pem);
         shelf.responses.insert(path.to_owned(), ocsp::of_file(config, path));

@@ -13,9 +13,9 @@ use haproxy_cfg::model::{Global, Proxy};
 use haproxy_cfg::{Environment as _, HaproxyLevel, Memory, Options};
 
 use super::command::{Answer, Call};
-use super::pem_files;
 use super::server::{Named, find};
-use crate::state::lock;
+use crate::certificates::{self, Shelves};
+use crate::lock::lock;
 
 /// Options of a `server` line that need a file.
 const REFUSED: [&str; 8] = [
@@ -48,11 +48,11 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
         return Err(format!("'{word}' option is not accepted for dynamic server\n"));
     }
     let mut server = {
-        let mut shelves = lock(&call.world.process.pem_files);
+        let mut shelves = Shelves::lock(&call.world.process);
         // To collect the files of all lines takes time, and only these options name one.
         let names_file = |word: &String| word == "crt" || word.ends_with("-file");
         let mut library = match words.iter().any(names_file) {
-            true => pem_files::library(&call.world.config, &mut shelves),
+            true => certificates::library(&call.world.config, &mut shelves),
             false => Memory::new(),
         };
         // No line of the file need have named them. In a `chroot`, files of other lines are all that is left.
@@ -69,7 +69,7 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
         let mut server = read_line(&proxy.config, name, words, library, &config.global)?;
         if let Some(own) = server.tls.as_mut().and_then(|tls| tls.certificate.as_mut()) {
             let path = own.path.to_string_lossy().into_owned();
-            if let Some(pem) = pem_files::current(config, &mut shelves, &path) {
+            if let Some(pem) = certificates::current(config, &mut shelves, &path) {
                 own.pem = pem;
             }
         }
@@ -165,7 +165,7 @@ fn read_line(
     let plain = words.iter().enumerate().filter(|(place, _)| !skipped(place)).map(|(_, word)| word);
     let quote = |word: &str| format!("'{}'", word.replace('\'', "'\\''"));
     let quoted: Vec<_> = plain.map(|word| quote(word)).collect();
-    let bases = pem_files::bases(global);
+    let bases = certificates::bases(global);
     let (section, name) = (quote(&backend.name), quote(name));
     let rest = surroundings(backend, words);
     let text = format!("{bases}backend {section}\n    server {name} {}\n{rest}", quoted.join(" "));
@@ -260,7 +260,7 @@ pub(super) fn delete(call: &mut Call<'_>) -> Answer {
         let text = "Server still has connections attached to it, cannot remove it.\n";
         return Err(text.to_owned());
     }
-    pem_files::keep(&it.server.config, &mut lock(&call.world.process.pem_files));
+    certificates::keep(&it.server.config, &mut Shelves::lock(&call.world.process));
     let mut config = (*call.world.config).clone();
     let mut proxy = (*config.proxies[it.at]).clone();
     proxy.servers.remove(it.place);

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use tokio::net::UnixStream;
 
-use super::Running;
 use crate::listen::Listener;
+use crate::running::Running;
 
 /// Descriptors in one message.
 const MOST: usize = 252;

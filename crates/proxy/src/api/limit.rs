@@ -7,8 +7,10 @@ use std::time::Duration;
 use haproxy_cfg::model::bind::Level;
 
 use super::command::{Answer, Call, DENIED};
-use crate::accept;
+use crate::compress::CompressionLimits;
+use crate::pause;
 use crate::state::{Counters, NOBODY, ProxyState};
+use crate::watchers::Watchers;
 
 /// Whether a word means the proxy or server with this number (`#3`) or name.
 pub(super) fn is_named(word: &str, id: u32, name: &str) -> bool {
@@ -35,12 +37,12 @@ pub(super) fn pause(call: &Call<'_>, paused: bool) -> Answer {
             let order = if paused { "disable" } else { "enable" };
             Err(format!("Frontend was previously shut down, cannot {order}.\n"))
         }
-        Ok(frontend) if !accept::pause(&frontend, &call.world, &listeners, paused) => {
+        Ok(frontend) if !pause::pause(&frontend, &call.world, &listeners, paused) => {
             let state = if paused { "disabled" } else { "enabled" };
             Ok(format!("All sockets are already {state}.\n"))
         }
         Ok(frontend) => {
-            call.world.process.watchers.tell();
+            call.world.process.extension::<Watchers>().tell();
             call.world.log_pause(&frontend, paused);
             call.world.process.events.tell_pause(&frontend, paused);
             Ok(String::new())
@@ -66,7 +68,7 @@ pub(super) fn shutdown_frontend(call: &mut Call<'_>) -> Answer {
                 }
             });
             closed.map_err(|error| error + "\n")?;
-            accept::give_up(&frontend, &call.world, &listeners);
+            pause::give_up(&frontend, &call.world, &listeners);
             call.world.process.events.tell_shutdown(&frontend);
             Ok(String::new())
         }
@@ -117,7 +119,7 @@ pub(super) fn rate(call: &mut Call<'_>) -> Answer {
         ("connections", "global") => &process.rate_limits[0],
         ("sessions", "global") => &process.rate_limits[1],
         ("ssl-sessions", "global") => &process.rate_limits[2],
-        ("http-compression", "global") => &process.compression.most,
+        ("http-compression", "global") => &process.extension::<CompressionLimits>().most,
         _ => {
             return Err("'set rate-limit' only supports :\n   \
                 - 'connections global' to set the per-process maximum connection rate\n   \

@@ -4,78 +4,14 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::sync::Arc;
 
-use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::Certificate;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject as _;
 use x509::ocsp::Response;
 
 use super::command::{Answer, Call};
-use super::pem_files::Kind;
-use super::pem_texts::{date, digits};
-use crate::acme::stapling::{self, Outcome, Record, Update};
-use crate::state::lock;
-
-/// Those of all `bind` lines of proxies.
-pub(crate) fn certificates(config: &Config) -> impl Iterator<Item = &Certificate> {
-    let binds = config.proxies.iter().flat_map(|proxy| &proxy.binds);
-    binds.filter_map(|bind| bind.tls.as_ref()).flat_map(|tls| &tls.certificates).map(|it| &**it)
-}
-
-/// The response of the certificate of this file.
-pub(super) fn of_file(config: &Config, path: &str) -> Option<Arc<[u8]>> {
-    certificates(config).find(|it| it.path == Path::new(path))?.response.clone()
-}
-
-/// What a response is called by: which certificate it means.
-pub(super) fn key(der: &[u8]) -> String {
-    Response::parse(der).map_or_else(String::new, |it| digits(it.id).to_lowercase())
-}
-
-/// Whether a response means the certificate of this file.
-fn means(response: &Response<'_>, pem: &[u8]) -> bool {
-    let Ok(der) = CertificateDer::from_pem_slice(pem) else { return false };
-    x509::Certificate::parse(&der).is_some_and(|it| response.is_for(&it))
-}
-
-/// Whether clients of this certificate would get that response now.
-pub(crate) fn serves(der: &[u8], certificate: &Certificate) -> bool {
-    let now = sys::clock::unix_now().as_secs().cast_signed();
-    let counts = |it: &Response<'_>| it.counts().is_some_and(|counts| counts.contains(&now));
-    Response::parse(der).is_some_and(|it| counts(&it) && means(&it, &certificate.pem))
-}
-
-/// Reads a response that a client sends as base64.
-pub(super) fn read(text: &str) -> Option<Arc<[u8]>> {
-    let text: String = text.split_whitespace().collect();
-    let der = sample::base64(text.as_bytes())?;
-    Response::parse(&der).is_some().then(|| der.into())
-}
-
-/// Gives these certificates another response, or none.
-pub(super) fn replace(
-    config: &mut Config,
-    response: Option<&Arc<[u8]>>,
-    which: impl Fn(&Certificate) -> bool,
-) {
-    amend(config, |it| which(it).then(|| response.cloned()));
-}
-
-/// Gives each certificate for which `news` has any what that says: another response, or none.
-pub(crate) fn amend(config: &mut Config, news: impl Fn(&Certificate) -> Option<Option<Arc<[u8]>>>) {
-    for proxy in &mut config.proxies {
-        let mut tls = proxy.binds.iter().filter_map(|bind| bind.tls.as_ref());
-        if !tls.any(|tls| tls.certificates.iter().any(|it| news(it).is_some())) {
-            continue;
-        }
-        let binds = Arc::make_mut(proxy).binds.iter_mut().filter_map(|bind| bind.tls.as_mut());
-        for it in binds.flat_map(|tls| &mut tls.certificates) {
-            if let Some(response) = news(it) {
-                Arc::make_mut(it).response = response;
-            }
-        }
-    }
-}
+use super::pem_texts::date;
+use crate::acme::stapling::{self, Outcome, Record, Stapling, Update};
+use crate::certificates::ocsp::{certificates, digits, key, means, replace};
+use crate::certificates::{Kind, Shelves};
 
 /// `set ssl ocsp-response <base64>`, or a payload
 pub(super) fn set(call: &mut Call<'_>) -> Answer {
@@ -94,7 +30,7 @@ pub(super) fn set(call: &mut Call<'_>) -> Answer {
     let shared = der.as_slice().into();
     let is_it = |it: &Certificate| means(&response, &it.pem);
     // One that is in no line now takes its response along when it is added to a list.
-    let mut shelves = lock(&call.world.process.pem_files);
+    let mut shelves = Shelves::lock(&call.world.process);
     let shelf = shelves.of(Kind::Certificate);
     let unused = shelf.unused.iter().filter(|(_, pem)| means(&response, pem));
     let unused: Vec<_> =
@@ -133,7 +69,11 @@ pub(super) fn update(call: &mut Call<'_>) -> Answer {
     let found = lines.find(|it| stapling::may_be_ordered(config, it));
     let found =
         found.ok_or_else(|| fails("The certificate has no OCSP response and no 'ocsp-update'."))?;
-    call.world.process.stapling.order(config, found).map_err(|lack| fails(&lack.to_string()))?;
+    call.world
+        .process
+        .extension::<Stapling>()
+        .order(config, found)
+        .map_err(|lack| fails(&lack.to_string()))?;
     Ok(String::new())
 }
 
@@ -142,7 +82,7 @@ pub(super) fn show_updates(call: &mut Call<'_>) -> Answer {
     let mut out = "OCSP Certid | Path | Next Update | Last Update | Successes | Failures | Last Update Status | \
                    Last Update Status (str)\n"
         .to_owned();
-    for Update { id, path, next, record } in call.world.process.stapling.updates() {
+    for Update { id, path, next, record } in call.world.process.extension::<Stapling>().updates() {
         let Record { last, time, successes, failures } = record;
         let status = match last {
             Outcome::Open => "0 | Unknown",

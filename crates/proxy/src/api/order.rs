@@ -2,7 +2,8 @@
 
 use balance::health::{Event, Order as HealthOrder};
 
-use crate::state::{ProxyState, ServerState, World, lock};
+use crate::lock::lock;
+use crate::state::{ProxyState, ServerState, World};
 
 /// An order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

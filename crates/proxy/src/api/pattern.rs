@@ -9,7 +9,7 @@ use sample::pattern::{Method, Reference, Which};
 use sample::raw;
 
 use super::command::{Answer, Call};
-use crate::state::lock;
+use crate::lock::lock;
 
 /// Keys, with values in maps.
 type Pairs = Vec<(String, Option<String>)>;
@@ -114,7 +114,7 @@ fn find_any<'a>(call: &'a Call<'_>, map: bool) -> Result<Named<'a>, String> {
     let named = call.world.config.lists.iter().filter(is_named);
     let list = named.min_by_key(|it| it.is_map != map).cloned();
     let list = list.ok_or_else(|| unknown(map))?;
-    let drafts = &call.world.process.drafts;
+    let drafts = call.world.process.extension::<Drafts>();
     let (current, next) = drafts.with(&list, |it| (it.current, it.next));
     match version {
         Some(version) if version > next => {
@@ -140,7 +140,8 @@ fn show(call: &Call<'_>, map: bool) -> Answer {
         out.push_str("# id (file) description\n");
         let config = &call.world.config;
         for (at, list) in config.lists.iter().enumerate().filter(|(_, it)| it.is_among(map)) {
-            let (current, next) = call.world.process.drafts.with(list, |it| (it.current, it.next));
+            let (current, next) =
+                call.world.process.extension::<Drafts>().with(list, |it| (it.current, it.next));
             let (file, count) = (list.file.as_deref().unwrap_or_default(), list.entries().len());
             // Writing to a string cannot fail.
             let _ = writeln!(

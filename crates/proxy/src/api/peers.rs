@@ -8,16 +8,16 @@ use std::time::{Instant, SystemTime};
 use ::peers::{Position, Shared, Status};
 
 use super::command::{Answer, Call};
+use crate::lock::lock;
 use crate::log::line::accept_date;
-use crate::peers::board::{Board, Member, State};
-use crate::state::lock;
+use crate::peers::board::{Board, Boards, Member, State};
 
 /// `show peers [dict|-] [<section>]`
 pub(super) fn peers(call: &mut Call<'_>) -> Answer {
     let wanted = call.words.iter().find(|word| !matches!(word.as_str(), "dict" | "-"));
     let fits = |name: &str| wanted.is_none_or(|wanted| name == *wanted);
     let mut out = String::new();
-    let boards = lock(&call.world.process.peers).clone();
+    let boards = lock(&call.world.process.extension::<Boards>().all).clone();
     for section in call.world.config.peers.iter().filter(|section| fits(&section.name)) {
         let date = accept_date(SystemTime::now());
         let date = date.split('.').next().unwrap_or_default();

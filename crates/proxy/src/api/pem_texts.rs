@@ -8,12 +8,11 @@ use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
 use x509::{Certificate, RevocationList};
 
 use super::command::{Answer, Call};
-use super::ocsp;
-use super::pem_files::{Kind, used};
-use crate::state::lock;
+use crate::certificates::ocsp::{self, digits};
+use crate::certificates::{Kind, Shelves, used};
 
 pub(super) fn show(call: &mut Call<'_>, kind: Kind) -> Answer {
-    let mut shelves = lock(&call.world.process.pem_files);
+    let mut shelves = Shelves::lock(&call.world.process);
     let shelf = shelves.of(kind);
     let known = used(&call.world.config, kind);
     let name = call.word(0);
@@ -44,7 +43,7 @@ pub(super) fn show(call: &mut Call<'_>, kind: Kind) -> Answer {
             None => ocsp::of_file(&call.world.config, path),
         }
     {
-        return Ok(ocsp::text(&der));
+        return Ok(super::ocsp::text(&der));
     }
     // The numbers of parts, from 1.
     let (path, wanted) = match name.rsplit_once(':') {
@@ -105,7 +104,7 @@ pub(super) fn dump(call: &mut Call<'_>) -> Answer {
         let text = "This command shows private keys. It needs 'setenv STANDFAST_HAPROXY_VERSION 3.1', or later, in 'global'.\n";
         return Err(text.to_owned());
     }
-    let mut shelves = lock(&call.world.process.pem_files);
+    let mut shelves = Shelves::lock(&call.world.process);
     let (shelf, name) = (shelves.of(Kind::Certificate), call.word(0));
     let known = used(&call.world.config, Kind::Certificate);
     let pem = match name.strip_prefix('*') {
@@ -197,10 +196,6 @@ fn revocations(out: &mut String, der: &[u8]) {
         let _ = writeln!(out, "    Serial Number: {}", digits(serial));
         let _ = writeln!(out, "        Revocation Date: {}", date(since));
     }
-}
-
-pub(super) fn digits(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02X}")).collect()
 }
 
 fn text(bytes: &[u8]) -> String {

@@ -9,7 +9,8 @@ use haproxy_cfg::model::server::{Host, Port, Server};
 use super::command::{Answer, Call};
 use super::limit::is_named;
 use super::order::{self, Order};
-use crate::state::{ProxyState, ServerState, Servers, World, lock};
+use crate::lock::lock;
+use crate::state::{ProxyState, ServerState, Servers, World};
 
 /// A server that was named.
 pub(super) struct Named {

@@ -14,6 +14,7 @@ use crate::clock;
 use crate::log::accept_date;
 use crate::state::{ProxyState, ServerState, World};
 use crate::stats::object::address;
+use crate::timer::Cancellation as _;
 
 /// The connection that a call names: `0x1f`, as `show sess` gives it.
 fn named(call: &Call<'_>) -> Option<Arc<Served>> {
@@ -184,7 +185,7 @@ pub(super) fn shutdown(call: &mut Call<'_>) -> Answer {
     }
     match named(call) {
         Some(served) => {
-            served.cut(b'K');
+            served.cancel(b'K');
             Ok(String::new())
         }
         None => Err("No such session (use 'show sess').\n".to_owned()),

@@ -16,12 +16,15 @@ use super::limit::is_named;
 use super::talk::write;
 use crate::build::{first_port, is_service};
 use crate::listen::address;
+use crate::lock::lock;
 use crate::log::Logger;
 use crate::restore::{configured, configured_checks};
-use crate::state::{ProxyState, ServerState, World, lock};
+use crate::running::Notices;
+use crate::state::{ProxyState, ServerState, World};
 use crate::stats::object::{Selection, objects};
 use crate::stats::output::{self, Form};
-use crate::stats::{VERSION, name_servers, view::PoolView};
+use crate::stats::view::PoolView;
+use crate::stats::{VERSION, name_servers};
 
 /// The form that the words of `show info` and `show stat` ask for, and whether with explanations.
 fn form(words: &[String]) -> (Form, bool) {
@@ -204,7 +207,7 @@ pub(super) async fn follow<S: AsyncRead + AsyncWrite + Unpin>(
 
 /// `show startup-logs`
 pub(super) fn startup(call: &mut Call<'_>) -> Answer {
-    Ok(format!("{}\n", lock(&call.world.process.startup)))
+    Ok(format!("{}\n", lock(&call.world.process.extension::<Notices>().startup)))
 }
 
 /// `show schema json`: what `show info json` and `show stat json` give.

@@ -12,9 +12,10 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::mpsc;
 
 use super::wait::Wait;
-use super::{Running, command, handover, show};
-use crate::accept::Awaited;
+use super::{command, handover, show};
+use crate::running::Running;
 use crate::script;
+use crate::state::Awaited;
 
 /// The longest command or line of a payload, and the longest payload.
 const LONGEST_LINE: usize = 64 << 10;

@@ -4,12 +4,16 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::Level;
 use haproxy_cfg::{Memory, Options};
 
 use super::talk::Session;
 use super::*;
-use crate::state::{Process, lock};
+use crate::listen::Listeners;
+use crate::lock::lock;
+use crate::running::{Running, Token};
+use crate::state::World;
 
 struct Still {
     world: Arc<World>,
@@ -52,7 +56,7 @@ fn proxy(text: &str) -> Still {
     let loaded = haproxy_cfg::load(&[path], &Options::default(), &here);
     let errors: Vec<_> = loaded.findings.iter().map(|it| it.message.as_str()).collect();
     let config = loaded.config.unwrap_or_else(|| panic!("{errors:?}"));
-    let process = Arc::new(Process::new());
+    let process = Arc::new(crate::new_process());
     let world = Arc::new(World::new(Arc::new(config), process, None, 1));
     let in_force = Mutex::new((*world.config).clone());
     Still { world, in_force, waits: Mutex::default() }
@@ -68,7 +72,7 @@ fn orders_for_certificates_wait_for_the_threads() {
         let (mut client, ours) = StdUnixStream::pair().unwrap();
         writeln!(client, "{line}").unwrap();
         client.shutdown(std::net::Shutdown::Write).unwrap();
-        crate::worker::runtime().unwrap().block_on(answer(ours, &proxy)).unwrap();
+        crate::runtime::runtime().unwrap().block_on(answer(ours, &proxy)).unwrap();
         assert_eq!(*lock(&proxy.waits), waits, "{line}");
     }
 }
@@ -109,8 +113,8 @@ fn servers_are_used_as_their_health_says_whoever_was_last() {
             meet.wait();
             order(Drain);
             meet.wait();
-            let known = crate::state::lock(&back.pool).member(0).map(|member| member.usable);
-            assert_eq!(known, Some(crate::state::lock(&server.health).usable()), "{round}");
+            let known = lock(&back.pool).member(0).map(|member| member.usable);
+            assert_eq!(known, Some(lock(&server.health).usable()), "{round}");
             order(Ready);
         }
     });

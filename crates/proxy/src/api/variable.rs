@@ -7,7 +7,7 @@ use sample::value::{Type, Value};
 use sample::variables::{Name, Scope};
 
 use super::command::{Answer, Call};
-use crate::state::lock;
+use crate::lock::lock;
 
 /// `get var`
 pub(super) fn get(call: &mut Call<'_>) -> Answer {

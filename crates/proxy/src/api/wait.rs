@@ -6,7 +6,8 @@ use tokio::time::{Instant, sleep};
 
 use super::command::{Answer, Call};
 use super::talk::Session;
-use super::{Running, dynamic, limit, server};
+use super::{dynamic, limit, server};
+use crate::running::Running;
 
 /// How often the server is looked at: requests tell nobody that they have ended.
 const LOOK: Duration = Duration::from_millis(20);

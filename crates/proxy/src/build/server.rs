@@ -10,7 +10,8 @@ use balance::select::Member;
 use haproxy_cfg::model::server::{Host, Port, Server};
 
 use super::new_counters;
-use crate::state::{ServerState, lock};
+use crate::lock::lock;
+use crate::state::ServerState;
 use crate::transaction::time;
 
 /// A server as it starts. Of a `namesake` it keeps the counters, and the TLS sessions if their settings are equal.

@@ -8,6 +8,7 @@ use haproxy_cfg::{Memory, Options};
 
 use super::*;
 use crate::state::Resolution;
+use crate::timer::Cancellation as _;
 
 fn world(text: &str, before: Option<&World>) -> World {
     world_of(Memory::new().with("h.cfg", text), before)
@@ -16,7 +17,7 @@ fn world(text: &str, before: Option<&World>) -> World {
 fn world_of(files: Memory, before: Option<&World>) -> World {
     let loaded = haproxy_cfg::load(&[PathBuf::from("h.cfg")], &Options::default(), &files);
     let config = Arc::new(loaded.config.expect("a configuration"));
-    World::new(config, Arc::new(Process::new()), before, 1)
+    World::new(config, Arc::new(Process::new(None)), before, 1)
 }
 
 /// The frontend, the backend, and the backend's server.

@@ -58,7 +58,7 @@ fn a_configuration_that_a_client_holds_after_a_reload_has_no_objects() {
     let files = Memory::new().with("h.cfg", "cache small\n total-max-size 1\n");
     let config = || haproxy_cfg::load(&["h.cfg".into()], &Options::default(), &files).config;
     clock::tick();
-    let before = World::new(Arc::new(config().unwrap()), Arc::new(Process::new()), None, 1);
+    let before = World::new(Arc::new(config().unwrap()), Arc::new(Process::new(None)), None, 1);
     let cache = &before.caches["small"];
     put(cache, "a", 3000);
     before.close_what_is_not_in(&before);

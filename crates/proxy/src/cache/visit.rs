@@ -10,7 +10,6 @@ use haproxy_cfg::model::Proxy;
 use haproxy_cfg::model::action::Action;
 use http::Head;
 use http::h1::{Framing, write_chunk_size};
-use tokio::io::ReadBuf;
 
 use super::policy::{self, Key, Purpose};
 use super::variant::Accepts;
@@ -19,9 +18,10 @@ use super::{Cache, Copying, Object};
 use crate::ask::Asked;
 use crate::checkcache::is_lasting;
 use crate::clock;
-use crate::flow::Side;
 use crate::request::Rest;
 use crate::session::Session;
+use crate::side::Side;
+use crate::socket::Reader;
 use crate::state::count;
 use crate::stream::Stream;
 use crate::transaction::Transaction;
@@ -200,7 +200,7 @@ impl Session {
         if framing == Framing::Chunked && !self.txn.response.has(b"transfer-encoding") {
             self.txn.response.add(b"transfer-encoding", b"chunked");
         }
-        let mut side = Side::new(Stream::Plain(Reader::new(object, framing).into()));
+        let mut side = Side::new(Stream::Plain(reader(object, framing).into()));
         side.read_for(&self.client);
         if framing != Framing::None {
             // Its beginning is there at once, and leaves together with the head.
@@ -211,40 +211,15 @@ impl Session {
     }
 }
 
-/// Reads a body from the cache, in the form in which it came from its server.
-#[derive(Debug)]
-pub(crate) struct Reader {
-    object: Arc<Object>,
-    /// What stands before it.
-    begin: Vec<u8>,
-    /// What stands behind it.
-    end: &'static [u8],
-    /// So much was read.
-    at: usize,
-}
-
-impl Reader {
-    fn new(object: Arc<Object>, framing: Framing) -> Self {
-        let (mut begin, mut end) = (Vec::new(), &b""[..]);
-        if framing == Framing::Chunked {
-            end = b"0\r\n\r\n";
-            if !object.body.is_empty() {
-                write_chunk_size(object.body.len() as u64, &mut begin);
-                end = b"\r\n0\r\n\r\n";
-            }
-        }
-        Self { object, begin, end, at: 0 }
-    }
-
-    /// Reads as much as has room; nothing at the end.
-    pub(crate) fn read(&mut self, buffer: &mut ReadBuf<'_>) {
-        let mut before = self.at;
-        for part in [&self.begin[..], &self.object.body, self.end] {
-            let rest = &part[before.min(part.len())..];
-            before = before.saturating_sub(part.len());
-            let length = rest.len().min(buffer.remaining());
-            buffer.put_slice(&rest[..length]);
-            self.at += length;
+/// Reads a cached body in the framing in which it came from its server.
+fn reader(object: Arc<Object>, framing: Framing) -> Reader {
+    let (mut begin, mut end) = (Vec::new(), &b""[..]);
+    if framing == Framing::Chunked {
+        end = b"0\r\n\r\n";
+        if !object.body.is_empty() {
+            write_chunk_size(object.body.len() as u64, &mut begin);
+            end = b"\r\n0\r\n\r\n";
         }
     }
+    Reader::new(begin, object, end)
 }

@@ -279,7 +279,7 @@ impl Exchange<'_> {
             // Who has closed first keeps its usual time to take the rest.
             let client = if half && back.is_ready() { client_fin } else { client };
             let server = if half && up.is_ready() { server_fin } else { server };
-            let since = self.server_awaited_since(self.server.awaited_since(down));
+            let since = self.server_awaited_since(self.server.awaited_since(down.is_reading()));
             let server = deadline(waits(down, self.up), since, server);
             // See [`Self::answer`]. In a tunnel each side has its own limit.
             let may_pause = !self.up.tunnel
@@ -292,8 +292,8 @@ impl Exchange<'_> {
             let client = deadline(waits(self.up, down) && !may_pause, since, client);
             ready!(timer.poll(context, client.min(server)));
             let has_moved = match client > server {
-                true => self.server.note_progress(down),
-                false => self.client.note_progress(self.up),
+                true => self.server.note_progress(down.is_reading()),
+                false => self.client.note_progress(self.up.is_reading()),
             };
             if has_moved && timer.cut().is_none() {
                 context.waker().wake_by_ref();

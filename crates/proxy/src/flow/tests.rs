@@ -6,6 +6,8 @@ use std::net::{TcpListener, TcpStream};
 
 use super::*;
 use crate::clock::NEVER;
+use crate::side::{Gone, unless_gone};
+use crate::socket::Socket;
 use crate::stream::Stream;
 
 /// Both ends of a connection.
@@ -82,7 +84,7 @@ fn a_client_that_is_silent_for_too_long_still_gets_its_answer() {
         peer.write_all(b"answer").unwrap();
         question
     });
-    let ended = crate::worker::runtime().unwrap().block_on(async {
+    let ended = crate::runtime::runtime().unwrap().block_on(async {
         clock::tick();
         let (mut client, mut server) = (side(client), side(server));
         let (mut up, mut down) = (Flow::tunnel(), Flow::tunnel());
@@ -110,7 +112,7 @@ fn a_client_that_is_silent_for_too_long_still_gets_its_answer() {
 fn a_client_that_pauses_has_as_long_as_the_server() {
     let ((mut user, client), (server, _peer)) = (pair(), pair());
     user.write_all(b"part").unwrap();
-    let ended = crate::worker::runtime().unwrap().block_on(async {
+    let ended = crate::runtime::runtime().unwrap().block_on(async {
         clock::tick();
         let (mut client, mut server) = (side(client), side(server));
         let mut up = Flow::message(Framing::Length(9));
@@ -157,9 +159,9 @@ async fn what_a_client_said_before_it_left_counts_where_it_wants_no_answer() {
 #[tokio::test]
 async fn a_body_that_never_has_to_wait_leaves_turns_for_others() {
     let body = vec![0; 4 * TURN];
-    let (mut sender, source) = tokio::io::duplex(body.len());
+    let (mut sender, source) = Socket::pair(body.len());
     tokio::io::AsyncWriteExt::write_all(&mut sender, &body).await.unwrap();
-    let (sink, _receiver) = tokio::io::duplex(body.len());
+    let (sink, _receiver) = Socket::pair(body.len());
     let [mut from, mut to] = [source, sink].map(|end| Side::new(Stream::Plain(end.into())));
     let (mut flow, mut turns) = (Flow::message(Framing::Length(body.len() as u64)), 0);
     let moved = poll_fn(|context| {
@@ -172,10 +174,10 @@ async fn a_body_that_never_has_to_wait_leaves_turns_for_others() {
 
 #[test]
 fn a_body_that_is_thrown_away_leaves_turns_for_others() {
-    crate::worker::runtime().unwrap().block_on(async {
+    crate::runtime::runtime().unwrap().block_on(async {
         clock::tick();
         let body = vec![0; 4 * TURN];
-        let (mut sender, source) = tokio::io::duplex(body.len());
+        let (mut sender, source) = Socket::pair(body.len());
         tokio::io::AsyncWriteExt::write_all(&mut sender, &body).await.unwrap();
         let (mut from, mut timer) = (Side::new(Stream::Plain(source.into())), Timer::default());
         let (mut flow, mut turns) = (Flow::message(Framing::Length(body.len() as u64)), 0);
@@ -191,7 +193,7 @@ fn a_body_that_is_thrown_away_leaves_turns_for_others() {
 
 #[tokio::test]
 async fn a_source_is_not_silent_while_its_bytes_wait_for_room() {
-    let ((mut sender, source), (sink, mut receiver)) = (tokio::io::duplex(2), tokio::io::duplex(1));
+    let ((mut sender, source), (sink, mut receiver)) = (Socket::pair(2), Socket::pair(1));
     tokio::io::AsyncWriteExt::write_all(&mut sender, b"ab").await.unwrap();
     let [mut from, mut to] = [source, sink].map(|end| Side::new(Stream::Plain(end.into())));
     let (mut flow, mut context) = (Flow::tunnel(), Context::from_waker(std::task::Waker::noop()));
@@ -202,17 +204,16 @@ async fn a_source_is_not_silent_while_its_bytes_wait_for_room() {
     }
     tokio::io::AsyncReadExt::read_u8(&mut receiver).await.unwrap();
     assert!(flow.poll(&mut context, &mut from, &mut to).is_pending() && flow.is_reading());
-    assert!(from.awaited_since(&flow) > came);
+    assert!(from.awaited_since(flow.is_reading()) > came);
 }
 
 #[test]
 fn who_has_closed_first_keeps_its_usual_time_to_take_the_rest() {
     use tokio::io::AsyncWriteExt as _;
     for is_client in [true, false] {
-        crate::worker::runtime().unwrap().block_on(async {
+        crate::runtime::runtime().unwrap().block_on(async {
             clock::tick();
-            let ((mut first, closed), (open, mut other)) =
-                (tokio::io::duplex(1), tokio::io::duplex(2));
+            let ((mut first, closed), (open, mut other)) = (Socket::pair(1), Socket::pair(2));
             first.shutdown().await.unwrap();
             other.write_all(b"ab").await.unwrap();
             let ends = if is_client { [closed, open] } else { [open, closed] };
@@ -243,7 +244,7 @@ fn who_takes_what_the_system_holds_is_not_silent() {
     server.set_nonblocking(true).unwrap();
     let mut piece = vec![0; 200_000];
     while server.write(&piece).is_ok() {}
-    crate::worker::runtime().unwrap().block_on(async {
+    crate::runtime::runtime().unwrap().block_on(async {
         clock::tick();
         let (mut client, mut server) = (side(client), side(server));
         let (mut up, mut down, mut timer) = (Flow::tunnel(), Flow::tunnel(), Timer::default());

@@ -1,12 +1,14 @@
 //! What is spoken over a connection that carries streams: HTTP/2, HTTP/3, or FastCGI with an application. All are
 //! used in the same way; what one of them lacks, it answers with nothing.
 
+use std::sync::Arc;
+
 use http::h1::Parsed;
-use http::h2::{Malformed, Read, Reason, Role, Settings};
-use http::{Head, fcgi, h2};
+use http::h2::{self, Malformed, Read, Reason, Role, Settings};
+use http::{Head, fcgi};
 
 use super::User;
-use crate::fcgi::Listener;
+
 #[cfg(feature = "http3")]
 use crate::quic::Client;
 
@@ -20,7 +22,7 @@ pub(crate) enum Codec {
     /// HTTP/2
     Http2(h2::Connection<User>),
     /// FastCGI, and who hears what scripts write for the log.
-    FastCgi(fcgi::Connection<User>, Option<Listener>),
+    FastCgi(fcgi::Connection<User>, Option<Arc<dyn Stderr>>),
     /// HTTP/3, which moves its datagrams itself.
     #[cfg(feature = "http3")]
     Http3(Box<Client>),
@@ -29,7 +31,7 @@ pub(crate) enum Codec {
 /// Methods that all have.
 macro_rules! all {
     ($($name:ident(&mut self $(, $arg:ident: $type:ty)*) $(-> $result:ty)?;)*) => {
-        $(pub(super) fn $name(&mut self $(, $arg: $type)*) $(-> $result)? {
+        $(pub(crate) fn $name(&mut self $(, $arg: $type)*) $(-> $result)? {
             match self {
                 Self::Http2(it) => it.$name($($arg),*),
                 Self::FastCgi(it, _) => it.$name($($arg),*),
@@ -39,7 +41,7 @@ macro_rules! all {
         })*
     };
     ($($name:ident(&self) -> $result:ty;)*) => {
-        $(pub(super) fn $name(&self) -> $result {
+        $(pub(crate) fn $name(&self) -> $result {
             match self {
                 Self::Http2(it) => it.$name(),
                 Self::FastCgi(it, _) => it.$name(),
@@ -80,7 +82,7 @@ impl Codec {
     }
 
     /// Something waits to be sent that the other side does not take.
-    pub(super) fn is_stuck(&mut self) -> bool {
+    pub(crate) fn is_stuck(&mut self) -> bool {
         match self {
             #[cfg(feature = "http3")]
             Self::Http3(it) => it.is_stuck(),
@@ -127,7 +129,7 @@ impl Codec {
     }
 
     /// The other side has closed its connection.
-    pub(super) fn hang_up(&mut self) {
+    pub(crate) fn hang_up(&mut self) {
         match self {
             Self::Http2(it) => it.hang_up(),
             Self::FastCgi(it, _) => it.end(),
@@ -137,7 +139,7 @@ impl Codec {
     }
 
     /// It has, and may still listen.
-    pub(super) fn is_silent(&self) -> bool {
+    pub(crate) fn is_silent(&self) -> bool {
         matches!(self, Self::Http2(it) if it.is_silent())
     }
 
@@ -147,7 +149,7 @@ impl Codec {
     }
 
     /// The client has got all that it wanted, and wants no more.
-    pub(super) fn is_left(&self) -> bool {
+    pub(crate) fn is_left(&self) -> bool {
         matches!(self, Self::Http2(it) if it.is_left())
     }
 
@@ -162,7 +164,7 @@ impl Codec {
     }
 
     /// Takes what came from the socket; returns how many bytes that were.
-    pub(super) fn receive(&mut self, input: &[u8]) -> usize {
+    pub(crate) fn receive(&mut self, input: &[u8]) -> usize {
         match self {
             Self::Http2(it) => {
                 // Deadlines of clients pass also while we stand still.
@@ -173,7 +175,7 @@ impl Codec {
                 let taken = it.receive(input);
                 let errors = it.take_errors();
                 if let Some(listener) = listener.as_ref().filter(|_| !errors.is_empty()) {
-                    listener.hear(&errors);
+                    listener.log(&errors);
                 }
                 taken
             }
@@ -193,7 +195,7 @@ impl Codec {
     }
 
     /// A stream that the other side has opened.
-    pub(super) fn accept(&mut self) -> Option<u32> {
+    pub(crate) fn accept(&mut self) -> Option<u32> {
         match self {
             Self::Http2(it) => it.accept(),
             Self::FastCgi(..) => None,
@@ -203,7 +205,7 @@ impl Codec {
     }
 
     /// Frames that move nothing are forgiven.
-    pub(super) fn calm_down(&mut self) {
+    pub(crate) fn calm_down(&mut self) {
         match self {
             Self::Http2(it) => it.calm_down(),
             Self::FastCgi(..) => {}
@@ -213,7 +215,7 @@ impl Codec {
     }
 
     /// What has come since the last call, and was against the rules.
-    pub(super) fn take_malformed(&mut self) -> Malformed {
+    pub(crate) fn take_malformed(&mut self) -> Malformed {
         match self {
             Self::Http2(it) => it.take_malformed(),
             Self::FastCgi(..) => Malformed::default(),
@@ -228,7 +230,7 @@ impl Codec {
     }
 
     /// Ends the connection: what is in the output is the last that is said.
-    pub(super) fn end(&mut self, reason: Reason) {
+    pub(crate) fn end(&mut self, reason: Reason) {
         match self {
             Self::Http2(it) => it.end(reason),
             Self::FastCgi(it, _) => it.end(),
@@ -286,4 +288,10 @@ impl Codec {
             Self::Http3(it) => it.trailers(id),
         }
     }
+}
+
+/// Receives what FastCGI scripts write to their standard error.
+pub(crate) trait Stderr: std::fmt::Debug + Send + Sync {
+    /// Logs these bytes, which may be several lines.
+    fn log(&self, errors: &[u8]);
 }

@@ -16,23 +16,21 @@ mod stream;
 pub(crate) mod upstream;
 pub(crate) mod websocket;
 
-use std::sync::{Arc, Mutex, Weak};
-use std::task::{Context, Poll, Waker};
+use std::sync::{Arc, Weak};
+use std::task::Waker;
 
 use haproxy_cfg::model::global::Tune;
 use http::h1::{Limits, Parsed};
-use http::h2::{Connection, MOST_OUTPUT, Malformed, Reason, Role, Settings};
+use http::h2::{MOST_OUTPUT, Role, Settings};
 use http::{Head, Version};
 
-pub(crate) use codec::Codec;
-pub(crate) use stream::{Greeting, Stream};
-
-use crate::client_list::Served;
 use crate::clock::{self, Millis};
-use crate::flow::Side;
-use crate::idle::Lingering;
-use crate::state::lock;
+use crate::linger::Lingering;
 use crate::stream::Disconnect;
+use crate::timer::Cancellation;
+
+pub(crate) use codec::{Codec, Stderr};
+pub(crate) use stream::{Greeting, Stream};
 
 /// Who uses a stream.
 #[derive(Debug, Default)]
@@ -40,7 +38,7 @@ pub(crate) struct User {
     /// Wakes who waits for something that comes over it.
     waker: Option<Waker>,
     /// The session that serves it: it ends when the client gives the stream up, whatever it waits for.
-    served: Option<Arc<Served>>,
+    served: Option<Arc<dyn Cancellation>>,
 }
 
 /// Counts the streams of a connection to a server. A turn lasts until another client joins it.
@@ -76,12 +74,12 @@ impl Turns {
 
 /// What the streams of a connection share with its [`Carrier`].
 #[derive(Debug)]
-struct Shared {
-    connection: Codec,
+pub(crate) struct Shared {
+    pub(crate) connection: Codec,
     /// Wakes the carrier; `None`: it is awake.
-    carrier: Option<Waker>,
+    pub(crate) carrier: Option<Waker>,
     /// `set-tos` and `set-mark`, until the socket has them.
-    marks: (Option<u8>, Option<u32>),
+    pub(crate) marks: (Option<u8>, Option<u32>),
     /// Requests that are about to open a stream.
     reserved: usize,
     /// Who waits for the first settings of the other side.
@@ -91,15 +89,15 @@ struct Shared {
     /// Whose streams to a server it has.
     turns: Turns,
     /// It ends without a word.
-    dropped: Option<Disconnect>,
+    pub(crate) dropped: Option<Disconnect>,
     /// When the other side said something last.
-    heard: Millis,
+    pub(crate) heard: Millis,
     /// See [`Self::note_request`].
     asked: Millis,
     /// When there was room for data of some stream last, or some of a full output went.
-    took: Millis,
+    pub(crate) took: Millis,
     /// The carrier reads nothing more until somebody has taken what came.
-    held: bool,
+    pub(crate) held: bool,
     /// A request was left without an answer, and none has come for another one since.
     is_given_up: bool,
     /// See [`Stream::linger`].
@@ -107,6 +105,30 @@ struct Shared {
 }
 
 impl Shared {
+    pub(crate) fn new(connection: Codec) -> Self {
+        Self {
+            connection,
+            carrier: None,
+            marks: (None, None),
+            reserved: 0,
+            greeting: Vec::new(),
+            private: false,
+            turns: Turns::default(),
+            dropped: None,
+            heard: clock::now(),
+            asked: 0,
+            took: 0,
+            held: false,
+            is_given_up: false,
+            lingering: Weak::new(),
+        }
+    }
+
+    /// Records that the next streams belong to another client.
+    pub(crate) fn change_client(&mut self) {
+        self.turns.pass();
+    }
+
     /// Whether it takes one more request.
     fn has_room(&self) -> bool {
         // Who has made it may be gone, and cannot give it up then.
@@ -115,7 +137,7 @@ impl Shared {
     }
 
     /// Somebody uses it or is about to.
-    fn is_used(&self) -> bool {
+    pub(crate) fn is_used(&self) -> bool {
         self.reserved > 0 || self.connection.streams() > 0
     }
 
@@ -129,7 +151,7 @@ impl Shared {
     }
 
     /// So much waits to be sent that only short answers are added.
-    fn is_backed_up(&self) -> bool {
+    pub(crate) fn is_backed_up(&self) -> bool {
         self.connection.output().len() >= MOST_OUTPUT
     }
 
@@ -148,14 +170,14 @@ impl Shared {
     }
 
     /// Wakes everybody who waits for something that has come.
-    fn wake_users(&mut self) {
+    pub(crate) fn wake_users(&mut self) {
         if !self.greeting.is_empty() && (self.connection.is_greeted() || !self.connection.is_open())
         {
             self.greeting.drain(..).for_each(Waker::wake);
         }
         self.connection.tell_changed(|user, broken| {
             if broken && let Some(served) = user.served.take() {
-                served.cut(GIVEN_UP);
+                served.cancel(GIVEN_UP);
             }
             if let Some(waker) = user.waker.take() {
                 waker.wake();
@@ -167,36 +189,11 @@ impl Shared {
 /// The log's letter of a stream that its client has given up.
 pub(crate) const GIVEN_UP: u8 = b'C';
 
-/// How often frames that move nothing are forgiven.
-const CALM: Millis = 10_000;
-
 /// Frames that are larger would have no room in the smallest buffer.
 const LARGEST: u32 = 65000;
 
 /// The window of an upload grows by so much, unless the configuration names its size: 20 MB/s at a round trip of 50 ms.
 const GROWTH: u32 = 1 << 20;
-
-/// A connection of HTTP/2.
-#[derive(Debug)]
-pub(crate) struct Carrier {
-    side: Side,
-    shared: Arc<Mutex<Shared>>,
-    calm: Millis,
-    /// TLS may still hold what was sent.
-    unflushed: bool,
-    closed: bool,
-    /// The other side is a server: what it has said counts also when it takes nothing more.
-    hears_out: bool,
-}
-
-/// Why a [`Carrier`] is looked at again.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum News {
-    /// The other side has opened this stream.
-    Opened(u32),
-    /// The connection is over.
-    Over,
-}
 
 /// What a side asks the other one to keep to.
 pub(crate) fn settings(tune: &Tune, role: Role) -> Settings {
@@ -245,247 +242,3 @@ pub(crate) fn answer(stream: &mut Stream, request: &Head, response: &mut Head) -
     }
     Some(parsed)
 }
-
-impl Carrier {
-    /// Takes a connection of a client over, with what came on it already.
-    pub(crate) fn new(side: Side, role: Role, settings: Settings) -> Self {
-        #[cfg(feature = "http3")]
-        let side = match side.stream {
-            crate::stream::Stream::Quic(connection) => {
-                let client = crate::quic::Client::new(*connection, &settings);
-                let nowhere = Side::new(crate::stream::Stream::nowhere());
-                return Self::over(nowhere, Codec::Http3(Box::new(client)));
-            }
-            stream => Side { stream, ..side },
-        };
-        Self::over(side, Codec::Http2(Connection::new(role, settings)))
-    }
-
-    /// Takes any connection over.
-    fn over(side: Side, connection: Codec) -> Self {
-        let shared = Arc::new(Mutex::new(Shared {
-            connection,
-            carrier: None,
-            marks: (None, None),
-            reserved: 0,
-            greeting: Vec::new(),
-            private: false,
-            turns: Turns::default(),
-            dropped: None,
-            heard: clock::now(),
-            asked: 0,
-            took: 0,
-            held: false,
-            is_given_up: false,
-            lingering: Weak::new(),
-        }));
-        Self { side, shared, calm: clock::now(), unflushed: false, closed: false, hears_out: false }
-    }
-
-    /// A stream of it, which must be open.
-    pub(crate) fn stream(&self, id: u32) -> Stream {
-        Stream::new(Arc::clone(&self.shared), id)
-    }
-
-    /// Somebody uses it or is about to.
-    fn is_used(&self) -> bool {
-        lock(&self.shared).is_used()
-    }
-
-    /// The other side takes requests.
-    fn is_open(&self) -> bool {
-        lock(&self.shared).connection.room_for_streams() > 0
-    }
-
-    /// How many streams are used now.
-    pub(crate) fn streams(&self) -> usize {
-        lock(&self.shared).connection.streams()
-    }
-
-    /// When bytes went last, or came while the output had room.
-    pub(crate) fn last(&self) -> Millis {
-        self.side.last
-    }
-
-    /// Something waits to be sent that the other side does not take.
-    pub(crate) fn is_stuck(&self) -> bool {
-        self.unflushed || lock(&self.shared).connection.is_stuck()
-    }
-
-    /// If the system has not sent all that it got: for how long the other side has taken nothing.
-    pub(crate) fn unsent_for(&self) -> Option<Millis> {
-        self.side.backlog().filter(|it| it.has_unsent).map(|it| it.pause)
-    }
-
-    /// Nothing is to be heard of the other side any more: it has closed its connection, or at least its
-    /// direction of it, or we want to hear nothing.
-    pub(crate) fn is_silent(&self) -> bool {
-        let shared = lock(&self.shared);
-        shared.dropped.is_some() || shared.connection.is_silent()
-    }
-
-    /// What has come since the last call, and was against the rules.
-    pub(crate) fn take_malformed(&self) -> Malformed {
-        lock(&self.shared).connection.take_malformed()
-    }
-
-    /// Asks for no more streams.
-    pub(crate) fn part(&self) {
-        lock(&self.shared).connection.part();
-    }
-
-    /// The client must be [asked to go](Self::part) a while before the end. The close of QUIC discards what it has not
-    /// read yet, so it may not learn that a request on its way can be sent again.
-    pub(crate) fn needs_notice(&self) -> bool {
-        !matches!(lock(&self.shared).connection, Codec::Http2(_) | Codec::FastCgi(..))
-    }
-
-    /// If such a client was asked: until when requests may come that it sent before it heard that.
-    pub(crate) fn notice_ends(&self) -> Option<Millis> {
-        match &lock(&self.shared).connection {
-            Codec::Http2(_) | Codec::FastCgi(..) => None,
-            #[cfg(feature = "http3")]
-            Codec::Http3(client) => client.notice_ends(),
-        }
-    }
-
-    /// When a client of HTTP/3 last sent data of a request that has its answer. Its connection was not idle then.
-    pub(crate) fn last_discard(&self) -> Option<Millis> {
-        match &lock(&self.shared).connection {
-            Codec::Http2(_) | Codec::FastCgi(..) => None,
-            #[cfg(feature = "http3")]
-            Codec::Http3(client) => Some(client.last_discard()),
-        }
-    }
-
-    /// Ends it once what is to be said is said.
-    pub(crate) fn end(&self, reason: Reason) {
-        let mut shared = lock(&self.shared);
-        shared.connection.end(reason);
-        shared.wake_users();
-    }
-
-    /// Moves what can be moved.
-    pub(crate) fn poll(&mut self, context: &mut Context<'_>) -> Poll<News> {
-        let mut shared = lock(&self.shared);
-        shared.carrier = None;
-        if let Some(ending) = shared.dropped {
-            self.side.stream.end_on_drop(ending);
-            self.closed = true;
-        }
-        if shared.marks != (None, None) {
-            self.side.stream.mark(std::mem::take(&mut shared.marks));
-        }
-        if clock::now() > self.calm + CALM {
-            self.calm = clock::now();
-            shared.connection.calm_down();
-        }
-        #[cfg(feature = "http3")]
-        if let Codec::Http3(client) = &mut shared.connection {
-            if self.closed {
-                client.fall_silent();
-            }
-            if client.drive(context) {
-                self.side.last = clock::now();
-            }
-            let over = client.is_over();
-            shared.wake_users();
-            return match shared.connection.accept() {
-                Some(id) => Poll::Ready(News::Opened(id)),
-                None if over => Poll::Ready(News::Over),
-                None => {
-                    shared.carrier = Some(context.waker().clone());
-                    Poll::Pending
-                }
-            };
-        }
-        loop {
-            if !self.side.input.is_empty() {
-                shared.heard = clock::now();
-                let taken = shared.connection.receive(self.side.input.bytes());
-                self.side.input.consume(taken);
-                shared.wake_users();
-            }
-            if let Some(id) = shared.connection.accept() {
-                return Poll::Ready(News::Opened(id));
-            }
-            let mut moved = false;
-            while !shared.connection.output().is_empty() && !self.closed {
-                let output = shared.connection.output();
-                match self.side.stream.poll_send(context, output, b"") {
-                    Poll::Ready(Ok(length)) => {
-                        if shared.is_backed_up() {
-                            shared.took = clock::now();
-                        }
-                        shared.connection.sent(length);
-                        self.side.last = clock::now();
-                        moved = true;
-                    }
-                    Poll::Ready(Err(_)) if self.hears_out => {
-                        // Reading finds the end, behind the answers.
-                        let lost = output.len();
-                        shared.connection.sent(lost);
-                        shared.connection.part();
-                    }
-                    Poll::Ready(Err(_)) => self.closed = true,
-                    Poll::Pending => break,
-                }
-            }
-            if moved {
-                // There may be room for more.
-                shared.wake_users();
-                self.unflushed = true;
-            }
-            if self.unflushed
-                && let Poll::Ready(flushed) = self.side.stream.poll_flush(context)
-            {
-                self.unflushed = false;
-                self.closed |= flushed.is_err() && !self.hears_out;
-            }
-            let sent = !self.unflushed && shared.connection.output().is_empty();
-            let over = !shared.connection.is_open() || shared.connection.is_left();
-            if self.closed || sent && over {
-                shared.connection.end(Reason::NoError);
-                shared.wake_users();
-                return Poll::Ready(News::Over);
-            }
-            // Who does not read gets no more answers to what he sends.
-            let listens = shared.connection.is_open() && !shared.connection.is_silent();
-            shared.held = shared.connection.is_full();
-            if listens && !shared.held {
-                match self.side.input.poll_fill(context, &mut self.side.stream) {
-                    Poll::Ready(Ok(1..)) => {
-                        // Who leaves a full output waiting gains no time by talking.
-                        if !shared.is_backed_up() {
-                            self.side.last = clock::now();
-                        }
-                        continue;
-                    }
-                    // Who has said everything may still listen.
-                    Poll::Ready(Ok(_)) => {
-                        shared.connection.hang_up();
-                        shared.wake_users();
-                        continue;
-                    }
-                    Poll::Ready(Err(_)) => {
-                        self.closed = true;
-                        continue;
-                    }
-                    Poll::Pending => {}
-                }
-            }
-            if !moved {
-                shared.carrier = Some(context.waker().clone());
-                return Poll::Pending;
-            }
-        }
-    }
-
-    /// The connection underneath, to be closed.
-    pub(crate) fn into_side(self) -> Side {
-        self.side
-    }
-}
-
-#[cfg(test)]
-mod tests;

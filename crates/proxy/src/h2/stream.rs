@@ -14,11 +14,11 @@ use tokio::io::ReadBuf;
 
 use super::{Codec, Shared};
 use crate::buffer::Text;
-use crate::client_list::Served;
 use crate::clock::{self, Millis};
-use crate::idle::Lingering;
-use crate::state::{ProxyState, lock};
+use crate::linger::{Lingering, Share};
+use crate::lock::lock;
 use crate::stream::Disconnect;
+use crate::timer::Cancellation;
 
 /// A chunk needs so much room beside its data: its size, and two line ends.
 const AROUND: usize = 20;
@@ -83,7 +83,7 @@ enum Form {
 }
 
 impl Stream {
-    pub(super) fn new(shared: Arc<Mutex<Shared>>, id: u32) -> Self {
+    pub(crate) fn new(shared: Arc<Mutex<Shared>>, id: u32) -> Self {
         let sends = Body::new(Framing::None);
         Self {
             shared,
@@ -101,7 +101,7 @@ impl Stream {
     }
 
     /// One for a request to a server; [`Self::begin`] opens it.
-    pub(super) fn to_server(shared: Arc<Mutex<Shared>>) -> Self {
+    pub(crate) fn to_server(shared: Arc<Mutex<Shared>>) -> Self {
         let turn = {
             let mut shared = lock(&shared);
             shared.reserved += 1;
@@ -113,11 +113,11 @@ impl Stream {
     }
 
     /// This session serves it.
-    pub(crate) fn belongs_to(&mut self, served: &Arc<Served>) {
+    pub(crate) fn belongs_to(&mut self, served: Arc<dyn Cancellation>) {
         let connection = &mut lock(&self.shared).connection;
         self.is_one_of_many = connection.streams() > FEW;
         if let Some(user) = connection.user(self.id) {
-            user.served = Some(Arc::clone(served));
+            user.served = Some(served);
         }
     }
 
@@ -241,9 +241,9 @@ impl Stream {
     }
 
     /// The place of its connection, which all streams share that stay for their server's sake. `None`: there is none.
-    pub(crate) fn linger(&self, back: &ProxyState) -> Option<Arc<Lingering>> {
+    pub(crate) fn linger(&self, share: &Share) -> Option<Arc<Lingering>> {
         let mut shared = lock(&self.shared);
-        let place = shared.lingering.upgrade().or_else(|| Lingering::of(back).map(Arc::new))?;
+        let place = shared.lingering.upgrade().or_else(|| Lingering::of(share).map(Arc::new))?;
         shared.lingering = Arc::downgrade(&place);
         Some(place)
     }

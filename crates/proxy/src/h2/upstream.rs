@@ -15,12 +15,14 @@ use haproxy_cfg::model::proxy::Reuse;
 use http::h2::Reason;
 use sample::inputs::Connection;
 
-use super::{Carrier, Codec, News, Shared, Stream};
+use super::{Codec, Shared, Stream};
 use crate::clock::{self, Millis};
 use crate::connect_spec::ConnectSpec;
-use crate::flow::Side;
-use crate::idle::{Idle, Lingering, SharedWaiting};
-use crate::state::lock;
+use crate::driver::{Carrier, News};
+use crate::idle::{Idle, SharedWaiting};
+use crate::linger::Lingering;
+use crate::lock::lock;
+use crate::side::Side;
 use crate::timer::Timer;
 
 /// The frames that end a connection have no more bytes than this, with TLS.
@@ -42,7 +44,7 @@ type Key = (Option<Client>, u64, u64);
 
 /// A connection to a server.
 #[derive(Debug)]
-pub(super) struct Upstream {
+pub(crate) struct Upstream {
     shared: Arc<Mutex<Shared>>,
     waits: Waits,
     /// [`ConnectSpec::digest`]
@@ -106,8 +108,8 @@ pub(crate) struct Ending {
 
 /// Takes a connection over, and gives a stream for its first request. Without `waits` it ends with that.
 pub(crate) fn begin(side: Side, codec: Codec, waits: Option<Waits>, ending: Ending) -> Stream {
-    let carrier = Carrier { hears_out: true, ..Carrier::over(side, codec) };
-    let shared = Arc::clone(&carrier.shared);
+    let carrier = Carrier::to_server(side, codec);
+    let shared = Arc::clone(carrier.shared());
     let stream = Stream::to_server(Arc::clone(&shared));
     let upstream = waits.map(|waits| Upstream::listed(shared, waits));
     tokio::task::spawn_local(carry(carrier, upstream, ending));
@@ -268,7 +270,7 @@ pub(crate) fn join_if(
     let waits = &upstream.waits;
     let before = waits.client.replace(visitor.client);
     if before != visitor.client {
-        lock(&upstream.shared).turns.pass();
+        lock(&upstream.shared).change_client();
         upstream.unlist(Some(before));
         upstream.list(Some(visitor.client));
     }
@@ -277,7 +279,7 @@ pub(crate) fn join_if(
 }
 
 /// Moves what the connection carries, until it is over.
-pub(super) async fn carry(mut carrier: Carrier, upstream: Option<Rc<Upstream>>, ending: Ending) {
+pub(crate) async fn carry(mut carrier: Carrier, upstream: Option<Rc<Upstream>>, ending: Ending) {
     let mut timer = Timer::default();
     let mut used = clock::now();
     let (mut waiting, mut ended, mut place) = (None, false, None::<Lingering>);
@@ -315,11 +317,11 @@ pub(super) async fn carry(mut carrier: Carrier, upstream: Option<Rc<Upstream>>, 
         if ended {
             place = place.or_else(Lingering::begin);
         }
-        let may_linger = place.is_some() && !lock(&carrier.shared).is_given_up;
+        let may_linger = place.is_some() && !lock(carrier.shared()).is_given_up;
         let patience = if may_linger { ending.patience } else { 0 };
         if ended && used.max(carrier.last()).saturating_add(patience) <= clock::now() {
             // Or the system would go on keeping what the server does not take.
-            carrier.side.stream.reset_on_drop();
+            carrier.reset_on_drop();
             break;
         }
         let over = upstream.as_ref().is_none_or(|upstream| {
@@ -340,7 +342,7 @@ pub(super) async fn carry(mut carrier: Carrier, upstream: Option<Rc<Upstream>>, 
         upstream.unlist(Some(upstream.waits.client.get()));
         upstream.unlist(None);
     }
-    let is_given_up = lock(&carrier.shared).is_given_up;
+    let is_given_up = lock(carrier.shared()).is_given_up;
     let mut side = carrier.into_side();
     // A server that has answered early may still be reading an upload, whose rest a reset would throw away.
     // But the system must not deliver a request later that was given up.

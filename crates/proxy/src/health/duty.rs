@@ -7,20 +7,19 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use balance::health::{Event, Health, Settings, View};
+use balance::health::Event;
 use haproxy_cfg::model::section::Resolvers;
-use haproxy_cfg::model::server::{Host, Server};
 use tokio::sync::Notify;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep_until};
 
-use super::effect::{Why, align_outages, happen};
+use super::effect::{Why, align_outages, happen, tracked_view};
 use super::external::ChildReaper;
 use super::names::{self, Group};
 use super::subject::Subject;
 use super::{follow_agent, follow_server, schedule, wait_for_check, warm_up};
-use crate::state::{ServerState, World, lock};
-use crate::transaction::time;
+use crate::lock::lock;
+use crate::state::{ServerState, World};
 
 /// After a reload all checks and agent queries start within this time, or one each millisecond if there are more.
 const SOON: Duration = Duration::from_millis(250);
@@ -223,24 +222,5 @@ pub(crate) fn follow_tracked(world: &World) {
         // Only the file can have made a difference. Like `disabled` itself, maintenance that follows from it raises no alert.
         let why = Why { silent: view.is_maintained(), ..Why::default() };
         happen(world, proxy, server, Event::Tracked(view), &why);
-    }
-}
-
-/// What a server sees of the one that it tracks.
-pub(crate) fn tracked_view(world: &World, server: &ServerState) -> Option<View> {
-    let (backend, tracked) = world.tracked_by(server)?;
-    // Nobody checks the servers of a backend that is `disabled`: only their own `disabled` takes them out.
-    let unchecked = Settings { disabled: tracked.config.disabled, ..Settings::default() };
-    Some(match backend.config.disabled {
-        true => Health::new(unchecked, time()).view(),
-        false => lock(&tracked.health).view(),
-    })
-}
-
-/// Whether a server's name is followed by this section.
-pub(super) fn follows<'a>(server: &'a Server, section: &str) -> Option<&'a str> {
-    match (&server.resolvers, &server.address.host) {
-        (Some(own), Host::Name(name, _)) if own == section => Some(name),
-        _ => None,
     }
 }

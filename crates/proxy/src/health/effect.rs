@@ -6,15 +6,18 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use balance::Time;
-use balance::health::{Cause, Change, Event, Health, Order, Outcome, State, Status, Tail, Verdict};
+use balance::health::{
+    Cause, Change, Event, Health, Order, Outcome, Settings, State, Status, Tail, Verdict, View,
+};
 use balance::select::Usable;
 use haproxy_cfg::model::server::Host;
 
-use super::mail;
 use crate::clock;
 use crate::link::{Failure, NoLink};
+use crate::lock::lock;
 use crate::log::level;
-use crate::state::{ProxyState, ServerState, World, lock};
+use crate::state::{ProxyState, ServerState, World};
+use crate::transaction::time;
 
 /// Something happened to a server: an operator's order, an error in traffic, a check. `reason` is for
 /// the log.
@@ -189,7 +192,7 @@ pub(super) fn happen(
             if proxy.config.options.log_checks && (counted || check.news) {
                 let text = checked(proxy, server, check);
                 say(world, proxy, level::NOTICE, &text);
-                mail::tell(world, proxy, level::INFO, &text);
+                alert(world, proxy, level::INFO, &text);
             }
         }
     };
@@ -239,7 +242,7 @@ pub(super) fn happen(
             say(world, proxy, level, &text);
             match change {
                 Change::Down(_) | Change::Up(_) | Change::Stopping(_) | Change::Drained(_) => {
-                    mail::tell(world, proxy, level, &text);
+                    alert(world, proxy, level, &text);
                 }
                 _ => {}
             }
@@ -255,7 +258,7 @@ pub(super) fn happen(
     {
         tell_outage(world, proxy, is_empty);
     } else {
-        world.process.watchers.tell();
+        world.process.availability_changed();
     }
     // The last one that began to track is the first to follow.
     for &(other, follower) in world.followers.iter().rev() {
@@ -284,7 +287,7 @@ fn note_outage(proxy: &ProxyState, now: Time) -> Option<bool> {
 fn tell_outage(world: &World, proxy: &ProxyState, is_empty: bool) {
     // Before those who depend on it act on that.
     world.process.events.tell_backend(proxy, is_empty);
-    world.process.watchers.tell();
+    world.process.availability_changed();
     if is_empty {
         let (section, name) = (section(proxy), &proxy.config.name);
         log::error!("{section} '{name}' has no server available!");
@@ -484,6 +487,24 @@ fn checked(proxy: &ProxyState, server: &ServerState, check: &Check<'_>) -> Strin
     )
 }
 
+/// What a server sees of the one that it tracks.
+pub(crate) fn tracked_view(world: &World, server: &ServerState) -> Option<View> {
+    let (backend, tracked) = world.tracked_by(server)?;
+    // Nobody checks the servers of a backend that is `disabled`: only their own `disabled` takes them out.
+    let unchecked = Settings { disabled: tracked.config.disabled, ..Settings::default() };
+    Some(match backend.config.disabled {
+        true => Health::new(unchecked, time()).view(),
+        false => lock(&tracked.health).view(),
+    })
+}
+
+/// `email-alert`
+fn alert(world: &World, proxy: &ProxyState, level: u8, text: &str) {
+    if let Some(control) = world.process.control {
+        control.send_alert(world, proxy, level, text);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -496,7 +517,7 @@ mod tests {
         let here = haproxy_cfg::Memory::new().with(&path, text);
         let config = haproxy_cfg::load(&[path], &haproxy_cfg::Options::default(), &here).config;
         let world =
-            World::new(config.unwrap().into(), crate::state::Process::new().into(), None, 1);
+            World::new(config.unwrap().into(), crate::state::Process::new(None).into(), None, 1);
         let (web, near) = (&world.proxies[0], &world.proxies[1]);
         let before = lock(&web.servers[0].health).view();
         tell(&world, web, &web.servers[0], Event::Order(Order::Maintain), None);

@@ -12,7 +12,6 @@ use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::Endpoint;
 use haproxy_cfg::model::proxy::Mode;
 use haproxy_cfg::model::server::Host;
-pub(super) use probe::command::ChildReaper;
 use sys::process::in_path;
 use sys::script::{Outcome, ScriptCommand};
 use tokio::sync::OwnedMutexGuard;
@@ -20,7 +19,9 @@ use tokio::task::spawn_local;
 use tokio::time::timeout;
 
 use super::subject::{Subject, put_off};
-use crate::state::lock;
+use crate::lock::lock;
+
+pub(super) use probe::command::ChildReaper;
 
 /// Where programs are searched for that have no path, unless `external-check path` says so.
 const PATH: &str = "/bin:/usr/bin";

@@ -22,17 +22,17 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::time::{Instant, timeout_at};
 
 use super::subject::{Subject, no_address, put_off};
-use crate::accept::is_exhausted;
 use crate::buffer::Buffer;
 use crate::connect_spec::{Protocol, To, proxy_values};
-use crate::fcgi;
-use crate::flow::Side;
 use crate::h2::{self, Codec, upstream};
-use crate::link::{PortTries, bind};
 use crate::proxy_protocol::{ClientInfo, write_binary, write_text};
-use crate::socks;
-use crate::stream::{Socket, Stream};
+use crate::reserve::is_exhausted;
+use crate::side::Side;
+use crate::socket::Socket;
+use crate::sockopt::{PortTries, bind};
+use crate::stream::Stream;
 use crate::tls::Connector;
+use crate::{fcgi, socks};
 
 /// The time that a check has for each of its connections. `timeout check` begins anew when a connection stands.
 #[derive(Clone, Copy, Debug)]
@@ -296,7 +296,7 @@ impl Link {
         let mut agreed = false;
         let stream = match (&spec.tls, plain) {
             (Some(tls), Stream::Plain(socket)) => {
-                let handshake = crate::tls::connect(&tls.config, tls.name, socket);
+                let handshake = Stream::connect_tls(&tls.config, tls.name, socket);
                 let failed = |error: std::io::Error| {
                     use std::io::ErrorKind::{ConnectionReset, UnexpectedEof};
                     Verdict::new(Status::L6Response).info(match error.kind() {
@@ -429,7 +429,7 @@ async fn connect(
                 let _ = socket.set_tcp_user_timeout(spec.user_timeout);
             }
             if let Some(probes) = &spec.probes {
-                let _ = crate::stream::probe(socket, probes);
+                let _ = crate::sockopt::probe(socket, probes);
             }
             let Some(from) = with_port else { return Ok(()) };
             socket.set_reuse_address(true)?;

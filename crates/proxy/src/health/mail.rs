@@ -12,8 +12,9 @@ use haproxy_cfg::model::server::Source;
 use socket2::{Domain, SockRef, Socket, Type};
 
 use crate::clock;
-use crate::link::leave_from;
-use crate::state::{ProxyState, World, lock};
+use crate::lock::lock;
+use crate::sockopt::leave_from;
+use crate::state::{ProxyState, World};
 
 /// More letters than this do not wait for a mailer. A machine that fails may be a server of hundreds of backends.
 const WAITING: usize = 10_000;
@@ -37,7 +38,7 @@ struct Letter {
 }
 
 /// Tells the people of a proxy, if they want to know things of this level.
-pub(super) fn tell(world: &World, proxy: &ProxyState, level: u8, text: &str) {
+pub(crate) fn tell(world: &World, proxy: &ProxyState, level: u8, text: &str) {
     let Some(alert) = proxy.config.email.as_ref().filter(|alert| level <= alert.level) else {
         return;
     };
@@ -49,13 +50,13 @@ pub(super) fn tell(world: &World, proxy: &ProxyState, level: u8, text: &str) {
         mailer: mailer.clone(),
         timeout: section.timeout,
         source: proxy.config.source.clone(),
-        host: host.clone().unwrap_or_else(|| crate::stats::info::node(&world.config.global)),
+        host: host.clone().unwrap_or_else(|| crate::running::node(&world.config.global)),
         from: from.clone(),
         to: to.clone(),
         // Parts of it are a server's own words.
         text: sys::terminal::one_line(text.trim_end_matches('.')),
     };
-    let mut ways = lock(&world.process.mail.0);
+    let mut ways = lock(&world.process.extension::<MailQueue>().0);
     // The thread of a mailer that has left the file ends after its last letter.
     let all = world.config.mailers.iter().flat_map(|it| &it.mailers);
     ways.retain(|known, way| way.is_some() && all.clone().any(|(_, at)| at == known));

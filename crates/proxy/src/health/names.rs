@@ -14,7 +14,6 @@ mod ports;
 mod secured;
 mod share;
 mod silent;
-pub(crate) mod system;
 mod turns;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -26,7 +25,7 @@ use std::time::Duration;
 
 use balance::health::Event;
 use haproxy_cfg::model::section::{Hold, Resolvers};
-use haproxy_cfg::model::server::Host;
+use haproxy_cfg::model::server::{Host, Server};
 use hickory_resolver::proto::rr::{self, Name, RData, RecordType};
 use sample::pattern::Net;
 use sample::xxh32;
@@ -37,15 +36,17 @@ use tokio::time::{Instant, timeout};
 use self::awaited::{ask_all, either};
 use self::client::Client;
 use self::family::only_ipv4;
-pub(super) use self::lookup::Lookups;
 use self::lookup::{Round, Source};
 use self::share::{Wish, claims, share};
-use super::duty::follows;
 use super::effect::{align_backend, tell};
 use crate::build::is_service;
 use crate::clock::{self, Millis};
+use crate::hosts;
+use crate::lock::lock;
 use crate::log::level;
-use crate::state::{ProxyState, Resolution, ServerState, World, lock};
+use crate::state::{ProxyState, Resolution, ServerState, World};
+
+pub(super) use self::lookup::Lookups;
 
 /// Targets of SRV records that are looked up at the same time. An answer has room for about 3,000.
 const TARGETS_AT_ONCE: usize = 32;
@@ -611,17 +612,17 @@ pub(crate) async fn look_up_host(section: &Resolvers, ipv4_first: bool, host: &s
 /// or if `chroot` has taken the system's files away.
 /// Without `ipv4_first` the system has its own order, and name servers are asked for IPv4 first.
 pub(crate) async fn look_up_anywhere(
-    asker: system::Asker,
+    asker: hosts::Asker,
     section: Option<&Resolvers>,
     ipv4_first: Option<bool>,
     host: &str,
     port: u16,
 ) -> Vec<SocketAddr> {
     let is_alone = match section.filter(|_| host.parse::<IpAddr>().is_err()) {
-        Some(section) => section.name != "default" || system::lacks_files().await,
+        Some(section) => section.name != "default" || hosts::lacks_files().await,
         None => false,
     };
-    let of_system = system::look_up(asker, host, port);
+    let of_system = hosts::look_up(asker, host, port);
     let of_section = async {
         let Some(section) = section else { return Vec::new() };
         let found = look_up_host(section, ipv4_first.unwrap_or(true), host).await;
@@ -685,6 +686,14 @@ pub(crate) async fn texts(section: &Resolvers, name: &str) -> Vec<String> {
         }
     }
     Vec::new()
+}
+
+/// Whether a server's name is followed by this section.
+pub(super) fn follows<'a>(server: &'a Server, section: &str) -> Option<&'a str> {
+    match (&server.resolvers, &server.address.host) {
+        (Some(own), Host::Name(name, _)) if own == section => Some(name),
+        _ => None,
+    }
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use balance::health::Verdict;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::state::lock;
+use crate::lock::lock;
 
 /// Of one server.
 #[derive(Debug, Default)]

@@ -9,7 +9,7 @@ use http::{Head, url};
 use super::script::Run;
 use super::subject::Subject;
 use crate::h2::websocket;
-use crate::state::lock;
+use crate::lock::lock;
 
 /// The bytes of a request: names in lower case, the length and the end of the connection told by us.
 /// `is_stream`: it goes by HTTP/2 or FastCGI, where no server sees its first line.
@@ -120,7 +120,7 @@ fn state(subject: &Subject) -> String {
         let place = subject.proxy.place(&pool, server).unwrap_or(usize::MAX);
         (pool.weight(place), pool.total_weight(), pool.queued_at(place))
     };
-    let node = crate::stats::info::node(&subject.world.config.global);
+    let node = crate::running::node(&subject.world.config.global);
     format!(
         "{status}; address={address}; port={port}; name={}; node={node}; weight={weight}/{total}; \
          scur={}/{}; qcur={queued}",

@@ -5,7 +5,7 @@ use http::h1::{Body, Limits, parse_response};
 
 /// Its body; the head is kept by the caller.
 #[derive(Debug, Default)]
-pub(super) struct Response {
+pub(crate) struct Response {
     /// Without chunk sizes.
     pub(super) body: Vec<u8>,
     /// All of the body is there, or more of it is not looked at.

@@ -16,7 +16,8 @@ use tokio::time::Instant;
 use super::external::{self, ChildReaper};
 use super::link::{ConnectSpec, Deadline, Link};
 use super::script;
-use crate::state::{ProxyState, ServerState, World, lock};
+use crate::lock::lock;
+use crate::state::{ProxyState, ServerState, World};
 use crate::tls::Connector;
 
 /// A server of a backend.

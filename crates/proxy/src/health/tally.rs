@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use super::names::Trouble;
-use crate::state::lock;
+use crate::lock::lock;
 
 /// Of one name server.
 #[derive(Debug, Default)]

@@ -5,7 +5,6 @@ use haproxy_cfg::model::Config;
 
 use super::*;
 use crate::build::Cause;
-use crate::state::Process;
 
 fn config(server: &str) -> Config {
     let text =
@@ -15,7 +14,7 @@ fn config(server: &str) -> Config {
 }
 
 fn world(server: &str) -> Arc<World> {
-    Arc::new(World::new(Arc::new(config(server)), Arc::new(Process::new()), None, 1))
+    Arc::new(World::new(Arc::new(config(server)), Arc::new(crate::new_process()), None, 1))
 }
 
 fn until(holds: impl Fn() -> bool) {

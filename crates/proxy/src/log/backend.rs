@@ -10,7 +10,8 @@ use haproxy_cfg::model::log::Sink;
 
 use super::Logger;
 use super::outlet::Outlet;
-use crate::state::{Entrances, ProxyState, ServerState, Servers, World, lock};
+use crate::lock::lock;
+use crate::state::{Entrances, ProxyState, ServerState, Servers, World};
 use crate::transaction::time;
 
 /// A backend that takes log lines.
@@ -141,7 +142,8 @@ mod tests {
         );
         let files = Memory::new().with("h.cfg", text.as_str());
         let loaded = haproxy_cfg::load(&[PathBuf::from("h.cfg")], &Options::default(), &files);
-        let world = World::new(Arc::new(loaded.config.unwrap()), Arc::new(Process::new()), None, 1);
+        let world =
+            World::new(Arc::new(loaded.config.unwrap()), Arc::new(Process::new(None)), None, 1);
         world.logger().use_backends(&world);
         let _pool = lock(&world.proxies[0].pool);
         assert!(world.logger().send_to_backend("x", b"first\n").is_some());
@@ -156,7 +158,7 @@ mod tests {
             let loaded = haproxy_cfg::load(&[PathBuf::from("h.cfg")], &Options::default(), &files);
             Arc::new(loaded.config.unwrap())
         };
-        let world = World::new(load(before), Arc::new(Process::new()), None, 1);
+        let world = World::new(load(before), Arc::new(Process::new(None)), None, 1);
         let logger = world.logger();
         logger.use_backends(&world);
         assert!(logger.send_to_backend("x", b"first\n").is_some());

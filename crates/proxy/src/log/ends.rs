@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
-use crate::state::lock;
+use crate::lock::lock;
 
 /// One list. Clones are the same list.
 #[derive(Clone, Debug, Default)]

@@ -3,7 +3,7 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use haproxy_cfg::model::bind::{Bind, Endpoint, ServerTls};
 use haproxy_cfg::model::section::LogForward;
@@ -11,15 +11,15 @@ use tokio::net::UdpSocket;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 
-use super::message::{Message, first, first_line};
-use super::{Logger, level};
-use crate::api::Running;
+use super::message::{first, first_line};
 use crate::buffer::Buffer;
 use crate::listen::{Listener, persist};
 use crate::preface::skip_proxy_header;
-use crate::state::{Access, Process};
-use crate::stream::{Socket, Stream};
-use crate::tls::{self, Acceptor};
+use crate::running::Running;
+use crate::socket::Socket;
+use crate::state::Access;
+use crate::stream::Stream;
+use crate::tls::Acceptor;
 
 /// The longest line that is taken from a stream.
 const LONGEST: usize = 65536;
@@ -101,8 +101,7 @@ async fn serve(
         let (running, section, tls) = (Arc::clone(&running), Arc::clone(&section), tls.clone());
         let sender = from.map(|from| from.ip());
         let from = from.or_else(|| (!is_own(&client)).then_some(NAMELESS));
-        let held =
-            (permit, alive.clone(), from.map(|from| process.logger.0.forwarding.enter(from)));
+        let held = (permit, alive.clone(), from.map(|from| process.logger.enter_sender(from)));
         let (bind, endpoint) = (Arc::clone(&bind), listener.endpoint.clone());
         tokio::task::spawn_local(async move {
             tokio::select! {
@@ -139,11 +138,6 @@ async fn shut_out(
             return;
         }
     }
-}
-
-/// No other process has a connection that brings lines. A soft stop waits for that; its own last until it ends.
-pub(crate) fn is_idle(process: &Process) -> bool {
-    process.logger.0.forwarding.are_among(&super::stream::OWN)
 }
 
 /// Whether the client of a unix socket is this process.
@@ -190,31 +184,7 @@ async fn greet(mut socket: Socket, proxied: bool, tls: Option<&Acceptor>) -> io:
         return Err(io::ErrorKind::InvalidData.into());
     }
     match tls {
-        Some(acceptor) => Ok(tls::accept(acceptor, socket, &mut None).await?.0),
+        Some(acceptor) => Ok(Stream::accept_tls(acceptor, socket, &mut None).await?.0),
         None => Ok(Stream::Plain(socket)),
-    }
-}
-
-impl Logger {
-    /// Sends a line of somebody else on: as it came, or in the format that a target wants.
-    fn forward(&self, section: &LogForward, sender: Option<IpAddr>, line: &[u8]) {
-        crate::state::count(self.received());
-        let mut message =
-            if section.unparsed { Message::unparsed(line) } else { Message::read(line) };
-        if let Some(sender) = sender {
-            message.name_sender(section.host, sender.to_canonical());
-        }
-        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        for target in self.sampled(section.targets.iter()) {
-            let priority = message.priority.unwrap_or(target.facility * 8 + level::INFO);
-            if priority % 8 > target.level {
-                continue;
-            }
-            let priority = priority / 8 * 8 + (priority % 8).max(target.least_level);
-            let mut line = message.write(target.format, priority, now);
-            line.truncate(target.length);
-            line.push(b'\n');
-            self.send(&target.sink, &line);
-        }
     }
 }

@@ -1,13 +1,14 @@
 //! Log lines of others: their headers in both forms of syslog, and the same line in another format.
 
 use std::net::IpAddr;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use haproxy_cfg::model::log::LineFormat;
-use haproxy_cfg::model::section::SenderAsHost;
+use haproxy_cfg::model::section::{LogForward, SenderAsHost};
 use sys::logging::Local;
 
 use super::line::{iso, stamp};
+use super::{Logger, level};
 
 const MONTHS: [&str; 12] =
     ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
@@ -224,6 +225,30 @@ impl Time<'_> {
                 // The zone is not known.
                 format!("{year}-{month:02}-{:0>2}T{}-00:00", time[4..6].trim_start(), &time[7..])
             }
+        }
+    }
+}
+
+impl Logger {
+    /// Sends a line of somebody else on: as it came, or in the format that a target wants.
+    pub fn forward(&self, section: &LogForward, sender: Option<IpAddr>, line: &[u8]) {
+        crate::state::count(self.received());
+        let mut message =
+            if section.unparsed { Message::unparsed(line) } else { Message::read(line) };
+        if let Some(sender) = sender {
+            message.name_sender(section.host, sender.to_canonical());
+        }
+        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        for target in self.sampled(section.targets.iter()) {
+            let priority = message.priority.unwrap_or(target.facility * 8 + level::INFO);
+            if priority % 8 > target.level {
+                continue;
+            }
+            let priority = priority / 8 * 8 + (priority % 8).max(target.least_level);
+            let mut line = message.write(target.format, priority, now);
+            line.truncate(target.length);
+            line.push(b'\n');
+            self.send(&target.sink, &line);
         }
     }
 }

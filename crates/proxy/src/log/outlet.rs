@@ -20,7 +20,7 @@ use sys::logging::Unblocked;
 use tokio::sync::Notify;
 
 use super::stream::{Renewable, Stream, To};
-use crate::state::lock;
+use crate::lock::lock;
 
 /// Bytes that may wait for a target, unless it is the server of a larger ring.
 const ROOM: usize = 4 << 20;

@@ -15,8 +15,8 @@ use sample::Expression;
 use socket2::{SockAddr, SockRef, Socket, Type};
 
 use super::ends::{Ends, Entry};
-use crate::link::leave_from;
-use crate::state::lock;
+use crate::lock::lock;
+use crate::sockopt::leave_from;
 use crate::tls;
 
 /// So many bytes are written at once, and again if the connection breaks.

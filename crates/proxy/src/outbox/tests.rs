@@ -4,7 +4,7 @@ use super::*;
 
 /// Runs a test on a thread that has an outbox, with a connection whose peer has just asked something.
 fn with_pair(test: impl AsyncFnOnce(Tcp, std::net::TcpStream)) {
-    crate::worker::runtime().unwrap().block_on(async {
+    crate::runtime::runtime().unwrap().block_on(async {
         tokio::task::spawn_local(deliver());
         let (ours, peer) = pair().await;
         tokio::time::timeout(Duration::from_secs(30), test(ours, peer)).await.unwrap();

@@ -1,13 +1,15 @@
 //! What `show peers` tells of a section.
 
 use std::net::SocketAddr;
-use std::sync::Mutex;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use ::peers::{Position, Shared, Status};
 
 use crate::connect_spec::To;
-use crate::state::{Process, lock};
+use crate::lock::lock;
+use crate::state::Process;
 
 /// A section as others see it.
 #[derive(Debug)]
@@ -32,7 +34,7 @@ pub(crate) struct Member {
 
 /// Sessions with other peers, of all sections.
 pub(crate) fn sessions(process: &Process) -> u32 {
-    let boards = lock(&process.peers).clone();
+    let boards = lock(&process.extension::<Boards>().all).clone();
     let members = boards.iter().flat_map(|board| &board.members);
     members.filter(|member| lock(&member.state).active).count() as u32
 }
@@ -58,4 +60,12 @@ pub(crate) struct State {
     pub(crate) heartbeats: (u32, u32),
     /// In the order of the tables.
     pub(crate) positions: Vec<Position>,
+}
+
+/// The state of all `peers` sections. An extension of the process.
+#[derive(Debug, Default)]
+pub(crate) struct Boards {
+    pub(crate) all: Mutex<Vec<Arc<Board>>>,
+    /// The next process on this machine is receiving our stick tables.
+    pub(crate) handing_over: AtomicBool,
 }

@@ -17,9 +17,10 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::section::Section;
 use crate::buffer::Buffer;
 use crate::connect_spec::To;
-use crate::link::leave_from;
-use crate::state::lock;
-use crate::stream::{Socket, Stream};
+use crate::lock::lock;
+use crate::socket::Socket;
+use crate::sockopt::leave_from;
+use crate::stream::Stream;
 use crate::transaction::time;
 
 /// Changes are told at once, but no more often than so: those that come together go together.

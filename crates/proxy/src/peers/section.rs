@@ -21,10 +21,10 @@ use super::link::{self, Ended, Role};
 use super::plan::{BoundSocket, Plan, same_table};
 use crate::connect_spec::To;
 use crate::listen::persist;
+use crate::lock::lock;
 use crate::preface::skip_proxy_header;
-use crate::state::lock;
-use crate::stream::{Socket, Stream};
-use crate::tls;
+use crate::socket::Socket;
+use crate::stream::Stream;
 use crate::transaction::time;
 
 /// A connection and its greeting take at most so long.
@@ -227,7 +227,7 @@ impl Section {
         // Whatever `accept-proxy` says: HAProxy 2.6 sends none despite `send-proxy`, and nothing goes by a peer's address.
         skip_proxy_header(&mut socket).await?;
         let mut stream = match &bound.tls {
-            Some(acceptor) => tls::accept(acceptor, socket, &mut None).await?.0,
+            Some(acceptor) => Stream::accept_tls(acceptor, socket, &mut None).await?.0,
             None => Stream::Plain(socket),
         };
         let (greeting, early) = link::hear(&mut stream, Greeting::read).await?;
@@ -340,7 +340,7 @@ impl Section {
         let mut stream = match &peer.tls {
             Some(config) => {
                 let name = peer.way.tls.as_ref().and_then(|tls| tls.sni.as_ref()?.constant());
-                tls::connect(config, name, socket).await?.0
+                Stream::connect_tls(config, name, socket).await?.0
             }
             None => Stream::Plain(socket),
         };

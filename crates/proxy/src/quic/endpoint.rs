@@ -19,7 +19,6 @@ use quinn_proto::{
 };
 use quinn_udp::RecvMeta;
 use sample::Needs;
-use tokio::io::Interest;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::AbortHandle;
 
@@ -28,13 +27,12 @@ use super::farewell::Entry;
 use super::keys::{Keys, key};
 use super::window::{self, Window};
 use super::{Connection, Gate, Handshake, Message, Told};
-use crate::accept::{
-    ListenerContext, SharedContext, admission, admit, current, free_places, is_privileged, refuse,
-    tell_limit,
-};
+use crate::admission::{Current, Frontend, is_privileged};
 use crate::listen::{dedicated, persist};
-use crate::stream::Secured;
+use crate::stream::Stream;
+use crate::tls::Secured;
 use crate::tls::quic::{Crypto, VERSION};
+use crate::udp::Readable;
 
 /// Datagrams of a connection that wait for its thread; more are lost.
 const WAITING: usize = 4096;
@@ -57,18 +55,18 @@ const OVERLAP: Duration = Duration::from_secs(3);
 pub(crate) type Closing = Rc<Notify>;
 
 /// Takes datagrams from one socket until that is told to close, and then hears those who are being served.
-pub(crate) async fn receive(shared: SharedContext, closing: Closing) {
+pub(crate) async fn receive(shared: Current, closing: Closing) {
     let begin = || {
-        let gate = Gate::new(UdpSocket::from(current(&shared).bound.socket.try_clone()?))?;
+        let gate = Gate::new(UdpSocket::from(shared().socket().try_clone()?))?;
         io::Result::Ok((listen_at(&gate)?, Arc::new(gate)))
     };
-    let address = current(&shared).bound.listening.endpoint.clone();
+    let address = shared().endpoint().clone();
     let (waiting, gate) = tokio::select! {
         biased;
         begun = persist(&address, begin) => begun,
         () = closing.notified() => return,
     };
-    let context = current(&shared);
+    let context = shared();
     let (sender, mut told) = mpsc::unbounded_channel();
     let mut socket = Socket::new(shared, &context, gate, sender);
     drop(context);
@@ -84,16 +82,12 @@ pub(crate) async fn receive(shared: SharedContext, closing: Closing) {
 }
 
 /// To wait for what comes through a gate.
-fn listen_at(gate: &Gate) -> io::Result<tokio::net::UdpSocket> {
-    tokio::net::UdpSocket::from_std(gate.socket.try_clone()?)
+fn listen_at(gate: &Gate) -> io::Result<Readable> {
+    Readable::new(&gate.socket)
 }
 
 /// Reads some datagrams. `false`: there are none.
-fn read(
-    waiting: &tokio::net::UdpSocket,
-    gate: &Gate,
-    mut take: impl FnMut(&RecvMeta, &[u8]),
-) -> bool {
+fn read(waiting: &Readable, gate: &Gate, mut take: impl FnMut(&RecvMeta, &[u8])) -> bool {
     ROOM.with_borrow_mut(|room| {
         room.resize(BATCH * LONGEST, 0);
         let mut metas = [RecvMeta::default(); BATCH];
@@ -102,7 +96,7 @@ fn read(
             std::array::from_fn(|_| IoSliceMut::new(parts.next().unwrap_or_default()));
         let read = || gate.state.recv((&gate.socket).into(), &mut parts, &mut metas);
         // An error belongs to one datagram.
-        let Ok(count) = waiting.try_io(Interest::READABLE, read) else { return false };
+        let Ok(count) = waiting.try_read(read) else { return false };
         for (meta, part) in metas.iter().zip(room.chunks_exact(LONGEST)).take(count) {
             take(meta, &part[..meta.len]);
         }
@@ -183,7 +177,7 @@ impl Ways {
 }
 
 /// Takes datagrams of one client from the socket of its connection.
-async fn read_own(ways: Rc<RefCell<Ways>>, waiting: tokio::net::UdpSocket, gate: Arc<Gate>) {
+async fn read_own(ways: Rc<RefCell<Ways>>, waiting: Readable, gate: Arc<Gate>) {
     while waiting.readable().await.is_ok() {
         read(&waiting, &gate, |meta, bytes| {
             let mut ways = ways.borrow_mut();
@@ -199,9 +193,9 @@ async fn read_own(ways: Rc<RefCell<Ways>>, waiting: tokio::net::UdpSocket, gate:
 }
 
 struct Socket {
-    shared: SharedContext,
+    shared: Current,
     /// What `config` was made for. Clients may stay away for long: it is not to keep a former configuration.
-    context: Weak<ListenerContext>,
+    context: Weak<dyn Frontend>,
     config: Option<Arc<ServerConfig>>,
     keys: Keys,
     gate: Arc<Gate>,
@@ -211,13 +205,13 @@ struct Socket {
 }
 
 /// What clients of this line get.
-fn config(context: &ListenerContext) -> Option<Arc<ServerConfig>> {
-    let bind = &context.bound.bind_state.bind;
-    let (global, own) = (&context.world.config.global, bind.quic.unwrap_or_default());
+fn config(context: &dyn Frontend) -> Option<Arc<ServerConfig>> {
+    let bind = &context.bind_state().bind;
+    let (global, own) = (&context.config().global, bind.quic.unwrap_or_default());
     let (tune, quic) = (&global.tune, &global.tune.quic);
     let crypto = Crypto {
-        acceptor: Arc::clone(context.bound.bind_state.tls.as_ref()?),
-        tells_keys: context.world.config.needs.contains(Needs::KEYS),
+        acceptor: Arc::clone(context.bind_state().tls.as_ref()?),
+        tells_keys: context.config().needs.contains(Needs::KEYS),
     };
     let number = |value: usize| VarInt::from_u32(value.min(u32::MAX as usize) as u32);
     let all = Window::new(tune).size();
@@ -250,18 +244,18 @@ fn rhythm(idle: Duration) -> Duration {
 
 impl Socket {
     fn new(
-        shared: SharedContext,
-        context: &Rc<ListenerContext>,
+        shared: Current,
+        context: &Rc<dyn Frontend>,
         gate: Arc<Gate>,
         sender: mpsc::UnboundedSender<Told>,
     ) -> Self {
-        let keys = Keys::new(context);
+        let keys = Keys::new(&**context);
         let (mut settings, own) = (EndpointConfig::new(Arc::new(keys.clone())), keys.clone());
         settings
             .cid_generator(move || Box::new(own.clone()))
             .min_reset_interval(Duration::ZERO)
             .supported_versions(vec![VERSION]);
-        let (config, context) = (config(context), Rc::downgrade(context));
+        let (config, context) = (config(&**context), Rc::downgrade(context));
         let finds_sizes = !gate.state.may_fragment();
         let endpoint = Endpoint::new(Arc::new(settings), config.clone(), finds_sizes, None);
         let (paths, out) = (HashMap::new(), Vec::new());
@@ -270,11 +264,11 @@ impl Socket {
     }
 
     /// What counts now.
-    fn renew(&mut self) -> Rc<ListenerContext> {
-        let context = current(&self.shared);
-        if Rc::as_ptr(&context) != self.context.as_ptr() {
-            self.config = config(&context);
-            self.keys.renew(&context);
+    fn renew(&mut self) -> Rc<dyn Frontend> {
+        let context = (self.shared)();
+        if !std::ptr::addr_eq(Rc::as_ptr(&context), self.context.as_ptr()) {
+            self.config = config(&*context);
+            self.keys.renew(&*context);
             self.ways.endpoint.set_server_config(self.config.clone());
             self.context = Rc::downgrade(&context);
         }
@@ -284,7 +278,7 @@ impl Socket {
     /// Takes datagrams until others may listen at the address.
     async fn serve(
         &mut self,
-        waiting: &tokio::net::UdpSocket,
+        waiting: &Readable,
         told: &mut mpsc::UnboundedReceiver<Told>,
         closing: &Notify,
     ) {
@@ -316,7 +310,7 @@ impl Socket {
     /// Takes datagrams that came together from one client.
     fn take(&mut self, meta: &RecvMeta, bytes: &[u8]) {
         if is_privileged(meta.addr)
-            && current(&self.shared).world.config.global.tune.quic.rejects_privileged_ports
+            && (self.shared)().config().global.tune.quic.rejects_privileged_ports
         {
             return;
         }
@@ -332,8 +326,8 @@ impl Socket {
         let Self { gate, mut ways, shared, .. } = self;
         // Until it is connected, such a socket gets datagrams of anybody.
         ways.resets_from = None;
-        let context = current(&shared);
-        let namespace = context.bound.bind_state.bind.network.namespace.as_deref();
+        let context = shared();
+        let namespace = context.bind_state().bind.network.namespace.as_deref();
         let own = |(client, asked)| {
             let own = Gate::new(dedicated::open(&gate.socket, namespace, client, asked)?)?;
             io::Result::Ok((listen_at(&own)?, Arc::new(own)))
@@ -358,19 +352,19 @@ impl Socket {
     fn begin(&mut self, incoming: Incoming) {
         let context = self.renew();
         // Nobody waits in a queue: who gets no answer asks again.
-        let room = free_places(&context);
+        let room = context.free_places();
         if room == 0 {
-            tell_limit(&context, "get no response");
+            context.tell_limit("get no response");
             return self.ways.endpoint.ignore(incoming);
         }
-        let (bind, tune) = (&context.bound.bind_state.bind, &context.world.config.global.tune);
-        let Address::Datagram(own) = context.bound.listening.endpoint else {
+        let (bind, tune) = (&context.bind_state().bind, &context.config().global.tune);
+        let Address::Datagram(own) = *context.endpoint() else {
             return self.ways.endpoint.ignore(incoming);
         };
         let from = (incoming.remote_address(), incoming.local_ip());
         let asked = incoming.local_ip().map_or(own, |ip| SocketAddr::new(ip, own.port()));
         let ends = (Some(incoming.remote_address()), Some(asked));
-        let must_prove = match admission(&context, ends) {
+        let must_prove = match context.initial_rules(ends) {
             None | Some(Admission::Accept) => false,
             Some(Admission::Retry) => true,
             Some(Admission::Drop) => return self.ways.endpoint.ignore(incoming),
@@ -406,7 +400,7 @@ impl Socket {
                 if let Some(answer) = error.response {
                     let _ = self.gate.send(&answer, &self.ways.out);
                 }
-                return refuse(&context, ends, &error.cause.into());
+                return context.handshake_failed(ends, &error.cause.into());
             }
         };
         let waiting = Arc::new(AtomicUsize::new(0));
@@ -432,7 +426,7 @@ impl Socket {
             _secured: Secured::begin(),
             _entry: entry,
         };
-        admit(&context, connection.into(), ends, None);
+        context.admit(Stream::Quic(Box::new(connection)), ends);
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::Message;
-use crate::state::lock;
+use crate::lock::lock;
 
 /// A thread that stands still holds the end up no longer.
 const PATIENCE: Duration = Duration::from_secs(1);

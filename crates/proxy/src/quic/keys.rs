@@ -9,8 +9,8 @@ use aws_lc_rs::hmac;
 use quinn_proto::crypto::{CryptoError, HmacKey};
 use quinn_proto::{ConnectionId, ConnectionIdGenerator, HashedConnectionIdGenerator, InvalidCid};
 
-use crate::accept::ListenerContext;
-use crate::state::lock;
+use crate::admission::Frontend;
+use crate::lock::lock;
 
 /// Keys for what we tell clients to show again, if there is no `cluster-secret`.
 static SECRET: LazyLock<[u8; 32]> = LazyLock::new(|| {
@@ -21,8 +21,8 @@ static SECRET: LazyLock<[u8; 32]> = LazyLock::new(|| {
 });
 
 /// A key that other processes have too, if they have the same `cluster-secret`.
-pub(super) fn key(context: &ListenerContext) -> Prk {
-    let secret = context.world.config.global.tune.quic.secret.as_ref();
+pub(super) fn key(context: &dyn Frontend) -> Prk {
+    let secret = context.config().global.tune.quic.secret.as_ref();
     let secret = secret.map_or(&SECRET[..], |secret| secret.as_bytes());
     Salt::new(HKDF_SHA256, b"standfast quic").extract(secret)
 }
@@ -37,18 +37,18 @@ struct Current {
 }
 
 impl Keys {
-    pub(super) fn new(context: &ListenerContext) -> Self {
+    pub(super) fn new(context: &dyn Frontend) -> Self {
         Self(Arc::new(Mutex::new(Current::of(context))))
     }
 
     /// Connections that stand go on, with what they were told.
-    pub(super) fn renew(&self, context: &ListenerContext) {
+    pub(super) fn renew(&self, context: &dyn Frontend) {
         *lock(&self.0) = Current::of(context);
     }
 }
 
 impl Current {
-    fn of(context: &ListenerContext) -> Self {
+    fn of(context: &dyn Frontend) -> Self {
         let own = |what: &[u8]| {
             let mut own = [0; 32];
             // The length is that of the algorithm.

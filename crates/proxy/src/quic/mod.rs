@@ -21,15 +21,14 @@ mod unwanted;
 mod window;
 
 use std::cell::RefCell;
-use std::fmt;
 use std::future::poll_fn;
-use std::io;
 use std::net::UdpSocket;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
+use std::{fmt, io};
 
 use http::h3::Code;
 use quinn_proto::{ConnectionEvent, ConnectionHandle, Dir, EndpointEvent, Event, Transmit, VarInt};
@@ -38,11 +37,11 @@ use sample::inputs;
 use tokio::sync::mpsc;
 use tokio::time::Sleep;
 
+use crate::tls::Secured;
+
 pub(crate) use client::Client;
 pub(crate) use endpoint::{Closing, receive};
 pub(crate) use farewell::close_all;
-
-use crate::stream::Secured;
 
 /// Datagrams that the system takes at once, as one.
 const TOGETHER: usize = 10;

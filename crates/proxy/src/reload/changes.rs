@@ -14,9 +14,11 @@ use sample::pattern::Reference;
 use status::proxy::RuntimeChange;
 
 use super::keeps_table;
-use crate::api::pem_files::{KINDS, used};
 use crate::build::{first_address, first_port};
-use crate::state::{Process, ProxyState, Resolution, ServerState, World, lock};
+use crate::certificates::{KINDS, used};
+use crate::compress::CompressionLimits;
+use crate::lock::lock;
+use crate::state::{ProxyState, Resolution, ServerState, World};
 use crate::transaction::time;
 
 /// The changes that were made to the running proxy since its files were loaded.
@@ -60,7 +62,7 @@ pub fn dropped_by(config: Config, mut changes: Vec<RuntimeChange>) -> Vec<Runtim
 
 /// A generation as it starts, in a process of its own that serves nobody.
 fn started(config: Arc<Config>) -> World {
-    let world = World::new(config, Arc::new(Process::new()), None, 1);
+    let world = World::new(config, Arc::new(crate::new_process()), None, 1);
     world.set_limits();
     world.set_variables(&world.config.global.variables);
     world
@@ -77,7 +79,11 @@ impl Snapshot {
         let is_lowered = process.maxconn.load(Relaxed) < process.hard_maxconn.load(Relaxed);
         all.note("the process", "maxconn", is_lowered);
         let rates = process.rate_limits.each_ref().map(|it| it.load(Relaxed));
-        all.note("the process", "rate-limit", (rates, process.compression.most.load(Relaxed)));
+        all.note(
+            "the process",
+            "rate-limit",
+            (rates, process.extension::<CompressionLimits>().most.load(Relaxed)),
+        );
         for proxy in &world.proxies {
             all.note_proxy(proxy);
         }

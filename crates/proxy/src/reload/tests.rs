@@ -8,7 +8,6 @@ use haproxy_cfg::{Memory, Options};
 use super::*;
 use crate::build::Cause::Reload;
 use crate::health::tell;
-use crate::state::Process;
 
 const FAILED: Event = Event::Check(Outcome::Failed);
 const PASSED: Event = Event::Check(Outcome::Passed);
@@ -28,7 +27,7 @@ fn config(text: &str, state: &str) -> Config {
 }
 
 fn start(text: &str) -> World {
-    let world = World::new(Arc::new(config(text, "")), Arc::new(Process::new()), None, 1);
+    let world = World::new(Arc::new(config(text, "")), Arc::new(crate::new_process()), None, 1);
     world.set_variables(&world.config.global.variables);
     world
 }

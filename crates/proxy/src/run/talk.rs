@@ -7,8 +7,10 @@ use tokio::sync::watch;
 use super::{Handle, Shared};
 use crate::api;
 use crate::background::Succession;
+use crate::lock::lock;
 use crate::log::forward;
-use crate::state::{World, lock};
+use crate::running::Running;
+use crate::state::World;
 
 /// Those of the configuration in force. They accept nobody when this is dropped, and end with their last clients.
 #[derive(Debug, Default)]
@@ -43,7 +45,7 @@ impl Shared {
         let (stop, stopped) = watch::channel(());
         let mut talkers = lock(&self.talkers);
         drop(talkers.stop.replace(stop));
-        let running: Arc<dyn api::Running> = Arc::new(Handle(Arc::clone(self)));
+        let running: Arc<dyn Running> = Arc::new(Handle(Arc::clone(self)));
         if sockets.is_empty() {
             talkers.api = Succession::default();
         } else {

@@ -18,9 +18,9 @@ use crate::buffer::Buffer;
 use crate::clock;
 use crate::rules::{Received, Verdict, refusal};
 use crate::stream::Stream;
+use crate::thread::here;
 use crate::timer::Timer;
 use crate::transaction::{Opening, Transaction};
-use crate::worker::here;
 
 /// How long a rule waits that wants to be run again, unless it says how long.
 const AGAIN: clock::Millis = 1000;
@@ -70,7 +70,7 @@ impl Inspection<'_> {
         // Together they must fit into the buffer that they go back to.
         let mut all = Buffer::default();
         all.replace(known);
-        let read = all.fill(stream).await;
+        let read = all.fill(*stream).await;
         said.is_broken |= read.is_err();
         if !matches!(read, Ok(1..)) {
             return false;

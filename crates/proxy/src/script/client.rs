@@ -5,23 +5,20 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
-use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::Verify;
 use haproxy_cfg::model::section::Resolvers;
 use haproxy_cfg::model::server::ClientTls;
-use http::h1;
-use http::{Head, Version};
+use http::{Head, Version, h1};
 use lua::Datum;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::host::headers;
 use super::wait::{CONNECT, FOREVER, LARGEST, PAUSE, connect, plain_host};
-use crate::ask;
-use crate::flow::Side;
-use crate::health::names::look_up_anywhere;
-use crate::health::names::system::Asker;
+use crate::control::ControlPlane;
+use crate::side::Side;
+use crate::state::World;
 use crate::stream::Stream;
-use crate::tls;
+use crate::{fetch, tls};
 
 /// So often a request is tried again, unless the file says so.
 const RETRIES: u32 = 3;
@@ -74,13 +71,17 @@ pub(super) async fn ask(args: &[Datum]) -> Vec<Datum> {
 static TLS: RwLock<Option<Arc<tls::Connector>>> = RwLock::new(None);
 /// Who knows the addresses of servers: `httpclient.resolvers.id`, or `resolvers default`.
 static RESOLVERS: RwLock<Option<Arc<Resolvers>>> = RwLock::new(None);
+/// Looks up names.
+static CONTROL: RwLock<Option<&'static dyn ControlPlane>> = RwLock::new(None);
 /// `httpclient.resolvers.prefer`
 static IPV4_FIRST: RwLock<Option<bool>> = RwLock::new(None);
 /// `httpclient.retries` and `httpclient.timeout.connect`
 static TRIES: RwLock<(u32, Duration)> = RwLock::new((RETRIES, CONNECT));
 
 /// Takes over what the configuration says.
-pub(crate) fn configure(config: &Config) {
+pub(crate) fn configure(world: &World) {
+    let config = &world.config;
+    *CONTROL.write().unwrap_or_else(PoisonError::into_inner) = world.process.control;
     let global = &config.global;
     let section = config.resolvers_of_own_requests();
     *RESOLVERS.write().unwrap_or_else(PoisonError::into_inner) =
@@ -161,7 +162,7 @@ async fn exchange(method: &Datum, about: &Datum) -> Result<(Head, Vec<u8>), Fail
     let time = about.get("timeout").and_then(Datum::int).filter(|it| *it > 0);
     let silence = time.map_or(FOREVER, |time| Duration::from_millis(time as u64));
     let mut side = deliver(&addresses, tls, &method, &out, silence).await?;
-    let answer = ask::answer(&mut side, &method, LARGEST, Some(silence)).await?;
+    let answer = fetch::answer(&mut side, &method, LARGEST, Some(silence)).await?;
     // A close in order would keep our port for a minute: it is only for a request that is still on its way.
     if side.backlog().is_some()
         && let Some(options) = side.stream.options()
@@ -246,5 +247,7 @@ fn request(method: &[u8], host: &str, path: &str, about: &Datum) -> Head {
 async fn look_up(host: &str, port: u16) -> Vec<SocketAddr> {
     let resolvers = RESOLVERS.read().unwrap_or_else(PoisonError::into_inner).clone();
     let ipv4_first = *IPV4_FIRST.read().unwrap_or_else(PoisonError::into_inner);
-    look_up_anywhere(Asker::Script, resolvers.as_deref(), ipv4_first, host, port).await
+    let control = *CONTROL.read().unwrap_or_else(PoisonError::into_inner);
+    let Some(control) = control else { return Vec::new() };
+    control.resolve_for_script(resolvers.as_deref(), ipv4_first, host, port).await
 }

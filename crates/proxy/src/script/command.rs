@@ -9,7 +9,7 @@ use super::complain;
 use super::host::{About, Stage};
 use super::wait::{LARGEST, Waits};
 use crate::state::World;
-use crate::worker::here;
+use crate::thread::here;
 
 /// The command that these words begin with, if a script has registered one.
 pub(crate) fn find(world: &World, words: &[String]) -> Option<Arc<str>> {

@@ -20,8 +20,8 @@ use crate::flow::Halt;
 use crate::rules::Received;
 use crate::session::{End, Session};
 use crate::state::ProxyState;
+use crate::thread::here;
 use crate::transaction::Transaction;
-use crate::worker::here;
 
 /// How long a filter waits that does not say how long.
 const AGAIN: Millis = 1000;

@@ -12,10 +12,12 @@ use sample::variables::{Name, Scope};
 use sample::{Compiler, Expression, Files, NoFiles, Value};
 
 use super::action::Said;
+use super::task::Tasks;
 use super::{Private, datum, table, value};
+use crate::control::ControlPlane;
+use crate::lock::lock;
 use crate::rules::Received;
-use crate::state::{World, lock};
-use crate::stats;
+use crate::state::World;
 use crate::transaction::Transaction;
 
 /// So many compiled expressions are kept by each thread.
@@ -114,7 +116,7 @@ impl Host for Stage<'_> {
         match name {
             "log" => self.log(&args),
             "task" => {
-                self.world.process.new_tasks.notify_waiters();
+                self.world.process.extension::<Tasks>().registered.notify_waiters();
                 // Tasks that register each other would never end.
                 if !matches!(self.about, About::Nothing) {
                     super::task::resume(self.world);
@@ -136,7 +138,7 @@ impl Host for Stage<'_> {
             }
             // Files are read while the configuration is: here there may be none.
             "file" => Ok(vec![Datum::Nil]),
-            "info" => Ok(vec![figures(stats::output::txn(self.world))]),
+            "info" => Ok(vec![words(self.control()?.process_statistics(self.world))]),
             "proxies" => Ok(self.proxies(args.0.first().and_then(Datum::int))),
             "statistics" => self.statistics(&args),
             "patterns" => haproxy_cfg::change_list_for_scripts(&self.world.config.lists, &args.0)
@@ -279,19 +281,20 @@ impl Stage<'_> {
         if let Some(server) = backend.and_then(|it| it.server(&name)) {
             server.checks.read_by_scripts.fetch_max(self.world.loaded + 1, Ordering::Relaxed);
         }
-        let found = stats::output::one(self.world, &proxy, kind, &name);
-        Ok(vec![found.map_or(Datum::Nil, figures)])
+        let found = self.control()?.statistics(self.world, &proxy, kind, &name);
+        Ok(vec![found.map_or(Datum::Nil, words)])
     }
 
     /// Says a command to the runtime API. Answers with what was wrong.
     fn order(&self, args: &Args, payload: Option<&str>) -> Answer {
         let words = (0..args.0.len()).map(|at| args.text(at)).collect::<Result<Vec<_>, _>>()?;
-        let Some(proxy) = self.world.process.orders.0.get() else {
-            return Err("the proxy is not running yet".to_owned());
-        };
-        let answer = crate::api::say(&words, payload, self.world.loaded, &**proxy);
+        let answer = self.control()?.run_command(self.world, &words, payload).ok_or(NOT_RUNNING)?;
         let answer = answer.trim();
         Ok(vec![(!answer.is_empty()).then(|| answer.to_owned()).into()])
+    }
+
+    fn control(&self) -> Result<&dyn ControlPlane, &'static str> {
+        self.world.process.control.ok_or(NOT_RUNNING)
     }
 
     /// The map of a file, by a matching method.
@@ -299,18 +302,6 @@ impl Stage<'_> {
         let text = format!("str(),map_{}({})", args.text(1)?, quoted(&args.text(0)?));
         compiled(self.world, "", text)
     }
-}
-
-/// Statistics as scripts see them.
-fn figures(all: Vec<(&'static str, stats::Value)>) -> Datum {
-    words(all.into_iter().map(|(name, value)| {
-        let value = match value {
-            stats::Value::None => Datum::Nil,
-            stats::Value::Number(number) => Datum::Int(number),
-            stats::Value::Text(text) => text.into(),
-        };
-        (name, value)
-    }))
 }
 
 /// A table with words for keys.
@@ -551,3 +542,5 @@ pub(super) fn change(txn: &mut Transaction, name: &str, args: &Args) -> Result<(
     }
     Ok(())
 }
+
+const NOT_RUNNING: &str = "the proxy is not running yet";

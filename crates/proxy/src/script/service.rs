@@ -16,15 +16,15 @@ use super::action::begin_answer;
 use super::host::{About, Stage, headers};
 use super::wait::{LARGEST, Waits};
 use super::{Private, complain};
-use crate::answer;
-use crate::clock;
-use crate::flow::Side;
 use crate::link::{Held, Link};
 use crate::rules::Received;
-use crate::stream::{Socket, Stream};
+use crate::side::Side;
+use crate::socket::Socket;
+use crate::stream::Stream;
+use crate::thread::here;
 use crate::timer::Timer;
 use crate::transaction::Transaction;
-use crate::worker::here;
+use crate::{answer, clock, framing};
 
 /// Bytes that may be on the way to or from a script.
 const ON_THE_WAY: usize = 64 << 10;
@@ -76,7 +76,7 @@ pub(crate) fn begin(txn: &mut Transaction) -> Option<Held> {
     let scripts = txn.world.config.global.scripts.clone()?;
     let run = scripts.begin(Kind::Service, &name, here())?;
     let http = scripts.find(Kind::Service, &name)?.places.iter().any(|mode| mode == "http");
-    let (ours, theirs) = tokio::io::duplex(ON_THE_WAY);
+    let (ours, theirs) = Socket::pair(ON_THE_WAY);
     let (world, front) = (Arc::clone(&txn.world), Arc::clone(&txn.front));
     let mut own = Transaction::new(world, front, txn.client.clone(), txn.record.http);
     own.back.clone_from(&txn.back);
@@ -91,7 +91,7 @@ pub(crate) fn begin(txn: &mut Transaction) -> Option<Held> {
     let told = Told::default();
     let applet = Applet {
         name: Arc::clone(&name),
-        side: Side::new(Stream::Plain(Socket::from(theirs))),
+        side: Side::new(Stream::Plain(theirs)),
         body: Body::new(Framing::UntilClose),
         ready: Vec::new(),
         txn: own,
@@ -106,7 +106,7 @@ pub(crate) fn begin(txn: &mut Transaction) -> Option<Held> {
         service.runs = Some((task, told));
         service.known.clone_from(txn.variables.get_mut());
     }
-    Some(Link::inside(Side::new(Stream::Plain(Socket::from(ours)))))
+    Some(Link::inside(Side::new(Stream::Plain(ours))))
 }
 
 /// What the script has set until now counts for the request, too.
@@ -234,7 +234,7 @@ impl Applet {
         let length = match framing {
             Framing::Length(length) => length as i64,
             // As in HAProxy, what has come so far: scripts read no body whose length is 0.
-            _ => crate::headers::payload(self.side.input.bytes(), framing).len() as i64,
+            _ => framing::payload(self.side.input.bytes(), framing).len() as i64,
         };
         let version = request.version().name();
         Ok(Datum::Table(vec![

@@ -3,7 +3,8 @@
 
 use std::future::poll_fn;
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, LazyLock, Mutex, Weak};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
@@ -13,9 +14,9 @@ use tokio::sync::{Mutex as Turns, Notify, watch};
 
 use super::wait::{FOREVER, LARGEST, within};
 use crate::clock::Millis;
-use crate::flow::Side;
-use crate::idle::Lingering;
-use crate::state::lock;
+use crate::linger::Lingering;
+use crate::lock::lock;
+use crate::side::Side;
 use crate::stream::Stream;
 
 /// The pause before garbage is collected is ten times what that took the last time: no script runs during it. It is at

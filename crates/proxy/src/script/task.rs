@@ -7,17 +7,17 @@ use std::time::{Duration, Instant};
 
 use haproxy_cfg::model::action::Action;
 use lua::{Datum, Driven, Kind, Scripts, Step};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::host::{About, Stage};
 use super::wait::Waits;
 use super::{complain, have_same_scripts, socket};
-use crate::retired::REMINDER;
-use crate::state::{ProxyState, World, lock};
+use crate::former::{REMINDER, RESPITE};
+use crate::lock::lock;
+use crate::state::{ProxyState, World};
 use crate::transaction::Transaction;
-use crate::waiting::RESPITE;
 
 /// How long tasks that were registered while the proxy ran may outlive their configuration. Most of them finish the
 /// work of a request, but some never end.
@@ -59,20 +59,25 @@ fn may_wait(scripts: &Scripts) -> bool {
 /// Is closed when requests go by the configuration of the tasks.
 type Held = watch::Receiver<()>;
 
-/// Former scripts whose thread takes no more tasks.
+/// What the threads of tasks share. An extension of the process.
 #[derive(Debug, Default)]
-pub(crate) struct Ended(Mutex<Vec<Weak<Scripts>>>);
+pub(super) struct Tasks {
+    /// Notified when a script has registered a task.
+    pub(super) registered: Notify,
+    /// The scripts of earlier generations whose thread takes no more tasks.
+    ended: Mutex<Vec<Weak<Scripts>>>,
+}
 
-impl Ended {
-    fn add(&self, scripts: &Arc<Scripts>) {
-        let mut all = lock(&self.0);
+impl Tasks {
+    fn mark_ended(&self, scripts: &Arc<Scripts>) {
+        let mut all = lock(&self.ended);
         all.retain(|it| it.strong_count() > 0);
         all.push(Arc::downgrade(scripts));
     }
 
     /// Whether they were among them.
-    fn remove(&self, scripts: &Arc<Scripts>) -> bool {
-        let mut all = lock(&self.0);
+    fn take_ended(&self, scripts: &Arc<Scripts>) -> bool {
+        let mut all = lock(&self.ended);
         let place = all.iter().position(|it| it.as_ptr() == Arc::as_ptr(scripts));
         place.map(|place| all.swap_remove(place)).is_some()
     }
@@ -94,7 +99,7 @@ pub(crate) fn begin(world: &Arc<World>) -> watch::Sender<()> {
 /// A request has registered a task. If it is from before a reload, nobody may be there to run that.
 pub(super) fn resume(world: &World) {
     let scripts = world.config.global.scripts.as_ref();
-    if scripts.is_some_and(|scripts| world.process.ended_tasks.remove(scripts)) {
+    if scripts.is_some_and(|scripts| world.process.extension::<Tasks>().take_ended(scripts)) {
         // The request's own: a later one with these scripts, made by an order, may be gone.
         let (hold, held) = watch::channel(());
         drop(hold);
@@ -107,7 +112,7 @@ fn start(world: &Arc<World>, waiter: Option<Sender<()>>, held: Held) {
     let Some(scripts) = world.config.global.scripts.clone() else { return };
     let world = Arc::clone(world);
     let thread = std::thread::Builder::new().name("lua".to_owned());
-    let begun = thread.spawn(move || match crate::worker::runtime() {
+    let begun = thread.spawn(move || match crate::runtime::runtime() {
         Ok(runtime) => {
             runtime.block_on(async {
                 tokio::select! {
@@ -142,7 +147,7 @@ async fn tasks(
     }
     let mut replaced: Option<Instant> = None;
     loop {
-        let registered = process.new_tasks.notified();
+        let registered = process.extension::<Tasks>().registered.notified();
         spawn(&world, scripts, &held, &mut later);
         let _ = timeout(Duration::from_secs(1), registered).await;
         match process.newer(&world) {
@@ -160,7 +165,7 @@ async fn tasks(
     }
     drop(of_files);
     // In this order no task of a request is left without a thread.
-    process.ended_tasks.add(scripts);
+    process.extension::<Tasks>().mark_ended(scripts);
     spawn(&world, scripts, &held, &mut later);
     let _ = timeout(GRACE, later.join_all()).await;
 }

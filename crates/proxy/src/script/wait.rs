@@ -8,13 +8,13 @@ use std::time::Duration;
 use haproxy_cfg::model::bind::Verify;
 use haproxy_cfg::model::server::ClientTls;
 use lua::{Datum, Step};
-use tokio::net::UnixStream;
 use tokio::time::{Instant, sleep_until};
 
 use super::client;
 use super::socket::{self, Opened, Used};
-use crate::health::names::system::{self, Asker};
-use crate::stream::{Socket, Stream};
+use crate::hosts::{self, Asker};
+use crate::socket::Socket;
+use crate::stream::Stream;
 use crate::tls;
 
 /// How long a connection may take to be made, unless the script says so.
@@ -145,7 +145,7 @@ pub(super) async fn connect(
     let socket = match unix_path(address) {
         // A script that names a port means a host, which its client may have chosen.
         Some(_) if port.is_some() => return Err(io::ErrorKind::InvalidInput.into()),
-        Some(path) => Socket::from(UnixStream::connect(path).await?),
+        Some(path) => Socket::connect_unix(path).await?,
         None => {
             let host = match address.split_once('@') {
                 Some(("ipv4" | "ipv6" | "tcp" | "tcp4" | "tcp6", host)) => host,
@@ -156,7 +156,7 @@ pub(super) async fn connect(
                 _ => {
                     let (host, port) =
                         host_and_port(host, port).ok_or(io::ErrorKind::InvalidInput)?;
-                    let found = system::look_up(Asker::Script, host, port).await;
+                    let found = hosts::look_up(Asker::Script, host, port).await;
                     if found.is_empty() {
                         return Err(io::ErrorKind::NotFound.into());
                     }
@@ -168,7 +168,7 @@ pub(super) async fn connect(
         }
     };
     let Some((config, name)) = tls else { return Ok(Stream::Plain(socket)) };
-    tls::connect(config, name, socket).await.map(|(stream, _)| stream)
+    Stream::connect_tls(config, name, socket).await.map(|(stream, _)| stream)
 }
 
 /// The unix socket that an address names, if it does.

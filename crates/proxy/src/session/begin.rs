@@ -1,20 +1,23 @@
 //! From a connection to a session: connection rules → PROXY header → TLS → session rules.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
+use haproxy_cfg::model::action::Admission;
 use sample::Needs;
 
-use super::{BindState, ClientProtocol, Session};
+use super::{ClientProtocol, Session};
+use crate::admission::BindState;
 use crate::clock::{self, Millis};
-use crate::flow::Side;
 use crate::phase::boxed;
-use crate::preface::{NoHeader, Preface};
-use crate::rules::{self, Verdict};
+use crate::proxy_protocol::{self, NoHeader};
+use crate::rules::{self, Received, Verdict};
+use crate::side::Side;
 use crate::state::{Counted, ProxyState};
 use crate::stream::Stream;
 use crate::timer::{Elapsed, Timer};
-use crate::tls;
 use crate::transaction::{Stage, Transaction};
+use crate::{netscaler, preface, tls};
 
 /// Whether a client counts as a session when it is accepted: the next ones are accepted before it is served. It does
 /// not where a rule can refuse it, or where it may ask in somebody else's name.
@@ -41,8 +44,7 @@ pub(crate) async fn begin(
     let process = Arc::clone(&txn.world.process);
     let front = Arc::clone(&txn.front);
     let config = Arc::clone(&front.config);
-    let mut timer = Timer::default();
-    timer.served.clone_from(&txn.served);
+    let mut timer = Timer::for_session(txn.served.clone());
     txn.record.tls = bind_state.tls.is_some();
 
     if let Some(socket) = stream.options().filter(|_| config.options.smart_accept) {
@@ -208,7 +210,7 @@ async fn shake_hands(
     known: &mut Option<Box<sample::inputs::Tls>>,
 ) -> std::io::Result<(Stream, Box<sample::inputs::Tls>)> {
     match stream {
-        Stream::Plain(socket) => tls::accept(acceptor, socket, known).await,
+        Stream::Plain(socket) => Stream::accept_tls(acceptor, socket, known).await,
         // It has begun before the connection was accepted.
         #[cfg(feature = "http3")]
         Stream::Quic(mut connection) => {
@@ -217,4 +219,72 @@ async fn shake_hands(
         }
         _ => Err(std::io::ErrorKind::Unsupported.into()),
     }
+}
+
+/// Which headers must come.
+#[derive(Clone, Copy, Debug)]
+struct Preface {
+    /// NetScaler's, with this number.
+    netscaler: Option<u32>,
+    /// A PROXY header.
+    proxy: bool,
+}
+
+impl Preface {
+    /// Reads them, and lets the client be who they say.
+    ///
+    /// # Errors
+    /// One is missing or makes no sense.
+    async fn read(
+        self,
+        stream: &mut Stream,
+        txn: &mut Transaction,
+        (timer, deadline): (&mut Timer, Millis),
+    ) -> Result<(), NoHeader> {
+        if let Some(magic) = self.netscaler {
+            let lacks = netscaler::LACKS;
+            let header = preface::header(stream, lacks, |input| {
+                Ok(netscaler::read(input, magic)?.map(|header| (header.length, header.addresses)))
+            });
+            let (from, to) = timer.within(deadline, header).await.unwrap_or(Err(lacks[2]))?;
+            pass_for(txn, from, to);
+        }
+        if self.proxy {
+            let lacks = proxy_protocol::LACKS;
+            let header = preface::header(stream, lacks, |input| {
+                Ok(proxy_protocol::read(input)?.map(|header| (header.length, header)))
+            });
+            let found = timer.within(deadline, header).await.unwrap_or(Err(lacks[2]))?;
+            txn.client.proxied = true;
+            if let Some((from, to)) = found.addresses {
+                pass_for(txn, from, to);
+            }
+            if !found.options.is_empty() {
+                let origin = txn.client.keep_origin();
+                (origin.authority, origin.unique_id) = (found.authority, found.unique_id);
+                origin.namespace = found.namespace;
+                origin.options = Some(found.options.into());
+            }
+        }
+        Ok(())
+    }
+}
+
+fn pass_for(txn: &mut Transaction, from: SocketAddr, to: SocketAddr) {
+    txn.set_ends([Some(from), Some(to)]);
+}
+
+/// What the frontend's `quic-initial` rules decide for a client. `None`: no rule matches.
+pub(crate) fn quic_initial_rules(txn: &Transaction) -> Option<Admission> {
+    let rules = &txn.front.config.initial_rules;
+    rules::first_applying(rules, |(_, when)| when, txn, Received::default(), |(it, _)| Some(*it))
+}
+
+/// Counts and logs a QUIC handshake that failed before the client had a session.
+pub(crate) fn log_failed_quic_handshake(mut txn: Transaction, error: &std::io::Error) {
+    (txn.client.error, txn.client.tls_error) = tls::failure(error);
+    txn.record.tls = true;
+    txn.count_front(|counters| &counters.tls[2]);
+    txn.front.front.failures.handshake(error);
+    txn.world.logger().refused(&txn.front.config, &txn.plain(), txn.client.error_text());
 }

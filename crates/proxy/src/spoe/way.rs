@@ -17,11 +17,12 @@ use super::{Code, EngineState, next};
 use crate::clock::{self, Millis};
 use crate::connect_spec::{ConnectSpec, Protocol, To, header_without_client};
 use crate::link::{self, Held};
+use crate::lock::lock;
 use crate::slot::{AT_ONCE, Slot};
-use crate::state::{ProxyState, World, lock};
+use crate::state::{ProxyState, World};
+use crate::thread::here;
 use crate::timer::Timer;
 use crate::transaction::Transaction;
-use crate::worker::here;
 
 /// A question without a connection looks again after the first time, then ever more rarely up to the second.
 const PAUSES: [Millis; 2] = [2, 128];

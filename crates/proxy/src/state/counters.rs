@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use balance::Time;
 
-use crate::clock;
+use crate::{clock, linger};
 
 /// What is counted of a frontend, a backend, a server or a listener. Names follow the columns of the
 /// statistics (`stats::field`), where it says who shows what.
@@ -81,8 +81,8 @@ pub struct Counters {
     pub(crate) numbered_lines: AtomicU64,
     /// How many of `sessions` a reload has [left behind](crate::former).
     pub(crate) former: AtomicU32,
-    /// A backend's places of [`Lingering`](crate::idle::Lingering).
-    pub(crate) lingering: AtomicU32,
+    /// A backend's places of [`Lingering`](crate::linger::Lingering).
+    pub(crate) lingering: linger::Share,
 }
 
 impl Counters {

@@ -8,9 +8,11 @@ use haproxy_cfg::model::Global;
 
 use super::column::UNCOUNTED;
 use super::value::{Value, count, number, of, small, text};
+use crate::compress::CompressionLimits;
 use crate::peers::board::sessions;
+use crate::running::node;
 use crate::state::{Process, World};
-use crate::stream::{SECURED, SECURED_EVER};
+use crate::tls::{SECURED, SECURED_EVER};
 
 /// The version whose behaviour is matched, then our own: tools compare the first numbers.
 pub const VERSION: &str = concat!("2.6.12-standfast", env!("CARGO_PKG_VERSION"));
@@ -84,11 +86,6 @@ fn started() -> u64 {
 
 fn descriptors() -> u64 {
     sys::limits::raise_descriptors(0).unwrap_or(0)
-}
-
-/// `node`, or the host's name.
-pub(crate) fn node(global: &Global) -> String {
-    global.node.clone().unwrap_or_else(sys::users::host_name)
 }
 
 /// Percent of the last second's TLS sessions that needed no new key.
@@ -174,11 +171,11 @@ pub(super) static FACTS: &[Fact] = &[
     fact(39, "SslBackendMaxKeyRate", "MMP", "u32", ("max_backend_ssl_key_rate", false), |_| of(0u32), UNCOUNTED),
     fact(40, "SslCacheLookups", "MCP", "u32", ("ssl_cache_lookups_total", true), |_| of(0u32), UNCOUNTED),
     fact(41, "SslCacheMisses", "MCP", "u32", ("ssl_cache_misses_total", true), |_| of(0u32), UNCOUNTED),
-    fact(42, "CompressBpsIn", "MRP", "u32", ("http_comp_bytes_in_total", true), |i| of(i.process.compression.read()[0]),
+    fact(42, "CompressBpsIn", "MRP", "u32", ("http_comp_bytes_in_total", true), |i| of(i.process.extension::<CompressionLimits>().read()[0]),
         "Bytes before compression, in the last second"),
-    fact(43, "CompressBpsOut", "MRP", "u32", ("http_comp_bytes_out_total", true), |i| of(i.process.compression.read()[1]),
+    fact(43, "CompressBpsOut", "MRP", "u32", ("http_comp_bytes_out_total", true), |i| of(i.process.extension::<CompressionLimits>().read()[1]),
         "Bytes after compression, in the last second"),
-    fact(44, "CompressBpsRateLim", "CLP", "u32", ("limit_http_comp", false), |i| of(i.process.compression.most.load(Relaxed).saturating_mul(1024)),
+    fact(44, "CompressBpsRateLim", "CLP", "u32", ("limit_http_comp", false), |i| of(i.process.extension::<CompressionLimits>().most.load(Relaxed).saturating_mul(1024)),
         "Limit on bytes compressed per second (maxcomprate)"),
     fact(45, "ZlibMemUsage", "MGP", "u32", ("current_zlib_memory", false), |_| Value::None,
         "Not counted by Standfast"),

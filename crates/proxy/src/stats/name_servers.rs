@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::output::{Form, tags};
-use crate::health::tally::Tally;
+use crate::health::tally::{Tallies, Tally};
 use crate::state::World;
 
 /// A name server and its counters by name. Tools look for all names of HAProxy.
@@ -23,7 +23,7 @@ pub(crate) fn all<'a>(
     sections.flat_map(|section| {
         section.servers.iter().map(|server| {
             let name = &server.name;
-            let counters = counters(&world.process.name_servers.of(&section.name, name));
+            let counters = counters(&world.process.extension::<Tallies>().of(&section.name, name));
             NameServer { name, section: &section.name, counters }
         })
     })

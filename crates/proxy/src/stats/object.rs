@@ -2,7 +2,8 @@
 
 use std::borrow::Cow;
 use std::cell::OnceCell;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use balance::health::State;
 use haproxy_cfg::model::bind::Endpoint;
@@ -12,7 +13,8 @@ use haproxy_cfg::model::server::{Host, Server};
 use super::column::{B, F, L, S};
 use super::value::{Value, count, number, of, some, text};
 use super::view::{CheckView, HealthView, PoolView, seconds};
-use crate::state::{Counters, Listening, NOBODY, ProxyState, ServerState, World, lock};
+use crate::lock::lock;
+use crate::state::{Counters, Listening, NOBODY, ProxyState, ServerState, World};
 use crate::transaction::time;
 
 /// The kind of an object, with its number in column `type`.

@@ -10,11 +10,12 @@ use haproxy_cfg::model::proxy::Stats;
 
 use super::Wanted;
 use super::column::{COLUMNS, counted_modules};
-use super::info::{RELEASED, VERSION, node, uptime};
+use super::info::{RELEASED, VERSION, uptime};
 use super::object::{Kind, Object, Selection, objects_of};
 use super::report::Pieces;
 use super::value::Value;
 use crate::api::order::Order;
+use crate::running::node;
 use crate::state::World;
 
 const STYLE: &str = include_str!("page.css");

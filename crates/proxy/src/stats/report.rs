@@ -6,15 +6,14 @@ use std::sync::Arc;
 
 use haproxy_cfg::model::Proxy;
 use http::h1::{Framing, write_chunk_size};
-use tokio::io::{AsyncWriteExt as _, DuplexStream};
+use tokio::io::AsyncWriteExt as _;
 
 use super::object::{Selection, objects};
 use super::output::{self, Form, Listing};
 use super::{Wanted, page, prometheus};
+use crate::control::{self, LocalFuture, PIECE};
+use crate::socket::Socket;
 use crate::state::World;
-
-/// With so many bytes a piece goes on its way.
-pub(crate) const PIECE: usize = 16 << 10;
 
 /// What is to be written.
 #[derive(Debug)]
@@ -30,34 +29,6 @@ pub(crate) enum Report {
 }
 
 impl Report {
-    /// Rules of `http-response` see it. As in HAProxy they do not see what `stats uri` answers.
-    pub(crate) fn is_ruled(&self) -> bool {
-        matches!(self, Self::Metrics(_))
-    }
-
-    /// Writes it into the pipe, as a body in chunks or up to the pipe's end.
-    ///
-    /// # Errors
-    /// Nobody reads any more.
-    pub(crate) async fn send(
-        &self,
-        world: &World,
-        pipe: DuplexStream,
-        framing: Framing,
-    ) -> io::Result<()> {
-        let mut out = Pieces { text: String::new(), to: Some((pipe, framing)) };
-        self.write(world, &mut out).await?;
-        out.send(b"0\r\n\r\n").await
-    }
-
-    /// All of it at once.
-    pub(crate) async fn whole(&self, world: &World) -> String {
-        let mut out = Pieces { text: String::new(), to: None };
-        // Without a pipe nothing can fail.
-        let _ = self.write(world, &mut out).await;
-        out.text
-    }
-
     async fn write(&self, world: &World, out: &mut Pieces) -> io::Result<()> {
         match self {
             Self::Page { proxy, wanted, selection, admin } => {
@@ -79,11 +50,39 @@ impl Report {
     }
 }
 
+impl control::Report for Report {
+    fn is_ruled(&self) -> bool {
+        matches!(self, Self::Metrics(_))
+    }
+
+    fn send<'a>(
+        &'a self,
+        world: &'a World,
+        pipe: Socket,
+        framing: Framing,
+    ) -> LocalFuture<'a, io::Result<()>> {
+        Box::pin(async move {
+            let mut out = Pieces { text: String::new(), to: Some((pipe, framing)) };
+            self.write(world, &mut out).await?;
+            out.send(b"0\r\n\r\n").await
+        })
+    }
+
+    fn whole<'a>(&'a self, world: &'a World) -> LocalFuture<'a, String> {
+        Box::pin(async move {
+            let mut out = Pieces { text: String::new(), to: None };
+            // Without a pipe nothing can fail.
+            let _ = self.write(world, &mut out).await;
+            out.text
+        })
+    }
+}
+
 /// Where a report is written.
 pub(super) struct Pieces {
     /// What has not gone yet.
     pub(super) text: String,
-    to: Option<(DuplexStream, Framing)>,
+    to: Option<(Socket, Framing)>,
 }
 
 impl Pieces {

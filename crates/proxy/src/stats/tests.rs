@@ -3,17 +3,18 @@
 use std::path::PathBuf;
 
 use haproxy_cfg::{Memory, Options};
+use sample::base64;
 
 use super::object::objects;
 use super::*;
-use crate::state::{Process, World};
+use crate::state::World;
 
 fn world() -> World {
     let path = PathBuf::from("objects.cfg");
     let here = Memory::new().with(&path, include_str!("tests/objects.cfg"));
     let loaded = haproxy_cfg::load(&[path], &Options::default(), &here);
     let config = loaded.config.expect("a good configuration");
-    let process = Process::new();
+    let process = crate::new_process();
     process.allow(100);
     World::new(Arc::new(config), Arc::new(process), None, 1)
 }
@@ -24,7 +25,7 @@ fn all(world: &World) -> Vec<object::Object<'_>> {
 
 fn body(world: &World, answer: Answer) -> String {
     let Body::Report(report) = answer.body else { panic!("no report") };
-    crate::worker::runtime().unwrap().block_on(report.whole(world))
+    crate::runtime::runtime().unwrap().block_on(report.whole(world))
 }
 
 #[test]
@@ -181,7 +182,7 @@ fn a_new_server_gives_no_server_the_weight_of_another() {
         let text = format!("listen a\n bind :80\n{servers} server s 127.0.0.1:80 weight 7\n");
         let here = Memory::new().with(&path, text.as_bytes());
         let config = haproxy_cfg::load(&[path], &Options::default(), &here).config.unwrap();
-        World::new(Arc::new(config), Arc::new(Process::new()), old, 1)
+        World::new(Arc::new(config), Arc::new(crate::new_process()), old, 1)
     };
     let old = world("", None);
     let new = world(" server first 127.0.0.1:81 weight 9\n", Some(&old));

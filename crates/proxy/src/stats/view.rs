@@ -5,7 +5,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use balance::Time;
 use balance::health::{Counter, Verdict};
 
-use crate::state::{ProxyState, ServerState, lock};
+use crate::lock::lock;
+use crate::state::{ProxyState, ServerState};
 
 /// A backend's pool, or a server's place in it, at one moment.
 #[derive(Clone, Copy, Debug, Default)]

@@ -162,13 +162,13 @@ async fn work(member: Member) {
     let mut timer = Timer::default();
     while let Some(job) = poll_fn(|context| member.0.poll_job(context)).await {
         let Job { mut session, parsed, place } = job;
-        timer.served = session.timer.served.take();
+        timer.swap_sessions(&mut session.timer);
         session.timer = timer;
         // Only now: streams that came in the same packet have run their rules.
         session.txn.variables.get_mut().refresh();
         guarded(session.only(parsed)).await;
         timer = std::mem::take(&mut session.timer);
-        timer.served = None;
+        timer.swap_sessions(&mut session.timer);
         session.txn.give_back();
         drop(session);
         place.running.has_ended.set(true);

@@ -18,7 +18,7 @@ use super::clients::Clients;
 use super::issue::Issuer;
 use super::signature::{Allowed, signs_in_tls13};
 use super::{certified, cipher, held, naming_file, sessions};
-use crate::state::lock;
+use crate::lock::lock;
 
 /// What a `bind` line with `ssl` does.
 #[derive(Debug)]

@@ -13,7 +13,7 @@ use x509::der::{self, OCTETS, SEQUENCE, common_name, element, time};
 
 use super::certified;
 use super::choice::Choice;
-use crate::state::lock;
+use crate::lock::lock;
 
 const DAY: u64 = 24 * 60 * 60;
 /// A certificate is valid for a year, and is made anew after so many seconds.

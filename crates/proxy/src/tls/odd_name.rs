@@ -14,7 +14,7 @@ use sample::handshake::ClientHello;
 use tokio::io::AsyncWriteExt as _;
 use tokio_rustls::LazyConfigAcceptor;
 
-use crate::stream::Socket;
+use crate::socket::Socket;
 
 /// The kind of the extension `server_name`.
 const NAME: u8 = 0;

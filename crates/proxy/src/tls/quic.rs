@@ -15,9 +15,10 @@ use rustls::server::ResolvesServerCertUsingSni;
 use rustls::version::TLS13;
 use sample::inputs;
 
+use super::choice::Choice;
 use super::watch::{self, Secrets};
-use super::{Acceptor, PROVIDER, choice::Choice, txn};
-use crate::stream::Heard;
+use super::{Acceptor, PROVIDER, txn};
+use crate::socket::Heard;
 
 /// The only version of QUIC (RFC 9000).
 pub(crate) const VERSION: u32 = 1;

@@ -9,7 +9,7 @@ use rustls::ProtocolVersion;
 use tokio::io::{AsyncRead as _, ReadBuf};
 use tokio_rustls::TlsStream;
 
-use crate::stream::Socket;
+use crate::socket::Socket;
 
 /// Reads what has come.
 pub(crate) fn poll(

@@ -12,7 +12,7 @@ use haproxy_cfg::model::bind::ServerTls;
 use rustls::ServerConfig;
 use rustls::server::{ProducesTickets, ServerSessionMemoryCache, StoresServerSessions};
 
-use crate::state::lock;
+use crate::lock::lock;
 
 /// Keys of tickets: the same for all listeners and generations, so that sessions outlive a reload. But only
 /// where nobody asks for certificates: a ticket would stand for one that was never shown.

@@ -14,7 +14,7 @@ use tokio_rustls::server::TlsStream;
 use x509::Certificate;
 
 use super::{odd_name, txn};
-use crate::stream::Socket;
+use crate::socket::Socket;
 
 /// The most bytes that a record can carry.
 const FULL_RECORD: u16 = 16384;

@@ -7,8 +7,8 @@ use sample::handshake::{ClientHello, ServerHello};
 use sample::inputs::{Keys, Offer};
 use sample::xxh64;
 
-use crate::state::lock;
-use crate::stream::Heard;
+use crate::lock::lock;
+use crate::socket::Heard;
 
 /// Secrets of one session, by their labels.
 #[derive(Default)]

@@ -7,21 +7,7 @@ use std::task::{Context, Poll};
 use tokio::io::AsyncWrite as _;
 use tokio_rustls::TlsStream;
 
-use crate::stream::{Socket, Stream};
-
-/// Before a connection to a server is reset: `close_notify`, if that goes at once. Without it servers report an error.
-/// Any thread may do this, so it goes past the event loop.
-pub(crate) fn notify_server(stream: &mut Stream) {
-    if let Stream::Tls(stream, _) = stream
-        && let TlsStream::Client(stream) = &mut **stream
-    {
-        let (socket, session) = stream.get_mut();
-        if let Some(socket) = socket.options().filter(|_| !session.wants_write()) {
-            session.send_close_notify();
-            let _ = session.write_tls(&mut &*socket);
-        }
-    }
-}
+use crate::socket::Socket;
 
 /// Sends as much as the library takes, in records of at most `record` bytes (`tune.ssl.maxrecord`). The library's own
 /// limit would also cut the messages of the handshake, which older versions of Mbed TLS cannot put together again.

@@ -1,8 +1,9 @@
 use http::h2::Settings;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpSocket;
 
 use super::*;
+use crate::socket::Socket;
 
 /// The way to a server with this name.
 fn spec(name: &str) -> ConnectSpec {
@@ -12,7 +13,7 @@ fn spec(name: &str) -> ConnectSpec {
 }
 
 /// A connection with room for two streams: the first of them, and the server's end.
-fn connect(name: &str, client: Client, reuse: Reuse) -> (Stream, DuplexStream) {
+fn connect(name: &str, client: Client, reuse: Reuse) -> (Stream, Socket) {
     let waits = Waits {
         spec: spec(name),
         connection: Arc::default(),
@@ -27,8 +28,8 @@ fn connect(name: &str, client: Client, reuse: Reuse) -> (Stream, DuplexStream) {
         uses: Cell::new(1),
         most: u32::MAX,
     };
-    let (ours, server) = tokio::io::duplex(1000);
-    let side = Side::new(crate::stream::Stream::Plain(ours.into()));
+    let (ours, server) = Socket::pair(1000);
+    let side = Side::new(crate::stream::Stream::Plain(ours));
     let codec = Codec::http2(Settings { streams: 2, ..Settings::default() });
     (begin(side, codec, Some(waits), Ending::default()), server)
 }
@@ -49,7 +50,7 @@ async fn listed() -> Vec<Option<Client>> {
 
 #[test]
 fn others_look_at_a_connection_only_while_it_is_free() {
-    crate::worker::runtime().unwrap().block_on(async {
+    crate::runtime::runtime().unwrap().block_on(async {
         let (stream, server) = connect("a", 1, Reuse::Safe);
         assert_eq!(listed().await, [Some(1)]);
         assert!(find("a", 1, Reuse::Safe).is_some());
@@ -71,7 +72,7 @@ fn others_look_at_a_connection_only_while_it_is_free() {
 
 #[test]
 fn a_shared_connection_is_found_unless_it_is_full_or_private() {
-    crate::worker::runtime().unwrap().block_on(async {
+    crate::runtime::runtime().unwrap().block_on(async {
         let (stream, server) = connect("a", 1, Reuse::Always);
         let second = find("a", 2, Reuse::Always).unwrap();
         assert!(find("a", 3, Reuse::Always).is_none());
@@ -88,7 +89,7 @@ fn a_shared_connection_is_found_unless_it_is_full_or_private() {
 
 #[test]
 fn a_401_gives_no_connection_to_another_client() {
-    crate::worker::runtime().unwrap().block_on(async {
+    crate::runtime::runtime().unwrap().block_on(async {
         let (stream, server) = connect("a", 1, Reuse::Always);
         assert!(find("a", 2, Reuse::Always).is_some());
         stream.keep_private();
@@ -101,7 +102,7 @@ fn a_401_gives_no_connection_to_another_client() {
 
 #[test]
 fn a_server_that_talks_behind_our_end_gets_all_that_was_sent() {
-    crate::worker::runtime().unwrap().block_on(async {
+    crate::runtime::runtime().unwrap().block_on(async {
         let (near, far) = (TcpSocket::new_v4().unwrap(), TcpSocket::new_v4().unwrap());
         near.set_send_buffer_size(200_000).unwrap();
         far.set_recv_buffer_size(4096).unwrap();

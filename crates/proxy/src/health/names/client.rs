@@ -25,7 +25,7 @@ use super::line::Line;
 use super::ports::{Ports, connected, is_shortage};
 use super::secured::Secured;
 use super::turns::{KEPT, Turns};
-use crate::state::lock;
+use crate::lock::lock;
 
 /// Answers of this length by UDP are asked for at least: every network carries them.
 const LEAST_PAYLOAD: u16 = 1232;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use haproxy_cfg::model::section::Resolvers;
 
 use super::ports::is_shortage;
-use crate::state::lock;
+use crate::lock::lock;
 
 /// The address for which HAProxy looks up a route. Nothing is sent to it.
 const FAR_AWAY: Ipv6Addr = Ipv6Addr::new(0x2001, 0, 0, 0, 0, 0, 0, 0);

@@ -12,7 +12,7 @@ use tokio::net::UdpSocket;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 use super::ports::connected;
-use crate::state::lock;
+use crate::lock::lock;
 
 /// Questions on one socket at a time: its buffer has room for so many answers of the usual size.
 /// Of a burst of larger ones some may be lost, and are asked for again.

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use super::client::Client;
 use super::silent::Silent;
 use super::{Families, Question, Record, Trouble, first_answer, is_service};
-use crate::health::tally::Tally;
+use crate::health::tally::{Tallies, Tally};
 use crate::state::Process;
 
 /// The least time between two questions for a name.
@@ -85,7 +85,10 @@ impl Source {
     fn all(process: &Process, section: &Resolvers) -> Result<Vec<Self>, NetError> {
         let sources = section.servers.iter().map(|server| {
             let resolver = Rc::new(Client::new(section, server)?);
-            Ok(Self { resolver, tally: process.name_servers.of(&section.name, &server.name) })
+            Ok(Self {
+                resolver,
+                tally: process.extension::<Tallies>().of(&section.name, &server.name),
+            })
         });
         sources.collect()
     }

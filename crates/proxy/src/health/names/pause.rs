@@ -8,7 +8,8 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use super::Group;
-use crate::state::{ServerState, lock};
+use crate::lock::lock;
+use crate::state::ServerState;
 
 /// During a long pause the results of checks are looked at so often.
 const LOOK: Duration = Duration::from_secs(1);

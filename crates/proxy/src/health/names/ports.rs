@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use hickory_resolver::proto::rr::Name;
 
-use crate::accept::is_exhausted;
+use crate::reserve::is_exhausted;
 
 /// After this time all names get new ports.
 const LIFE: Duration = Duration::from_secs(60);

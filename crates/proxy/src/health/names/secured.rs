@@ -18,7 +18,7 @@ use tokio_rustls::TlsConnector;
 
 use super::client::sooner;
 use super::turns::Turns;
-use crate::state::lock;
+use crate::lock::lock;
 use crate::tls;
 
 type Connection = tokio_rustls::client::TlsStream<TcpStream>;

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use sample::pattern::Net;
 
 use super::Answer;
-use crate::state::{ServerState, lock};
+use crate::lock::lock;
+use crate::state::ServerState;
 
 /// What a server wants of an address.
 #[derive(Clone, Copy, Debug, Default)]

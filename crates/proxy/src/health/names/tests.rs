@@ -68,7 +68,7 @@ fn weights_of_records_begin_and_end_an_outage() {
     let here = haproxy_cfg::Memory::new().with("/cfg", text);
     let config =
         haproxy_cfg::load(&["/cfg".into()], &haproxy_cfg::Options::default(), &here).config;
-    let process = crate::state::Process::new();
+    let process = crate::new_process();
     let world = Arc::new(World::new(Arc::new(config.unwrap()), Arc::new(process), None, 1));
     let group = groups(&world).remove(0);
     for weight in [1, 0, 1] {

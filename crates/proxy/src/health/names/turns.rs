@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep};
 
-use crate::state::lock;
+use crate::lock::lock;
 
 /// So many connections stay open at most.
 pub(super) const KEPT: usize = 8;

@@ -2,9 +2,13 @@
 //! about to end.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::io;
 use std::ops::Range;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
+use std::time::{Duration, Instant};
 
 use balance::health::Outcome;
 use balance::select::Usable;
@@ -12,10 +16,12 @@ use haproxy_cfg::model::proxy::Mode;
 use status::proxy::ServedCertificate;
 use status::{Record, Severity, Timestamp};
 
-use super::{backend_event, event};
+use crate::events::{QUEUE, backend_event, event, now};
 use crate::failures::Totals;
 use crate::health::with_tracked;
-use crate::state::{ProxyState, ServerState, World, lock};
+use crate::lock::lock;
+use crate::running::Running;
+use crate::state::{ProxyState, ServerState, World};
 
 /// Fewer errors between two looks are no burst.
 const ERRORS: u64 = 20;
@@ -261,6 +267,43 @@ fn ending(
     records
 }
 
+/// Interval at which counters are compared.
+const LOOK: Duration = Duration::from_secs(5);
+
+/// Takes events, and the number of those before it that were lost.
+pub(crate) type Keep = Box<dyn FnMut(Record, u64) + Send>;
+
+/// Starts the thread that writes the journal. `keep` may block.
+///
+/// # Errors
+/// No thread can be started.
+pub(crate) fn start(proxy: Box<dyn Running>, keep: Keep) -> io::Result<()> {
+    let (queue, records) = sync_channel(QUEUE);
+    let process = Arc::clone(&proxy.world().process);
+    std::thread::Builder::new()
+        .name("events".to_owned())
+        .spawn(move || run(&*proxy, &records, keep))?;
+    process.events.open(queue);
+    Ok(())
+}
+
+fn run(proxy: &dyn Running, records: &Receiver<Record>, mut keep: Keep) {
+    let (mut watch, mut next) = (Watch::default(), Instant::now() + LOOK);
+    loop {
+        match records.recv_timeout(next.saturating_duration_since(Instant::now())) {
+            Ok(record) => {
+                let lost = proxy.world().process.events.take_lost();
+                keep(record, lost);
+            }
+            Err(RecvTimeoutError::Disconnected) => return,
+            Err(RecvTimeoutError::Timeout) => {
+                watch.look(&proxy.world(), now()).into_iter().for_each(|record| keep(record, 0));
+                next = Instant::now() + LOOK;
+            }
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
@@ -269,7 +312,6 @@ mod tests {
     use haproxy_cfg::{Memory, Options};
 
     use super::*;
-    use crate::state::Process;
 
     const START: Timestamp = Timestamp::from_micros(1_000_000_000);
 
@@ -311,7 +353,7 @@ mod tests {
     fn a_backend_is_reported_once_after_its_first_good_check() {
         let files = Memory::new().with("h.cfg", "backend x\n server s 192.0.2.1:80 check\n");
         let config = haproxy_cfg::load(&["h.cfg".into()], &Options::default(), &files).config;
-        let world = World::new(Arc::new(config.unwrap()), Arc::new(Process::new()), None, 1);
+        let world = World::new(Arc::new(config.unwrap()), Arc::new(crate::new_process()), None, 1);
         let mut watch = Watch::default();
         assert!(watch.look(&world, START).is_empty());
         *lock(&world.proxies[0].servers[0].checks.check) = Some(Verdict::new(Status::L4Ok));

@@ -1,12 +1,15 @@
 use std::io::Write as _;
 use std::net::{TcpListener, TcpStream};
+use std::task::Waker;
 
-use http::fcgi;
 use http::h1::Framing;
+use http::{Head, Version, fcgi};
 use tokio::io::ReadBuf;
 
 use super::*;
-use crate::stream::{self, Socket};
+use crate::h2::{User, upstream};
+use crate::socket::Socket;
+use crate::stream;
 use crate::timer::Timer;
 
 /// What a script says, in records of its output.
@@ -29,7 +32,7 @@ fn a_long_answer_of_a_script_goes_on_as_soon_as_there_is_room() {
     // Its connection stays open.
     let script = std::thread::spawn(move || script.write_all(&said).map(|()| script));
 
-    let heard = crate::worker::runtime().unwrap().block_on(async {
+    let heard = crate::runtime::runtime().unwrap().block_on(async {
         clock::tick();
         let side = Side::new(stream::Stream::Plain(Socket::from(socket)));
         let application = fcgi::Connection::new(fcgi::Settings::default());
@@ -138,9 +141,9 @@ fn interim_heads_do_not_pile_up_for_a_client_that_takes_nothing() {
 
 #[test]
 fn a_connection_that_nobody_needs_ends_although_its_server_takes_nothing() {
-    let ended = crate::worker::runtime().unwrap().block_on(async {
+    let ended = crate::runtime::runtime().unwrap().block_on(async {
         clock::tick();
-        let (ours, mut server) = tokio::io::duplex(1);
+        let (ours, mut server) = Socket::pair(1);
         let codec = Codec::Http2(Connection::new(Role::Client, Settings::default()));
         let side = Side::new(stream::Stream::Plain(ours.into()));
         drop(upstream::begin(side, codec, None, upstream::Ending::default()));
@@ -153,9 +156,9 @@ fn a_connection_that_nobody_needs_ends_although_its_server_takes_nothing() {
 
 #[test]
 fn the_answer_of_a_server_that_has_closed_is_read_although_a_write_fails() {
-    let answer = crate::worker::runtime().unwrap().block_on(async {
+    let answer = crate::runtime::runtime().unwrap().block_on(async {
         clock::tick();
-        let (ours, mut script) = tokio::io::duplex(100);
+        let (ours, mut script) = Socket::pair(100);
         let said = output(b"Status: 413\r\n\r\n");
         tokio::io::AsyncWriteExt::write_all(&mut script, &said).await.unwrap();
         drop(script);
@@ -177,7 +180,7 @@ fn a_server_gets_the_rest_of_an_upload_after_its_connection_has_ended() {
     let (mut server, _) = listener.accept().unwrap();
     socket.set_nonblocking(true).unwrap();
     let sent: usize = std::iter::from_fn(|| socket.write(&[0; 10_000]).ok()).sum();
-    crate::worker::runtime().unwrap().block_on(async {
+    crate::runtime::runtime().unwrap().block_on(async {
         clock::tick();
         let codec = Codec::FastCgi(fcgi::Connection::new(fcgi::Settings::default()), None);
         let carrier = Carrier::over(Side::new(stream::Stream::Plain(socket.into())), codec);

@@ -7,7 +7,7 @@ use std::sync::Mutex;
 
 use tokio::sync::{Semaphore, watch};
 
-use crate::state::lock;
+use crate::lock::lock;
 
 /// About so many look-ups of one name run at a time. With only one, a lost datagram would hold up all who ask.
 const AT_ONCE: usize = 16;

@@ -1,13 +1,15 @@
 //! One end of an exchange: a connection, what came over it, and since when it is silent.
 
+use std::future::poll_fn;
+use std::os::fd::AsRawFd as _;
+use std::pin::pin;
 use std::task::{Context, Poll, Waker, ready};
 
 use http::h1::Framing;
 
-use super::Flow;
 use crate::buffer::Buffer;
 use crate::clock::{self, Millis};
-use crate::headers;
+use crate::framing;
 use crate::stream::Stream;
 
 /// A connection with what came over it.
@@ -41,7 +43,7 @@ impl Side {
     }
 
     /// Bytes went, or have begun to wait for room.
-    pub(super) fn note_write(&mut self) {
+    pub(crate) fn note_write(&mut self) {
         match self.listens {
             true => self.took = clock::now(),
             false => self.last = clock::now(),
@@ -49,8 +51,8 @@ impl Side {
     }
 
     /// Since when it is waited for: to say more in this flow, or else to take more of the other one.
-    pub(super) fn awaited_since(&self, says: &Flow) -> Millis {
-        if says.is_reading() { self.last } else { self.moved() }
+    pub(crate) fn awaited_since(&self, is_read: bool) -> Millis {
+        if is_read { self.last } else { self.moved() }
     }
 
     /// What comes from now on is an answer for this client. One with many streams can leave all of their answers
@@ -88,7 +90,7 @@ impl Side {
     }
 
     /// A stream gives its head apart from its body. What came with the head is to leave with it, in one packet.
-    pub(super) fn take_from_stream(&mut self, context: &mut Context<'_>) {
+    pub(crate) fn take_from_stream(&mut self, context: &mut Context<'_>) {
         if matches!(self.stream, Stream::Http2(_)) && self.input.is_empty() {
             // It tells its end or its reset again.
             let _ = self.input.poll_fill(context, &mut self.stream);
@@ -102,7 +104,7 @@ impl Side {
 
     /// Whether all of a body has come. It does not wait, and reads no more when `most` bytes are there.
     pub(crate) fn has_all_of(&mut self, body: Framing, most: usize) -> bool {
-        while !headers::is_complete(self.input.bytes(), body) {
+        while !framing::is_complete(self.input.bytes(), body) {
             // An end or a failure is met again by the next read.
             if self.input.has_enough(most)
                 || !matches!(self.input.fill_now(&mut self.stream), Poll::Ready(Ok(1..)))
@@ -114,7 +116,7 @@ impl Side {
     }
 
     /// Until more of an answer is there. 0: nothing more will come.
-    pub(super) fn poll_answer(
+    pub(crate) fn poll_answer(
         &mut self,
         context: &mut Context<'_>,
     ) -> Poll<std::io::Result<usize>> {
@@ -125,12 +127,12 @@ impl Side {
     }
 
     /// The other side has given up its stream, which it is told as long as that goes on.
-    pub(super) fn is_broken(&self, context: &Context<'_>) -> bool {
+    pub(crate) fn is_broken(&self, context: &Context<'_>) -> bool {
         matches!(&self.stream, Stream::Http2(stream) if stream.poll_broken(context).is_ready())
     }
 
     /// Until the other side has closed its connection. What it said before that is kept. `true`: it is broken off.
-    pub(super) fn poll_gone(&mut self, context: &mut Context<'_>) -> Poll<bool> {
+    pub(crate) fn poll_gone(&mut self, context: &mut Context<'_>) -> Poll<bool> {
         // A stream tells that without being read: its client would be allowed to send as much again.
         if let Stream::Http2(stream) = &self.stream {
             return stream.poll_gone(context);
@@ -142,5 +144,86 @@ impl Side {
             }
         }
         Poll::Pending
+    }
+}
+
+/// When a client that has closed its connection is not served any more.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Gone {
+    /// However it went.
+    Anyhow,
+    /// If it broke off, or has said nothing: what it said before an orderly end goes to the server all the same.
+    Wordless,
+    /// If a part of this body is missing.
+    Within(Framing),
+}
+
+/// Waits for something, but no longer than the client does, if it is told. `None`: that one has gone.
+pub(crate) async fn unless_gone<T>(
+    mut client: Option<(&mut Side, Gone)>,
+    what: impl Future<Output = T>,
+) -> Option<T> {
+    let mut what = pin!(what);
+    poll_fn(|context| {
+        if let Poll::Ready(done) = what.as_mut().poll(context) {
+            return Poll::Ready(Some(done));
+        }
+        let Some((client, gone)) = &mut client else { return Poll::Pending };
+        let broken = ready!(client.poll_gone(context));
+        let is_gone = match *gone {
+            Gone::Anyhow => true,
+            Gone::Wordless => broken || client.input.is_empty(),
+            Gone::Within(body) => !framing::is_complete(client.input.bytes(), body),
+        };
+        if is_gone { Poll::Ready(None) } else { Poll::Pending }
+    })
+    .await
+}
+
+/// The state of a connection in which neither side has closed its direction.
+const ESTABLISHED: u8 = 1;
+/// The end of a direction takes so many packets at most: one of TLS, and one of TCP.
+const CLOSING_PACKETS: u32 = 2;
+
+/// Bytes that the system has taken, and the peer has not acknowledged.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Backlog {
+    /// For how long the peer has taken none of them.
+    pub pause: Millis,
+    /// Some are not even on their way.
+    pub has_unsent: bool,
+    /// It is more than the end of our direction, so the peer may still lack data.
+    pub has_data: bool,
+}
+
+impl Side {
+    /// Asks the system. `None`: everything has arrived, or it is no connection of TCP.
+    pub(crate) fn backlog(&self) -> Option<Backlog> {
+        let socket = self.stream.options()?;
+        let state =
+            sys::accept::tcp_state(socket.as_raw_fd(), sys::accept::cookie(&*socket).ok()?)?;
+        // Who has vanished gets data again and again; who reads nothing still acknowledges.
+        let pause = state.tcpi_last_data_sent.max(state.tcpi_last_ack_recv).into();
+        let has_unsent = state.tcpi_notsent_bytes > 0;
+        let closing = if state.tcpi_state == ESTABLISHED { 0 } else { CLOSING_PACKETS };
+        let has_data = has_unsent || state.tcpi_unacked > closing;
+        (has_unsent || state.tcpi_unacked > 0).then_some(Backlog { pause, has_unsent, has_data })
+    }
+
+    /// When it last took something of its backlog, or of the streams ahead of this one. `None`: there is neither.
+    pub(crate) fn last_taken(&self) -> Option<Millis> {
+        match &self.stream {
+            Stream::Http2(stream) => stream.last_turn(),
+            _ => self.backlog().map(|it| clock::now().saturating_sub(it.pause)),
+        }
+    }
+
+    /// Its time seems to be over: [what it has taken](Self::last_taken) counts as a write. `true`: that gives it more time.
+    pub(crate) fn note_progress(&mut self, is_read: bool) -> bool {
+        let Some(took) = self.last_taken() else { return false };
+        let before = self.awaited_since(is_read);
+        let written = if self.listens { &mut self.took } else { &mut self.last };
+        *written = took.max(*written);
+        self.awaited_since(is_read) > before
     }
 }

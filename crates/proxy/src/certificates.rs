@@ -1,0 +1,411 @@
+//! The certificates, CA files and CRLs of the running configuration, and their replacement by commands and by ACME.
+
+pub(crate) mod ocsp;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::{Arc, MutexGuard};
+
+use haproxy_cfg::Memory;
+use haproxy_cfg::model::bind::{Certificate, OwnTls, PemFile, ServerTls};
+use haproxy_cfg::model::section::Peers;
+use haproxy_cfg::model::server::{ClientTls, Server};
+use haproxy_cfg::model::{Config, Global, Proxy};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
+use status::proxy::LoadedList;
+use x509::RevocationList;
+
+use crate::lock::lock;
+use crate::running::Running;
+use crate::state::Process;
+
+pub(crate) const KINDS: [Kind; 3] = [Kind::Certificate, Kind::Authorities, Kind::Revocations];
+
+/// What a file is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// `crt`
+    Certificate,
+    /// `ca-file`
+    Authorities,
+    /// `crl-file`
+    Revocations,
+}
+
+/// Files that are in no line of the configuration, of each [`Kind`].
+#[derive(Debug, Default)]
+pub(crate) struct Shelves([Shelf; 3]);
+
+#[derive(Debug, Default)]
+pub(crate) struct Shelf {
+    /// Files that clients have brought, and those of lines that clients have removed: they stay when
+    /// nobody uses them any more.
+    pub(crate) unused: BTreeMap<String, Arc<[u8]>>,
+    /// The OCSP responses of such certificates.
+    pub(crate) responses: BTreeMap<String, Option<Arc<[u8]>>>,
+    /// `ocsp-update` of certificates whose lines clients have removed.
+    pub(crate) ocsp_updates: BTreeMap<String, bool>,
+    /// What is to replace files (`set`), until `commit` or `abort`. Whoever began one and died holds up nobody who
+    /// replaces another file.
+    pub(crate) drafts: BTreeMap<String, Draft>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Draft {
+    pub(crate) pem: Arc<[u8]>,
+    /// What its authority says of the certificate, if that is new too (`set ssl cert ….ocsp`).
+    pub(crate) response: Option<Arc<[u8]>>,
+}
+
+impl Shelf {
+    /// Begins to replace a file, or goes on with that.
+    pub(crate) fn draft(&mut self, path: &str, pem: Arc<[u8]>) -> (&mut Draft, &'static str) {
+        let done = if self.drafts.contains_key(path) { "updated" } else { "created" };
+        let new = || Draft { pem, response: None };
+        (self.drafts.entry(path.to_owned()).or_insert_with(new), done)
+    }
+}
+
+impl Shelves {
+    /// Locks those of the process.
+    pub(crate) fn lock(process: &Process) -> MutexGuard<'_, Self> {
+        lock(process.extension())
+    }
+
+    pub(crate) fn of(&mut self, kind: Kind) -> &mut Shelf {
+        &mut self.0[kind as usize]
+    }
+}
+
+/// How answers call a file.
+pub(crate) struct Words {
+    /// `new ssl ca-file`
+    pub(crate) command: &'static str,
+    pub(crate) plain: &'static str,
+    pub(crate) transaction: &'static str,
+}
+
+impl Kind {
+    /// `certificate`, `CA file` or `CRL file`
+    pub(crate) fn name(self) -> &'static str {
+        self.words().plain
+    }
+
+    pub(crate) fn words(self) -> Words {
+        let words = |command, plain, transaction| Words { command, plain, transaction };
+        match self {
+            Self::Certificate => words("cert", "certificate", "Transaction %d for certificate"),
+            Self::Authorities => words("ca-file", "CA file", "transaction %d for CA"),
+            Self::Revocations => words("crl-file", "CRL file", "transaction %d for CRL"),
+        }
+    }
+
+    /// Whether there is such a thing in it.
+    pub(crate) fn reads(self, pem: &[u8]) -> bool {
+        match self {
+            Self::Revocations => CertificateRevocationListDer::pem_slice_iter(pem).next(),
+            _ => return CertificateDer::pem_slice_iter(pem).next().is_some_and(|it| it.is_ok()),
+        }
+        .is_some_and(|it| it.is_ok())
+    }
+}
+
+fn of_server(tls: &ServerTls, kind: Kind, found: &mut impl FnMut(&str, &Arc<[u8]>)) {
+    let mut file = |file: &Option<PemFile>| {
+        if let Some(file) = file {
+            found(&file.path, &file.pem);
+        }
+    };
+    let own = tls.certificates.iter().filter_map(|it| it.settings.as_ref());
+    match kind {
+        Kind::Certificate => {
+            tls.certificates.iter().for_each(|it| found(&it.path.to_string_lossy(), &it.pem));
+        }
+        Kind::Authorities => {
+            file(&tls.authorities);
+            file(&tls.unnamed_authorities);
+            own.flat_map(|own| [&own.authorities, &own.unnamed_authorities]).for_each(file);
+        }
+        Kind::Revocations => {
+            file(&tls.revoked);
+            own.for_each(|own| file(&own.revoked));
+        }
+    }
+}
+
+fn of_client(tls: &ClientTls, kind: Kind, found: &mut impl FnMut(&str, &Arc<[u8]>)) {
+    let file = match kind {
+        Kind::Certificate => {
+            if let Some(it) = &tls.certificate {
+                found(&it.path.to_string_lossy(), &it.pem);
+            }
+            return;
+        }
+        Kind::Authorities => &tls.authorities,
+        Kind::Revocations => &tls.revoked,
+    };
+    if let Some(file) = file {
+        found(&file.path, &file.pem);
+    }
+}
+
+fn of_proxy(proxy: &Proxy, kind: Kind, found: &mut impl FnMut(&str, &Arc<[u8]>)) {
+    let binds = proxy.binds.iter().filter_map(|bind| bind.tls.as_deref());
+    binds.for_each(|tls| of_server(tls, kind, found));
+    let servers = proxy.servers.iter().filter_map(|server| server.tls.as_deref());
+    servers.for_each(|tls| of_client(tls, kind, found));
+}
+
+fn of_peers(section: &Peers, kind: Kind, found: &mut impl FnMut(&str, &Arc<[u8]>)) {
+    let binds = section.binds.iter().filter_map(|bind| bind.tls.as_deref());
+    binds.for_each(|tls| of_server(tls, kind, found));
+    let peers = section.peers.iter().filter_map(|peer| peer.tls.as_deref());
+    peers.for_each(|tls| of_client(tls, kind, found));
+}
+
+/// Files that the configuration uses.
+pub(crate) fn used(config: &Config, kind: Kind) -> BTreeMap<String, Arc<[u8]>> {
+    let mut all = BTreeMap::new();
+    let mut found = |path: &str, pem: &Arc<[u8]>| {
+        all.insert(path.to_owned(), Arc::clone(pem));
+    };
+    let defaults = match kind {
+        Kind::Certificate => None,
+        Kind::Authorities => Some(&config.default_files.authorities),
+        Kind::Revocations => Some(&config.default_files.revoked),
+    };
+    for (path, pem) in defaults.into_iter().flatten() {
+        found(path, pem);
+    }
+    config.peers.iter().for_each(|section| of_peers(section, kind, &mut found));
+    let forwards = config.forwards.iter().flat_map(|section| &section.binds);
+    forwards
+        .filter_map(|bind| bind.tls.as_deref())
+        .for_each(|tls| of_server(tls, kind, &mut found));
+    let rings = config.rings.iter().flat_map(|ring| &ring.servers);
+    rings.filter_map(|it| it.tls.as_deref()).for_each(|tls| of_client(tls, kind, &mut found));
+    config.proxies.iter().for_each(|proxy| of_proxy(proxy, kind, &mut found));
+    all
+}
+
+/// The revocation lists that a configuration uses.
+pub fn revocation_lists(config: &Config) -> Vec<LoadedList> {
+    let mut all = Vec::new();
+    for (path, pem) in used(config, Kind::Revocations) {
+        for der in x509::blocks(&pem, "X509 CRL") {
+            let Some(list) = RevocationList::parse(&der) else { continue };
+            let Some(since) = x509::seconds(list.since) else { continue };
+            all.push(LoadedList { path: path.as_str().into(), issuer: list.name.plain(), since });
+        }
+    }
+    all
+}
+
+/// A place to read a line of a client in: it finds the files that are known here, and no others.
+pub(crate) fn library(config: &Config, shelves: &mut Shelves) -> Memory {
+    let mut library = Memory::new();
+    for kind in KINDS {
+        let unused = shelves.of(kind).unused.clone();
+        for (path, pem) in unused.into_iter().chain(used(config, kind)) {
+            library = library.with(path, &*pem);
+        }
+    }
+    library
+}
+
+/// What a certificate holds now. [`library`] does not tell it where the same file is a `ca-file` too: each of the two
+/// is replaced by itself.
+pub(crate) fn current(config: &Config, shelves: &mut Shelves, path: &str) -> Option<Arc<[u8]>> {
+    let pem = used(config, Kind::Certificate).remove(path);
+    pem.or_else(|| shelves.of(Kind::Certificate).unused.get(path).cloned())
+}
+
+/// What stands before such a line, so that it means the same files as in the configuration.
+pub(crate) fn bases(global: &Global) -> String {
+    let all = [("crt-base", &global.certificate_folder), ("ca-base", &global.authority_folder)];
+    let lines = all.into_iter().filter_map(|(word, folder)| {
+        Some(format!("    {word} '{}'\n", folder.as_ref()?.display()))
+    });
+    format!("global\n{}", lines.collect::<String>())
+}
+
+/// The files of a server outlive it.
+pub(crate) fn keep(server: &Server, shelves: &mut Shelves) {
+    let Some(tls) = &server.tls else { return };
+    for kind in KINDS {
+        of_client(tls, kind, &mut |path, pem| {
+            shelves.of(kind).unused.insert(path.to_owned(), Arc::clone(pem));
+        });
+    }
+}
+
+/// So do those that the options of a line of a `crt-list` name: to change a line, one deletes it and adds it again.
+pub(crate) fn keep_named(line: &Certificate, shelves: &mut Shelves) {
+    let Some(own) = &line.settings else { return };
+    let authorities =
+        [&own.authorities, &own.unnamed_authorities].map(|it| (Kind::Authorities, it));
+    for (kind, file) in authorities.into_iter().chain([(Kind::Revocations, &own.revoked)]) {
+        let file = file.iter().map(|it| (it.path.to_string(), Arc::clone(&it.pem)));
+        shelves.of(kind).unused.extend(file);
+    }
+}
+
+/// Gives all lines that name a file another content. Returns how many there are.
+pub(crate) fn replace(config: &mut Config, kind: Kind, path: &str, pem: &Arc<[u8]>) -> usize {
+    let file = |file: &mut Option<PemFile>| {
+        if let Some(file) = file.as_mut().filter(|file| *file.path == *path) {
+            file.pem = Arc::clone(pem);
+        }
+    };
+    let certificate = |it: &mut Certificate| {
+        if it.path.to_string_lossy() == path {
+            it.pem = Arc::clone(pem);
+        }
+    };
+    let listening = |tls: &mut ServerTls| {
+        match kind {
+            Kind::Certificate => {
+                let named =
+                    tls.certificates.iter_mut().filter(|it| it.path.to_string_lossy() == path);
+                named.map(Arc::make_mut).for_each(certificate);
+            }
+            Kind::Authorities => {
+                file(&mut tls.authorities);
+                file(&mut tls.unnamed_authorities);
+            }
+            Kind::Revocations => file(&mut tls.revoked),
+        }
+        let names_it = |own: &OwnTls| {
+            let named = [&own.authorities, &own.unnamed_authorities, &own.revoked];
+            named.into_iter().flatten().any(|file| *file.path == *path)
+        };
+        let lines =
+            tls.certificates.iter_mut().filter(|it| it.settings.as_deref().is_some_and(names_it));
+        for own in lines.filter_map(|it| Arc::make_mut(it).settings.as_mut()) {
+            match kind {
+                Kind::Certificate => {}
+                Kind::Authorities => {
+                    let own = Arc::make_mut(own);
+                    file(&mut own.authorities);
+                    file(&mut own.unnamed_authorities);
+                }
+                Kind::Revocations => file(&mut Arc::make_mut(own).revoked),
+            }
+        }
+    };
+    let calling = |tls: &mut ClientTls| match kind {
+        Kind::Certificate => tls.certificate.iter_mut().for_each(certificate),
+        Kind::Authorities => file(&mut tls.authorities),
+        Kind::Revocations => file(&mut tls.revoked),
+    };
+    let default = match kind {
+        Kind::Certificate => None,
+        Kind::Authorities => config.default_files.authorities.get_mut(path),
+        Kind::Revocations => config.default_files.revoked.get_mut(path),
+    };
+    if let Some(default) = default {
+        *default = Arc::clone(pem);
+    }
+    let mut count = 0;
+    for proxy in &mut config.proxies {
+        let before = count;
+        of_proxy(proxy, kind, &mut |found, _| count += usize::from(found == path));
+        if count == before {
+            continue;
+        }
+        let proxy = Arc::make_mut(proxy);
+        proxy.binds.iter_mut().filter_map(|bind| bind.tls.as_deref_mut()).for_each(listening);
+        let servers = proxy.servers.iter_mut().filter(|server| server.tls.is_some());
+        servers.filter_map(|server| Arc::make_mut(server).tls.as_deref_mut()).for_each(calling);
+    }
+    for section in &mut config.peers {
+        of_peers(section, kind, &mut |found, _| count += usize::from(found == path));
+        section.binds.iter_mut().filter_map(|bind| bind.tls.as_deref_mut()).for_each(listening);
+        section.peers.iter_mut().filter_map(|peer| peer.tls.as_deref_mut()).for_each(calling);
+    }
+    let forwards = config.forwards.iter_mut().flat_map(|section| &mut section.binds);
+    for tls in forwards.filter_map(|bind| bind.tls.as_deref_mut()) {
+        of_server(tls, kind, &mut |found, _| count += usize::from(found == path));
+        listening(tls);
+    }
+    let rings = config.rings.iter_mut().flat_map(|ring| &mut ring.servers);
+    for tls in rings.filter_map(|server| server.tls.as_deref_mut()) {
+        of_client(tls, kind, &mut |found, _| count += usize::from(found == path));
+        calling(tls);
+    }
+    count
+}
+
+/// Gives all lines whose certificate an authority makes for this file the new one.
+///
+/// # Errors
+/// It cannot be used.
+pub(crate) fn install(proxy: &dyn Running, file: &Path, pem: &str) -> Result<(), String> {
+    let pem = Arc::from(pem.as_bytes());
+    // A line that was removed may come back.
+    let world = proxy.world();
+    let mut shelves = Shelves::lock(&world.process);
+    let shelf = shelves.of(Kind::Certificate);
+    for managed in world.config.managed.iter().filter(|it| it.file == file) {
+        let name = managed.name.to_string_lossy();
+        if let Some(kept) = shelf.unused.get_mut(&*name) {
+            *kept = Arc::clone(&pem);
+            shelf.responses.remove(&*name);
+        }
+    }
+    drop(shelves);
+    proxy.amend(&mut |config| {
+        // Lines may have several names for it: by a `crt-store`, or with a slash more.
+        let name = |it: &Certificate| it.path.to_string_lossy().into_owned();
+        let names: BTreeSet<_> = in_use(config, file).map(name).collect();
+        for name in &names {
+            replace(config, Kind::Certificate, name, &pem);
+        }
+        // What the authority said of the old one does not fit the new one.
+        ocsp::replace(config, None, |it| names.contains(&name(it)));
+    })
+}
+
+/// The certificate of this file on all `bind` and `server` lines, also on those that only name it or its folder.
+pub(crate) fn in_use<'a>(
+    config: &'a Config,
+    file: &'a Path,
+) -> impl Iterator<Item = &'a Certificate> {
+    let binds = config.proxies.iter().flat_map(|proxy| &proxy.binds);
+    let binds = binds.chain(config.peers.iter().flat_map(|section| &section.binds));
+    let binds = binds.chain(config.forwards.iter().flat_map(|section| &section.binds));
+    let of_binds = binds.filter_map(|bind| bind.tls.as_ref()).flat_map(|tls| &tls.certificates);
+    let servers =
+        config.proxies.iter().flat_map(|proxy| &proxy.servers).map(|it| it.tls.as_deref());
+    let peers = config.peers.iter().flat_map(|section| &section.peers).map(|it| it.tls.as_deref());
+    let rings = config.rings.iter().flat_map(|ring| &ring.servers).map(|it| it.tls.as_deref());
+    let of_servers = servers.chain(peers).chain(rings).filter_map(|tls| tls?.certificate.as_ref());
+    let is_it = move |it: &&Certificate| match &it.managed {
+        Some(own) => own.file == file,
+        None => it.file == file || config.other_paths.get(&it.file).is_some_and(|it| it == file),
+    };
+    of_binds.map(|it| &**it).chain(of_servers).filter(is_it)
+}
+
+#[cfg(test)]
+mod tests {
+    use haproxy_cfg::Options;
+
+    use super::*;
+
+    #[test]
+    fn an_order_copies_only_the_certificate_that_it_changes() {
+        let pem = "-----BEGIN CERTIFICATE-----\n-----BEGIN PRIVATE KEY-----\n";
+        let here =
+            Memory::new().with("/a", pem).with("/b", pem).with("/list", "/a\n/b [alpn h2]\n");
+        let here = here.with("/cfg", "frontend f\n bind :443 ssl crt-list /list\n");
+        let old = haproxy_cfg::load(&["/cfg".into()], &Options::default(), &here).config.unwrap();
+        let mut new = old.clone();
+        replace(&mut new, Kind::Certificate, "/a", &Arc::from(*b"new"));
+        ocsp::replace(&mut new, None, |it| it.path == Path::new("/a"));
+        let [old, new] =
+            [&old, &new].map(|it| &it.proxies[0].binds[0].tls.as_ref().unwrap().certificates);
+        assert!(old[0] != new[0] && Arc::ptr_eq(&old[1], &new[1]));
+    }
+}

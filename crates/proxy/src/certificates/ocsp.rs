@@ -1,0 +1,75 @@
+//! The OCSP responses that are stapled to the certificates of the running configuration.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use haproxy_cfg::model::Config;
+use haproxy_cfg::model::bind::Certificate;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use x509::ocsp::Response;
+
+/// Those of all `bind` lines of proxies.
+pub(crate) fn certificates(config: &Config) -> impl Iterator<Item = &Certificate> {
+    let binds = config.proxies.iter().flat_map(|proxy| &proxy.binds);
+    binds.filter_map(|bind| bind.tls.as_ref()).flat_map(|tls| &tls.certificates).map(|it| &**it)
+}
+
+/// The response of the certificate of this file.
+pub(crate) fn of_file(config: &Config, path: &str) -> Option<Arc<[u8]>> {
+    certificates(config).find(|it| it.path == Path::new(path))?.response.clone()
+}
+
+/// What a response is called by: which certificate it means.
+pub(crate) fn key(der: &[u8]) -> String {
+    Response::parse(der).map_or_else(String::new, |it| digits(it.id).to_lowercase())
+}
+
+/// Whether a response means the certificate of this file.
+pub(crate) fn means(response: &Response<'_>, pem: &[u8]) -> bool {
+    let Ok(der) = CertificateDer::from_pem_slice(pem) else { return false };
+    x509::Certificate::parse(&der).is_some_and(|it| response.is_for(&it))
+}
+
+/// Whether clients of this certificate would get that response now.
+pub(crate) fn serves(der: &[u8], certificate: &Certificate) -> bool {
+    let now = sys::clock::unix_now().as_secs().cast_signed();
+    let counts = |it: &Response<'_>| it.counts().is_some_and(|counts| counts.contains(&now));
+    Response::parse(der).is_some_and(|it| counts(&it) && means(&it, &certificate.pem))
+}
+
+/// Reads a response that a client sends as base64.
+pub(crate) fn read(text: &str) -> Option<Arc<[u8]>> {
+    let text: String = text.split_whitespace().collect();
+    let der = sample::base64(text.as_bytes())?;
+    Response::parse(&der).is_some().then(|| der.into())
+}
+
+/// Gives these certificates another response, or none.
+pub(crate) fn replace(
+    config: &mut Config,
+    response: Option<&Arc<[u8]>>,
+    which: impl Fn(&Certificate) -> bool,
+) {
+    amend(config, |it| which(it).then(|| response.cloned()));
+}
+
+/// Gives each certificate for which `news` has any what that says: another response, or none.
+pub(crate) fn amend(config: &mut Config, news: impl Fn(&Certificate) -> Option<Option<Arc<[u8]>>>) {
+    for proxy in &mut config.proxies {
+        let mut tls = proxy.binds.iter().filter_map(|bind| bind.tls.as_ref());
+        if !tls.any(|tls| tls.certificates.iter().any(|it| news(it).is_some())) {
+            continue;
+        }
+        let binds = Arc::make_mut(proxy).binds.iter_mut().filter_map(|bind| bind.tls.as_mut());
+        for it in binds.flat_map(|tls| &mut tls.certificates) {
+            if let Some(response) = news(it) {
+                Arc::make_mut(it).response = response;
+            }
+        }
+    }
+}
+
+pub(crate) fn digits(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02X}")).collect()
+}
