@@ -32,17 +32,17 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use proxy_core::state::World;
+use proxy_io::background::Background;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
 use self::managed::ManagedCertificate;
 use self::renewer::Renewer;
 use self::stapling::Stapling;
-use crate::background::Background;
 use crate::running::Running;
-use crate::state::World;
 
-pub(crate) use managed::ManagedCertificates;
+pub(crate) use self::managed::ManagedCertificates;
 
 /// Writes the files of certificates and accounts, which a proxy without privileges may not.
 pub trait Keeper: std::fmt::Debug + Send + Sync {

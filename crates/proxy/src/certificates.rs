@@ -11,14 +11,14 @@ use haproxy_cfg::model::bind::{Certificate, OwnTls, PemFile, ServerTls};
 use haproxy_cfg::model::section::Peers;
 use haproxy_cfg::model::server::{ClientTls, Server};
 use haproxy_cfg::model::{Config, Global, Proxy};
+use proxy_core::state::Process;
+use proxy_io::lock::lock;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
 use status::proxy::LoadedList;
 use x509::RevocationList;
 
-use crate::lock::lock;
 use crate::running::Running;
-use crate::state::Process;
 
 pub(crate) const KINDS: [Kind; 3] = [Kind::Certificate, Kind::Authorities, Kind::Revocations];
 

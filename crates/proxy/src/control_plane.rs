@@ -8,17 +8,17 @@ use haproxy_cfg::model::section::Resolvers;
 use haproxy_cfg::model::{Config, Proxy};
 use http::Head;
 use lua::Datum;
-
-use crate::acme::{challenges, nodes};
-use crate::control::{
+use proxy_core::state::control::{
     Admin, ControlPlane, LocalFuture, LocalResponse, LocalServices, Observer, Resolver, Statistics,
 };
-use crate::health::{mail, names};
-use crate::hosts::Asker;
+use proxy_core::state::{Process, ProxyState, World};
+use proxy_io::hosts::Asker;
+
+use crate::acme::{challenges, nodes};
+use crate::admin::watchers::Watchers;
+use crate::admin::{api, stats};
 use crate::running::Started;
-use crate::state::{Process, ProxyState, World};
-use crate::watchers::Watchers;
-use crate::{api, stats};
+use crate::{dns, mail};
 
 #[derive(Debug)]
 struct Plane;
@@ -66,7 +66,7 @@ impl Resolver for Plane {
         ipv4_first: bool,
         name: &'a str,
     ) -> LocalFuture<'a, Option<IpAddr>> {
-        Box::pin(names::look_up(section, ipv4_first, name))
+        Box::pin(dns::look_up(section, ipv4_first, name))
     }
 
     fn resolve_for_script<'a>(
@@ -76,7 +76,7 @@ impl Resolver for Plane {
         host: &'a str,
         port: u16,
     ) -> Pin<Box<dyn Future<Output = Vec<SocketAddr>> + Send + 'a>> {
-        Box::pin(names::look_up_anywhere(Asker::Script, section, ipv4_first, host, port))
+        Box::pin(dns::look_up_anywhere(Asker::Script, section, ipv4_first, host, port))
     }
 }
 

@@ -15,7 +15,7 @@ mod spoe;
 #[path = "../../../fuzz/src/syslog.rs"]
 mod syslog;
 
-use over_seeds::over_seeds;
+use self::over_seeds::over_seeds;
 
 #[test]
 fn headers_of_other_proxies() {

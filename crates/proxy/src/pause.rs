@@ -5,20 +5,19 @@ use std::sync::Mutex;
 use std::sync::atomic::Ordering;
 
 use haproxy_cfg::model::bind::{Bind, Endpoint};
+use proxy_core::state::{ProxyState, World};
+use proxy_io::lock::lock;
+use proxy_transport::listen::Listeners;
 use socket2::{Protocol, SockRef};
-
-use crate::listen::Listeners;
-use crate::lock::lock;
-use crate::state::{ProxyState, World};
 
 /// Held while sockets begin or cease to listen: a thread gets to a configuration in its own time, and must not undo an
 /// order that comes meanwhile.
 pub(crate) static SWITCHING: Mutex<()> = Mutex::new(());
 
 pub(crate) fn listen(socket: &SockRef<'_>, bind: &Bind, front: &ProxyState, world: &World) {
-    let backlog = crate::listen::backlog(bind, &front.config, &world.config);
+    let backlog = proxy_transport::listen::backlog(bind, &front.config, &world.config);
     // One that cannot listen is noticed when it accepts.
-    let _ = sys::accept::listen_again(socket, crate::listen::queue(bind, backlog));
+    let _ = sys::accept::listen_again(socket, proxy_transport::listen::queue(bind, backlog));
 }
 
 /// With [`SWITCHING`] held. A socket that is shut down while it does not listen remembers that, and passes it on to each

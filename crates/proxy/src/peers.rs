@@ -25,6 +25,9 @@ use std::time::Duration;
 use haproxy_cfg::model::section::Peers as Settings;
 use haproxy_cfg::model::{Config, Proxy};
 use peers::Shared;
+use proxy_core::state::World;
+use proxy_io::background::Background;
+use proxy_transport::listen::Listeners;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -32,9 +35,6 @@ use tokio::time::timeout;
 use self::board::Boards;
 use self::plan::Plan;
 use self::section::Section;
-use crate::background::Background;
-use crate::listen::Listeners;
-use crate::state::World;
 
 /// How long tables may take from one process on this machine to the next: they can have millions of entries.
 const HANDOVER: Duration = Duration::from_secs(60);
@@ -79,7 +79,7 @@ impl Peers {
     }
 
     /// Gives all tables to the process that takes our place on this machine, if there is one.
-    /// [`Process::handing_over`](crate::state::Process) says when that is over.
+    /// [`Process::handing_over`](proxy_core::state::Process) says when that is over.
     pub(crate) fn hand_over(&self, world: &Arc<World>) {
         world.process.extension::<Boards>().handing_over.store(true, Ordering::Relaxed);
         self.0.tell(Order::HandOver(Arc::clone(world)));
@@ -141,7 +141,7 @@ impl Work {
         }
         self.succeeds = false;
         let boards = self.sections.iter().map(|(section, _)| Arc::clone(&section.board));
-        *crate::lock::lock(&world.process.extension::<Boards>().all) = boards.collect();
+        *proxy_io::lock::lock(&world.process.extension::<Boards>().all) = boards.collect();
     }
 
     async fn hand_over(&mut self, world: &Arc<World>) {

@@ -3,11 +3,10 @@
 use std::sync::{Arc, Mutex, OnceLock};
 
 use haproxy_cfg::model::{Config, Global};
+use proxy_core::state::World;
+use proxy_io::clock::Millis;
+use proxy_transport::listen::Listeners;
 use tokio::sync::mpsc;
-
-use crate::clock::Millis;
-use crate::listen::Listeners;
-use crate::state::World;
 
 /// Somebody waits until all copies of it are dropped.
 pub type Token = mpsc::Sender<()>;

@@ -8,7 +8,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use haproxy_cfg::{Memory, Options};
-use standfast_proxy::health::{self, Checks};
+use proxy_core::state::health;
+use standfast_proxy::checks::Checks;
 use standfast_proxy::state::World;
 
 /// What every connection of a server is answered: `None` in the place of bytes ends it.

@@ -426,7 +426,7 @@ fn a_server_whose_name_was_lost_during_a_reload_comes_back() {
     // The server of the new configuration has the address, and shares its health with the one that has lost it.
     let world = stage.proxy.world();
     let (proxy, lost) = (&world.proxies[0], balance::health::Event::Resolved(false));
-    standfast_proxy::health::tell(&world, proxy, &proxy.servers[0], lost, None);
+    proxy_core::state::health::tell(&world, proxy, &proxy.servers[0], lost, None);
     for last in [2, 3] {
         *stage.zone.lock().expect("not poisoned") = Some(Ipv4Addr::new(203, 0, 113, last));
         stage.expect(&[&format!("203.0.113.{last}:80")]);

@@ -34,7 +34,7 @@ impl Addresses {
 
 /// Without those of a link alone: no authority comes there, and each container brings one.
 fn present() -> Option<BTreeSet<IpAddr>> {
-    let reachable = crate::listen::assigned()?.filter(|it| match it {
+    let reachable = proxy_transport::listen::assigned()?.filter(|it| match it {
         IpAddr::V4(v4) => !v4.is_link_local(),
         IpAddr::V6(v6) => !v6.is_unicast_link_local(),
     });

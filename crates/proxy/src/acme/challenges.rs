@@ -6,10 +6,9 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use acme::{Challenge, ChallengeKind};
 use http::{Head, Version};
+use proxy_core::state::control::ACME_PATH;
+use proxy_transport::tls::acme::AlpnChallenge;
 use sample::pattern::{Reference, Which};
-
-use crate::control::ACME_PATH;
-use crate::tls::acme::AlpnChallenge;
 
 /// There are some: all that traffic looks at as long as there are none.
 static SOME: AtomicBool = AtomicBool::new(false);

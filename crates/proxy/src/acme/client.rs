@@ -12,15 +12,16 @@ use haproxy_cfg::model::acme::Ca;
 use haproxy_cfg::model::bind::Verify;
 use haproxy_cfg::model::server::ClientTls;
 use http::{Head, Version, h1};
+use proxy_core::upstream::fetch;
+use proxy_io::hosts::{self, Asker};
+use proxy_io::socket::Socket;
+use proxy_transport::side::Side;
+use proxy_transport::tls;
+use proxy_transport::transport::Stream;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::health::names;
-use crate::hosts::{self, Asker};
-use crate::side::Side;
-use crate::socket::Socket;
-use crate::stream::Stream;
-use crate::{fetch, tls};
+use crate::dns;
 
 /// How long a request may take with its answer.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -103,7 +104,7 @@ impl Client {
         let section = &self.authority.resolvers;
         let (mut tried, mut failure) = (BTreeSet::new(), None);
         for ipv4_first in [true, false] {
-            let mut found = names::look_up_host(section, ipv4_first, host).await;
+            let mut found = dns::look_up_host(section, ipv4_first, host).await;
             // The section may be what `/etc/resolv.conf` said at the last reload, months ago or before DHCP.
             let is_unknown = found.is_empty() && tried.is_empty() && !ipv4_first;
             if is_unknown && section.name == "default" && !hosts::lacks_files().await {

@@ -9,12 +9,12 @@ use acme::key::ExternalAccount;
 use acme::{Challenge, ChallengeKind, KeyKind, Leaf, Order, Schedule, Subject};
 use haproxy_cfg::model::acme::{Ca, Managed, Ready};
 use haproxy_cfg::model::{Config, Name};
+use proxy_core::state::World;
+use proxy_io::lock::lock;
 use tokio::sync::Notify;
 
 use super::now;
 use crate::certificates::in_use;
-use crate::lock::lock;
-use crate::state::World;
 
 /// Begins the first line of a file that we write; the authority's `directory` follows. Readers of PEM pass over it.
 pub(super) const ORIGIN: &str = "# ordered from ";
@@ -376,7 +376,7 @@ mod tests {
         let world = world_with("");
         let certificates = ManagedCertificates::default();
         let certificate = certificates.arrange(&world).remove(0);
-        let new = crate::tls::acme::temporary(&world.config.managed[0]).unwrap();
+        let new = proxy_transport::tls::acme::temporary(&world.config.managed[0]).unwrap();
         lock(&certificate.state).renewed(&new);
         certificates.arrange(&world);
         let state = || lock(&certificate.state);
@@ -390,7 +390,7 @@ mod tests {
     #[test]
     fn another_wish_keeps_what_the_disk_has_not_taken() {
         let (world, certificates) = (world_with(""), ManagedCertificates::default());
-        let new = crate::tls::acme::temporary(&world.config.managed[0]).unwrap();
+        let new = proxy_transport::tls::acme::temporary(&world.config.managed[0]).unwrap();
         lock(&certificates.arrange(&world)[0].state).renewed(&new);
         let after = certificates.arrange(&world_with("contact a@example.com")).remove(0);
         let state = lock(&after.state);

@@ -9,15 +9,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use http::{Head, Version, h1};
+use proxy_core::state::control::ACME_PATH;
+use proxy_core::upstream::fetch;
+use proxy_io::lock::lock;
+use proxy_io::socket::Socket;
+use proxy_transport::side::Side;
+use proxy_transport::transport::Stream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
-
-use crate::control::ACME_PATH;
-use crate::fetch;
-use crate::lock::lock;
-use crate::side::Side;
-use crate::socket::Socket;
-use crate::stream::Stream;
 
 /// Who asks for another node says so: nobody passes on such a question.
 const MARK: &[u8] = b"x-standfast-node";

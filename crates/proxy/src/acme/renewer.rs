@@ -13,6 +13,10 @@ use acme::{
 };
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::acme::Ca;
+use proxy_core::state::events::event;
+use proxy_core::state::log::level;
+use proxy_io::lock::lock;
+use proxy_transport::tls;
 use status::Severity;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
@@ -21,12 +25,8 @@ use super::addresses::{Addresses, LOOK};
 use super::client::Client;
 use super::managed::{ManagedCertificate, ORIGIN, date, timestamp};
 use super::{Keeper, challenges, now};
-use crate::events::event;
-use crate::health::names;
-use crate::lock::lock;
-use crate::log::level;
 use crate::running::Running;
-use crate::{certificates, tls};
+use crate::{certificates, dns};
 
 /// Maximum number of concurrent orders, and of concurrent requests for renewal information.
 const MOST: usize = 4;
@@ -411,7 +411,7 @@ impl Renewer {
             let until = Instant::now() + authority.dns_timeout;
             for it in wanted.iter().filter(|_| authority.ready.seen) {
                 let (name, value) = (it.record(), it.text());
-                while !names::texts(&authority.resolvers, &name).await.contains(&value) {
+                while !dns::texts(&authority.resolvers, &name).await.contains(&value) {
                     if Instant::now() + authority.delay > until {
                         let reason = format!("{name} did not appear in DNS within 'dns-timeout'");
                         return Err(Failure::refused(STEP, reason));

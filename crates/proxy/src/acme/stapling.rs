@@ -12,6 +12,15 @@ use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::Certificate;
 use haproxy_cfg::model::global::OcspUpdate;
 use http::{Head, Version, h1};
+use proxy_core::state::World;
+use proxy_core::state::log::level;
+use proxy_core::upstream::fetch;
+use proxy_io::hosts::Asker;
+use proxy_io::lock::lock;
+use proxy_io::socket::Socket;
+use proxy_transport::side::Side;
+use proxy_transport::tls;
+use proxy_transport::transport::Stream;
 use sample::sha1;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -22,16 +31,8 @@ use super::addresses::{Addresses, LOOK};
 use super::client::Url;
 use super::now;
 use crate::certificates::ocsp;
-use crate::health::names;
-use crate::hosts::Asker;
-use crate::lock::lock;
-use crate::log::level;
+use crate::dns;
 use crate::running::Running;
-use crate::side::Side;
-use crate::socket::Socket;
-use crate::state::World;
-use crate::stream::Stream;
-use crate::{fetch, tls};
 
 /// Questions at a time.
 const MOST: usize = 256;
@@ -469,7 +470,7 @@ impl Question {
                 let resolvers = config.resolvers_of_own_requests();
                 let ipv4_first = config.global.own_ipv4_first;
                 (
-                    names::look_up_anywhere(
+                    dns::look_up_anywhere(
                         Asker::Service,
                         resolvers,
                         ipv4_first,

@@ -6,10 +6,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use ::peers::{Position, Shared, Status};
-
-use crate::connect_spec::To;
-use crate::lock::lock;
-use crate::state::Process;
+use proxy_core::state::Process;
+use proxy_core::upstream::spec::To;
+use proxy_io::lock::lock;
 
 /// A section as others see it.
 #[derive(Debug)]

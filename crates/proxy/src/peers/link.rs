@@ -10,18 +10,18 @@ use std::time::Duration;
 
 use ::peers::{Event, Fault, Position, Session};
 use haproxy_cfg::model::server::Source;
+use proxy_core::txn::time;
+use proxy_core::upstream::spec::To;
+use proxy_io::buffer::Buffer;
+use proxy_io::lock::lock;
+use proxy_io::socket::Socket;
+use proxy_transport::sockopt::leave_from;
+use proxy_transport::transport::Stream;
 use socket2::SockRef;
 use tokio::net::{TcpSocket, UnixStream};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::section::Section;
-use crate::buffer::Buffer;
-use crate::connect_spec::To;
-use crate::lock::lock;
-use crate::socket::Socket;
-use crate::sockopt::leave_from;
-use crate::stream::Stream;
-use crate::transaction::time;
 
 /// Changes are told at once, but no more often than so: those that come together go together.
 const GATHER: Duration = Duration::from_millis(1);
@@ -176,7 +176,7 @@ impl Talk<'_> {
                 }
                 () = &mut turn => {}
                 () = sleep(session.poll_timeout().since(time())) => {
-                    crate::clock::tick();
+                    proxy_io::clock::tick();
                     if let Err(fault) = session.handle_timeout(time(), &mut out) {
                         return Ended::Fault(fault);
                     }

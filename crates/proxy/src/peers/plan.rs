@@ -9,11 +9,10 @@ use ::peers::Shared;
 use haproxy_cfg::model::bind::{Endpoint, ServerTls};
 use haproxy_cfg::model::section::Peers as Settings;
 use haproxy_cfg::model::server::{ClientTls, Host, Port, Server, Source};
+use proxy_core::upstream::spec::{To, header_without_client};
+use proxy_transport::listen::{Listener, Listeners};
+use proxy_transport::tls;
 use socket2::SockRef;
-
-use crate::connect_spec::{To, header_without_client};
-use crate::listen::{Listener, Listeners};
-use crate::tls;
 
 /// What a section is to do.
 pub(super) struct Plan {

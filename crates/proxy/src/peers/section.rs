@@ -8,6 +8,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use ::peers::{Greeting, Learning, Position, Shared, Status};
+use proxy_core::txn::time;
+use proxy_core::upstream::spec::To;
+use proxy_io::lock::lock;
+use proxy_io::socket::Socket;
+use proxy_transport::listen::persist;
+use proxy_transport::preface::skip_proxy_header;
+use proxy_transport::transport::Stream;
 use sys::readiness::Readiness;
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::{Notify, Semaphore};
@@ -19,13 +26,6 @@ use super::TableNotifier;
 use super::board::{self, Board};
 use super::link::{self, Ended, Role};
 use super::plan::{BoundSocket, Plan, same_table};
-use crate::connect_spec::To;
-use crate::listen::persist;
-use crate::lock::lock;
-use crate::preface::skip_proxy_header;
-use crate::socket::Socket;
-use crate::stream::Stream;
-use crate::transaction::time;
 
 /// A connection and its greeting take at most so long.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -177,7 +177,7 @@ impl Section {
                 () = sleep(left.unwrap_or_default()), if left.is_some() => {}
                 () = self.turn.notified() => {}
             }
-            crate::clock::tick();
+            proxy_io::clock::tick();
             self.learning.borrow_mut().handle_timeout(time());
             self.note_learning();
         }

@@ -10,16 +10,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use haproxy_cfg::model::Config;
+use proxy_core::body::compress::CompressionLimits;
+use proxy_core::build::reload::keeps_table;
+use proxy_core::build::{first_address, first_port};
+use proxy_core::state::{ProxyState, Resolution, ServerState, World};
+use proxy_core::txn::time;
+use proxy_io::lock::lock;
 use sample::pattern::Reference;
 use status::proxy::RuntimeChange;
 
-use super::keeps_table;
-use crate::build::{first_address, first_port};
 use crate::certificates::{KINDS, used};
-use crate::compress::CompressionLimits;
-use crate::lock::lock;
-use crate::state::{ProxyState, Resolution, ServerState, World};
-use crate::transaction::time;
 
 /// The changes that were made to the running proxy since its files were loaded.
 pub(crate) fn since_load(world: &World) -> Vec<RuntimeChange> {
@@ -50,7 +50,7 @@ pub fn dropped_by(config: Config, mut changes: Vec<RuntimeChange>) -> Vec<Runtim
         return changes;
     }
     let world = started(Arc::new(config));
-    crate::restore::restore(&world, None);
+    proxy_core::build::restore::restore(&world, None);
     let next = Snapshot::of(&world, Reference::present_digest);
     changes.retain(|change| match (next.0.get(&change.subject), change.setting.as_str()) {
         (next, RuntimeChange::ADDED) => next.is_none(),
@@ -168,5 +168,56 @@ impl Snapshot {
         let mut digest = DefaultHasher::new();
         value.hash(&mut digest);
         self.0.entry(subject.to_owned()).or_default().push((setting, digest.finish()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use balance::health::{Event, Order};
+    use balance::stick::Key;
+    use haproxy_cfg::{Memory, Options};
+    use proxy_core::state::health::tell;
+
+    use super::*;
+
+    /// A file whose only backend is `x`, and the lines of its state file.
+    fn config(text: &str, state: &str) -> Config {
+        let text = format!(
+            "global\n server-state-file state\nresolvers r\n nameserver n 192.0.2.9:53\nbackend x\n load-server-state-from-file global\n{text}\n"
+        );
+        let files = Memory::new()
+            .with("h.cfg", text)
+            .with("state", format!("1\n{state}\n"))
+            .with("m", "k v\n");
+        haproxy_cfg::load(&["h.cfg".into()], &Options::default(), &files).config.unwrap()
+    }
+
+    #[test]
+    fn changes_are_listed_unless_the_new_files_supply_them() {
+        let text = " stick-table type integer size 9\n server s 192.0.2.1:80\n\
+                 server t a.example:80 resolvers r init-addr 192.0.2.1\n\
+                 http-request set-header a %[path,map(m)]\n mode http";
+        let world = World::new(Arc::new(config(text, "")), Arc::new(crate::new_process()), None, 1);
+        let backend = world.backend("x").unwrap();
+        let at = "192.0.2.5:80".parse().unwrap();
+        let named = &backend.servers[1];
+        (*lock(&named.resolution), *named.address.write().unwrap()) =
+            (Some(Resolution::At(at, None)), Some(at));
+        assert_eq!(since_load(&world), []);
+
+        tell(&world, backend, &backend.servers[0], Event::Order(Order::Drain), None);
+        lock(&backend.pool).set_weight(0, 7);
+        world.tables["x"].touch(&Key::Integer(1), time());
+        world.config.lists[0].ensure("k", Some("w")).unwrap();
+        let dropped = |text: &str, state: &str| {
+            let all = dropped_by(config(text, state), since_load(&world));
+            all.iter().map(|it| format!("{}: {}", it.subject, it.setting)).collect::<Vec<_>>()
+        };
+        let [map, weight, drain, table] =
+            ["map m: entries", "server x/s: weight", "server x/s: drain", "stick table x: entries"];
+        assert_eq!(dropped(text, ""), [map, weight, drain, table]);
+        assert_eq!(dropped(&text.replace("2.1:80", "2.1:80 weight 7"), ""), [map, drain, table]);
+        let state = "1 x 1 s 192.0.2.1 2 8 7 1 9 1 0 2 0 0 0 0 - 80 - 0 0 - - 0";
+        assert_eq!(dropped(text, state), [map, table]);
     }
 }

@@ -105,7 +105,10 @@ impl Subject {
 
     fn ask(&self, request: &[String], client: &Client) -> Result<Report, String> {
         let question = question::question(self.trial.config(), request, client)?;
-        let course = self.trial.follow(&question).map_err(|error| error.to_string())?;
+        let course = self
+            .trial
+            .follow(proxy::new_process(), &question)
+            .map_err(|error| error.to_string())?;
         Ok(Report::new(self, request, &question, course))
     }
 }

@@ -1,0 +1,470 @@
+//! Compression of responses, under HAProxy's conditions (`compression algo`, `type`, `offload`).
+//!
+//! What came of a body is compressed and sent at once, with memory that belongs to the thread: a response
+//! on its way keeps nothing but a checksum, however many clients are slow. Pieces that follow each other
+//! refer back as in any compressed stream; where another response came in between, they begin anew.
+//! Zstandard alone needs memory for each response (`engine`), of which there is a limit.
+
+mod engine;
+
+use std::cell::RefCell;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::time::Duration;
+
+use balance::rate::Rate;
+use haproxy_cfg::model::Proxy;
+use haproxy_cfg::model::proxy::{Algorithm, Compression};
+use http::h1::{Body, Framing, write_chunk_size};
+use http::{Head, Version, list};
+
+use self::engine::{Checksum, Flush, Frame, Machine};
+use crate::cache::Copying;
+use crate::state::{Process, ProxyState, count};
+use crate::txn::{Transaction, time};
+
+const SECOND: Duration = Duration::from_secs(1);
+/// Megabytes for frames of Zstandard where `maxzlibmem` says nothing.
+const MEMORY: u32 = 256;
+
+/// How much is compressed in this process.
+#[derive(Debug, Default)]
+pub struct CompressionLimits {
+    /// Bytes that were to be compressed in the last second.
+    input: Rate,
+    /// What became of them.
+    output: Rate,
+    /// `maxcomprate`: kilobytes of input in a second, from which on new responses are left as they are;
+    /// 0: without limit.
+    pub most: AtomicU32,
+    /// Responses that are compressed with memory of their own.
+    frames: AtomicU64,
+}
+
+impl CompressionLimits {
+    /// Bytes of the last second: before and after.
+    pub fn read(&self) -> [u32; 2] {
+        [&self.input, &self.output].map(|rate| rate.read(SECOND, time()))
+    }
+
+    fn is_exceeded(&self) -> bool {
+        let most = self.most.load(Ordering::Relaxed);
+        most > 0 && self.input.read(SECOND, time()) >= most.saturating_mul(1024)
+    }
+
+    /// Counts one more frame, if there is memory for it: so many megabytes; 0: without limit.
+    fn claim_frame(&self, megabytes: u32) -> bool {
+        let most = match megabytes {
+            0 => u64::MAX,
+            megabytes => (u64::from(megabytes) << 20) / Frame::MEMORY,
+        };
+        let more = |frames| (frames < most).then_some(frames + 1);
+        self.frames.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).is_ok()
+    }
+}
+
+/// The settings of both sides; those of the backend come first.
+fn settings<'a>(
+    front: &'a Proxy,
+    back: &'a Proxy,
+) -> impl Iterator<Item = &'a Compression> + Clone {
+    [&back.compression, &front.compression].into_iter().flatten()
+}
+
+fn name(algorithm: Algorithm) -> &'static str {
+    match algorithm {
+        Algorithm::Identity => "identity",
+        Algorithm::Gzip => "gzip",
+        Algorithm::Deflate | Algorithm::RawDeflate => "deflate",
+        Algorithm::Brotli => "br",
+        Algorithm::Zstd => "zstd",
+    }
+}
+
+/// What the client may get. To be asked before a server sees the request: with `offload` it shall not
+/// compress.
+pub(crate) fn coding(front: &Proxy, back: &Proxy, request: &mut Head) -> Option<Algorithm> {
+    let settings = settings(front, back);
+    let algorithms = settings.clone().map(|it| &it.algorithms).find(|it| !it.is_empty())?;
+    if request.get(b"user-agent").is_some_and(is_broken) {
+        return None;
+    }
+    let accepted = request.all(b"accept-encoding").flat_map(list::words);
+    let found = preferred(algorithms, accepted);
+    if found.is_some() && settings.clone().any(|it| it.offload) {
+        request.remove(b"accept-encoding");
+    }
+    let identity = || algorithms.contains(&Algorithm::Identity).then_some(Algorithm::Identity);
+    // What is compressed goes in chunks.
+    found.or_else(identity).filter(|_| request.version() != Version::Http10)
+}
+
+/// The algorithm that the client likes best; among equals the one that it names first, as in HAProxy.
+/// Browsers like all equally, and name gzip first: with `zstd` or `br` the order of the configuration decides.
+fn preferred<'a>(
+    algorithms: &[Algorithm],
+    accepted: impl Iterator<Item = &'a [u8]>,
+) -> Option<Algorithm> {
+    let accepted = accepted.map(wish);
+    let is = |it: Algorithm, wanted: &[u8]| wanted.eq_ignore_ascii_case(name(it).as_bytes());
+    let mut best = (0.0, None);
+    if algorithms.iter().any(|it| matches!(it, Algorithm::Brotli | Algorithm::Zstd)) {
+        let accepted: Vec<_> = accepted.collect();
+        for &algorithm in algorithms {
+            let named = accepted.iter().find(|(wanted, _)| is(algorithm, wanted));
+            let any = || accepted.iter().find(|(wanted, _)| wanted == b"*");
+            if let Some(&(_, quality)) = named.or_else(any)
+                && quality > best.0
+            {
+                best = (quality, Some(algorithm));
+            }
+        }
+        return best.1;
+    }
+    for (wanted, quality) in accepted {
+        // As in HAProxy the last one that is written is looked at first.
+        let fits = |it: &&Algorithm| wanted == b"*" || is(**it, wanted);
+        if let Some(found) = algorithms.iter().rev().find(fits)
+            && quality > best.0
+        {
+            best = (quality, Some(*found));
+        }
+    }
+    best.1
+}
+
+/// A word of `Accept-Encoding`: a name, and how much it is liked.
+fn wish(word: &[u8]) -> (&[u8], f32) {
+    let mut parts = word.split(|&byte| byte == b';').map(<[u8]>::trim_ascii);
+    let wanted = parts.next().unwrap_or_default();
+    let quality = parts.find_map(|part| part.strip_prefix(b"q=").or(part.strip_prefix(b"Q=")));
+    let quality = quality.and_then(|text| std::str::from_utf8(text).ok()?.parse().ok());
+    (wanted, quality.unwrap_or(1.0))
+}
+
+/// Browsers of the nineties say that they can and cannot; Internet Explorer can from 6 with SP2 on.
+fn is_broken(agent: &[u8]) -> bool {
+    let version = || {
+        let at = agent.windows(5).position(|part| part == b"MSIE ")? + 5;
+        let digits = agent[at..].iter().take_while(|byte| byte.is_ascii_digit());
+        Some(digits.fold(0_u32, |sum, digit| {
+            sum.saturating_mul(10).saturating_add(u32::from(digit - b'0'))
+        }))
+    };
+    agent.starts_with(b"Mozilla/4")
+        && match version() {
+            Some(6) => !agent.windows(3).any(|part| part == b"SV1"),
+            Some(version) => version < 6,
+            None => true,
+        }
+}
+
+/// Whether a response may be compressed.
+pub(crate) fn may_be(front: &Proxy, back: &Proxy, response: &Head, framing: Framing) -> bool {
+    let least = settings(front, back).find_map(|it| it.least).unwrap_or(0).max(1);
+    let has_body = match framing {
+        Framing::Length(length) => length >= least,
+        _ => framing == Framing::Chunked,
+    };
+    let kind = response.get(b"content-type");
+    let begins = |kind: &[u8], with: &[u8]| {
+        kind.get(..with.len()).is_some_and(|start| start.eq_ignore_ascii_case(with))
+    };
+    let types = settings(front, back).map(|it| &it.types).find(|it| !it.is_empty());
+    let wanted = match (types, kind) {
+        (None, kind) => !kind.is_some_and(|kind| begins(kind, b"multipart")),
+        (Some(types), Some(kind)) => types.iter().any(|it| begins(kind, it.as_bytes())),
+        (Some(_), None) => false,
+    };
+    let mut tags = response.all(b"etag");
+    let tagged = tags.next().is_none_or(|tag| {
+        let tag = tag.strip_prefix(b"W/").unwrap_or(tag);
+        tag.len() > 1 && tag.starts_with(b"\"") && tag.ends_with(b"\"")
+    });
+    has_body
+        && wanted
+        && tagged
+        && tags.next().is_none()
+        && response.version() != Version::Http10
+        && matches!(response.status(), 200..=203)
+        && !response.has(b"content-encoding")
+        && !response.all(b"cache-control").any(|value| list::has(value, b"no-transform"))
+}
+
+/// A response that is being compressed.
+#[derive(Debug)]
+pub(crate) struct BodyCompressor {
+    algorithm: Algorithm,
+    level: u32,
+    /// Its number in its thread; 0: nothing has gone yet.
+    number: u64,
+    checksum: Checksum,
+    /// Of Zstandard, until its end.
+    frame: Option<Frame>,
+    front: Arc<ProxyState>,
+    back: Arc<ProxyState>,
+    process: Arc<Process>,
+}
+
+/// What stands behind the line of the last chunk: trailers, which may also come without that line.
+pub(crate) fn after_last_chunk(end: &[u8]) -> &[u8] {
+    let zeros = end.iter().take_while(|&&byte| byte == b'0').count();
+    let is_size = zeros > 0 && matches!(end.get(zeros), Some(b'\r' | b'\n' | b';' | b' ' | b'\t'));
+    let line = end.iter().position(|&byte| byte == b'\n');
+    if is_size { line.map_or(end, |line| &end[line + 1..]) } else { end }
+}
+
+impl BodyCompressor {
+    /// Begins to compress a response; its head says so from now on. `None`: too much is compressed.
+    pub(crate) fn begin(
+        algorithm: Algorithm,
+        txn: &mut Transaction,
+        back: &Arc<ProxyState>,
+        framing: Framing,
+    ) -> Option<Box<Self>> {
+        let process = &txn.world.process;
+        let global = &txn.world.config.global;
+        let busy = 100 - process.activity.idle();
+        let is_busy = global.max_compression_cpu.is_some_and(|most| most < 100 && busy >= most);
+        if is_busy || process.extension::<CompressionLimits>().is_exceeded() {
+            return None;
+        }
+        let memory = global.max_compression_memory.unwrap_or(MEMORY);
+        if algorithm == Algorithm::Zstd
+            && !process.extension::<CompressionLimits>().claim_frame(memory)
+        {
+            return None;
+        }
+        let head = &mut txn.response;
+        if framing != Framing::Chunked {
+            head.remove(b"content-length");
+            head.add(b"transfer-encoding", b"chunked");
+        }
+        // The bytes are others now.
+        let strong =
+            head.fields().position(|(name, tag)| name == b"etag" && !tag.starts_with(b"W/"));
+        if let Some(place) = strong {
+            let weak = [b"W/", head.get(b"etag").unwrap_or_default()].concat();
+            head.replace(place, &weak);
+        }
+        head.add(b"vary", b"Accept-Encoding");
+        if algorithm != Algorithm::Identity {
+            head.add(b"content-encoding", name(algorithm).as_bytes());
+        }
+        txn.record.compression = Some(name(algorithm));
+        Some(Box::new(Self {
+            algorithm,
+            level: global.tune.compression,
+            number: 0,
+            checksum: Checksum::new(algorithm),
+            frame: None,
+            front: Arc::clone(&txn.front),
+            back: Arc::clone(back),
+            process: Arc::clone(process),
+        }))
+    }
+
+    /// Takes what came of the body, and writes what the client gets for it. Says how many bytes it took,
+    /// and how many of them were data. `None`: the body is broken.
+    pub(crate) fn take(
+        &mut self,
+        body: &mut Body,
+        input: &[u8],
+        copies: &mut [Copying],
+        out: &mut Vec<u8>,
+    ) -> Option<(usize, u64)> {
+        if input.is_empty() || body.is_done() {
+            return Some((0, 0));
+        }
+        MACHINE.with_borrow_mut(|machine| {
+            let first = self.number == 0;
+            if first {
+                self.number = machine.next_number();
+            }
+            machine.turn_to(self.number, self.level);
+            if first {
+                machine.out.extend_from_slice(engine::header(self.algorithm));
+            }
+            let (mut taken, mut data) = (0, 0);
+            let mut trailers = b"\r\n".to_vec();
+            while taken < input.len() && !body.is_done() {
+                let rest = &input[taken..];
+                let piece = body.advance(rest).ok()?;
+                let here = &rest[piece.data.clone()];
+                self.checksum.add(here);
+                copies.iter_mut().for_each(|copy| copy.add(here));
+                machine.press(self.algorithm, &mut self.frame, here, Flush::Later)?;
+                if here.is_empty() && body.is_done() {
+                    trailers = after_last_chunk(piece.wire(rest)).to_vec();
+                }
+                taken += piece.consumed;
+                data += here.len();
+            }
+            let flush = if body.is_done() { Flush::End } else { Flush::Now };
+            if data > 0 || flush == Flush::End {
+                machine.press(self.algorithm, &mut self.frame, b"", flush)?;
+            }
+            if body.is_done() {
+                self.checksum.end(&mut machine.out);
+            }
+            if !machine.out.is_empty() {
+                write_chunk_size(machine.out.len() as u64, out);
+                out.extend_from_slice(&machine.out);
+                out.extend_from_slice(b"\r\n");
+            }
+            if body.is_done() {
+                out.extend_from_slice(b"0\r\n");
+                out.extend_from_slice(&trailers);
+            }
+            self.count(data, machine.out.len(), body.is_done());
+            Some((taken, data as u64))
+        })
+    }
+
+    fn count(&self, input: usize, output: usize, ended: bool) {
+        for [before, after, as_it_was, responses] in
+            [&self.front.front.compression, &self.back.back.compression]
+        {
+            if self.algorithm == Algorithm::Identity {
+                as_it_was.fetch_add(input as u64, Ordering::Relaxed);
+            } else {
+                before.fetch_add(input as u64, Ordering::Relaxed);
+                after.fetch_add(output as u64, Ordering::Relaxed);
+            }
+            if ended {
+                count(responses);
+            }
+        }
+        if self.algorithm != Algorithm::Identity {
+            let pace = self.process.extension::<CompressionLimits>();
+            pace.input.add(input as u32, SECOND, time());
+            pace.output.add(output as u32, SECOND, time());
+        }
+    }
+}
+
+impl Drop for BodyCompressor {
+    fn drop(&mut self) {
+        if self.algorithm == Algorithm::Zstd {
+            self.process.extension::<CompressionLimits>().frames.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+}
+
+thread_local! {
+    static MACHINE: RefCell<Machine> = RefCell::default();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn head(fields: &[(&str, &str)]) -> Head {
+        let mut head = Head::response(200, b"OK", Version::Http11);
+        fields.iter().for_each(|(name, value)| head.add(name.as_bytes(), value.as_bytes()));
+        head
+    }
+
+    #[test]
+    fn trailers_are_told_from_the_last_chunk() {
+        for (end, trailers) in [
+            ("0\r\n\r\n", "\r\n"),
+            ("000\r\nx: y\r\n\r\n", "x: y\r\n\r\n"),
+            ("0;a=b:c\r\n\r\n", "\r\n"),
+            ("0x: y\r\n\r\n", "0x: y\r\n\r\n"),
+            ("\r\n", "\r\n"),
+        ] {
+            assert_eq!(after_last_chunk(end.as_bytes()), trailers.as_bytes(), "{end:?}");
+        }
+    }
+
+    /// What HAProxy chose for the same header with `compression algo gzip deflate`.
+    #[test]
+    fn the_client_gets_what_it_likes_best() {
+        use Algorithm::{Deflate, Gzip};
+        for (accepted, chosen) in [
+            ("gzip", Some(Gzip)),
+            ("GZIP", Some(Gzip)),
+            ("*", Some(Deflate)),
+            ("gzip;q=0", None),
+            ("x-gzip", None),
+            ("identity", None),
+            ("deflate, gzip", Some(Deflate)),
+            ("gzip;q=0.5, deflate", Some(Deflate)),
+            ("gzip ; q=0.2", Some(Gzip)),
+            ("*;q=0", None),
+            ("gzip;q=0, *", Some(Deflate)),
+            ("gzip;q=1.000;x=1", Some(Gzip)),
+            ("gzip;q=.5, deflate;q=0.4", Some(Gzip)),
+            ("br", None),
+        ] {
+            let words = list::words(accepted.as_bytes());
+            assert_eq!(preferred(&[Gzip, Deflate], words), chosen, "{accepted}");
+        }
+    }
+
+    #[test]
+    fn among_equals_the_order_of_the_configuration_decides_where_haproxy_has_no_say() {
+        use Algorithm::{Brotli, Gzip, Zstd};
+        for (accepted, chosen) in [
+            ("gzip, deflate, br, zstd", Some(Zstd)),
+            ("gzip, deflate, br", Some(Brotli)),
+            ("gzip, deflate", Some(Gzip)),
+            ("gzip, BR;q=0.9, zstd;q=0.8", Some(Gzip)),
+            ("*", Some(Zstd)),
+            ("zstd;q=0, *;q=0.1", Some(Brotli)),
+            ("*;q=0.1, gzip", Some(Gzip)),
+            ("zstd;q=0, br;q=0", None),
+            ("", None),
+        ] {
+            let words = list::words(accepted.as_bytes());
+            assert_eq!(preferred(&[Zstd, Brotli, Gzip], words), chosen, "{accepted}");
+        }
+    }
+
+    #[test]
+    fn frames_have_a_limit() {
+        let pace = CompressionLimits::default();
+        assert_eq!((0..10).filter(|_| pace.claim_frame(1)).count(), 3);
+        assert!(pace.claim_frame(0));
+    }
+
+    #[test]
+    fn old_browsers_are_not_believed() {
+        let ie =
+            |rest: &str| is_broken(format!("Mozilla/4.0 (compatible; MSIE {rest})").as_bytes());
+        assert!(is_broken(b"Mozilla/4"));
+        assert!(ie("5.5") && ie("6.0; Windows NT 5.1"));
+        assert!(!ie("6.0; Windows NT 5.1; SV1") && !ie("7.0") && !ie("99999999999"));
+        assert!(!is_broken(b"Mozilla/5.0"));
+    }
+
+    #[test]
+    fn responses_that_must_stay_as_they_are_stay() {
+        let proxy = |types: &[&str]| {
+            let text = format!(
+                "backend b\n mode http\n compression algo gzip\n{}",
+                types.iter().map(|it| format!(" compression type {it}\n")).collect::<String>()
+            );
+            let world = haproxy_cfg::Memory::new().with("/h", text);
+            let loaded =
+                haproxy_cfg::load(&["/h".into()], &haproxy_cfg::Options::default(), &world);
+            Arc::clone(&loaded.config.unwrap().proxies[0])
+        };
+        let (any, plain) = (proxy(&[]), proxy(&["text/plain", "text/css"]));
+        let may = |proxy: &Proxy, fields: &[(&str, &str)]| {
+            may_be(proxy, proxy, &head(fields), Framing::Length(5))
+        };
+        assert!(may(&any, &[]) && !may(&plain, &[]));
+        assert!(may(&plain, &[("content-type", "TEXT/PLAIN; charset=utf-8")]));
+        assert!(!may(&plain, &[("content-type", "text/html")]));
+        assert!(!may(&any, &[("content-type", "multipart/mixed")]));
+        assert!(!may(&any, &[("cache-control", "public, no-transform")]));
+        assert!(!may(&any, &[("content-encoding", "identity")]));
+        assert!(may(&any, &[("etag", "W/\"\"")]) && !may(&any, &[("etag", "W/\"")]));
+        assert!(!may(&any, &[("etag", "\"1\""), ("etag", "\"2\"")]));
+        for framing in [Framing::None, Framing::Length(0), Framing::UntilClose] {
+            assert!(!may_be(&any, &any, &head(&[]), framing));
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! `option contstats`: bytes of a long transfer count while it goes on, and not only at its end.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use balance::stick::Data;
+use proxy_io::clock::{self, Millis};
+use sample::inputs::Tracked;
+
+use crate::state::Counters;
+use crate::txn::{Transaction, time};
+
+/// How often counters are told, in milliseconds.
+const EVERY: Millis = 5000;
+
+/// Tells counters how much of one direction has come.
+#[derive(Debug)]
+pub(crate) struct Meter {
+    counters: Vec<Arc<Counters>>,
+    /// Entries of stick tables, which count bytes too.
+    tracked: Vec<Tracked>,
+    /// It goes to the client.
+    down: bool,
+    told: u64,
+    next: Millis,
+}
+
+impl Meter {
+    /// For a transfer of this session, if its frontend wants that.
+    pub(crate) fn new(txn: &Transaction, down: bool) -> Option<Box<Self>> {
+        if !txn.front.config.options.continuous_stats {
+            return None;
+        }
+        let socket = txn.served.as_ref().and_then(|served| served.socket.clone());
+        let back = txn.back.as_ref().map(|back| Arc::clone(&back.back));
+        let server = txn.server.as_ref().map(|server| Arc::clone(&server.counters));
+        let front = Some(Arc::clone(&txn.front.front));
+        let counters = [front, socket, back, server].into_iter().flatten().collect();
+        let tracked = txn.tracked.iter().flatten().cloned().collect();
+        Some(Box::new(Self { counters, tracked, down, told: 0, next: clock::now() + EVERY }))
+    }
+
+    /// So many bytes have come until now.
+    pub(crate) fn see(&mut self, bytes: u64) {
+        let now = clock::now();
+        if now < self.next {
+            return;
+        }
+        self.next = now + EVERY;
+        let more = bytes - std::mem::replace(&mut self.told, bytes);
+        for counters in &self.counters {
+            let sum = if self.down { &counters.bytes_out } else { &counters.bytes_in };
+            sum.fetch_add(more, Relaxed);
+        }
+        let data = if self.down { Data::BytesOutCount } else { Data::BytesInCount };
+        for Tracked { table, key } in &self.tracked {
+            table.add(key, data, 0, more, time());
+        }
+    }
+
+    /// So many bytes are in the counters already.
+    pub(crate) fn told(&self) -> u64 {
+        self.told
+    }
+}

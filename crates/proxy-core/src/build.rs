@@ -1,0 +1,416 @@
+//! A [`World`] from a configuration: after a command it shares all state with the one before, after a reload what
+//! [`crate::build::reload`] keeps.
+
+pub mod reload;
+pub mod restore;
+mod server;
+
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::sync::atomic::{AtomicI64, AtomicU32, Ordering};
+use std::sync::{Arc, LazyLock, Mutex, OnceLock};
+use std::time::Duration;
+
+use balance::select::{self, Member, Pool};
+use balance::stick::{Data, Store, Table};
+use haproxy_cfg::States;
+use haproxy_cfg::model::bind::{Bind, Endpoint, ServerTls};
+use haproxy_cfg::model::proxy::BackendChoice;
+use haproxy_cfg::model::server::Server;
+use haproxy_cfg::model::stick::StickTable;
+use haproxy_cfg::model::{Config, Global, Proxy};
+use proxy_io::lock::lock;
+
+use self::reload::{Reload, keeps_table};
+use self::server::{continued, member};
+use crate::cache::Cache;
+use crate::filters::spoe::EngineState;
+use crate::state::edit::Edit;
+use crate::state::{
+    Access, Counters, Entrances, Label, Listening, Process, ProxyState, ServerState, World,
+    limit_for,
+};
+use crate::txn::time;
+
+pub use self::server::{first_address, first_port, is_service, new_server};
+
+/// Why there is another configuration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// An order of the runtime API has changed the last one.
+    Order,
+    /// Nobody asked for it: files that it names are read again for a worker that takes the place of one that died.
+    Renewal,
+    /// Somebody wants what the files say.
+    Reload,
+}
+
+impl World {
+    /// Builds the state of a configuration. With `before` all state is kept by name, as after a command. Binds nothing.
+    pub fn new(
+        config: Arc<Config>,
+        process: Arc<Process>,
+        before: Option<&Self>,
+        generation: u64,
+    ) -> Self {
+        Self::build(config, process, before, generation, false, None)
+    }
+
+    /// The next generation. `maxconn`: that of the process from then on, if it changes.
+    pub fn next(&self, config: Config, cause: Cause, maxconn: Option<u32>) -> Self {
+        let is_reload = cause == Cause::Reload;
+        let (config, process) = (Arc::new(config), Arc::clone(&self.process));
+        let generation = self.generation + 1;
+        let next = Self::build(config, process, Some(self), generation, is_reload, maxconn);
+        if cause != Cause::Order {
+            let _ = self.replaced.set(generation);
+            return next;
+        }
+        let (replaced, variables) = (Arc::clone(&self.replaced), Arc::clone(&self.variables));
+        Self { loaded: self.loaded, files: Arc::clone(&self.files), replaced, variables, ..next }
+    }
+
+    fn build(
+        config: Arc<Config>,
+        process: Arc<Process>,
+        before: Option<&Self>,
+        generation: u64,
+        is_reload: bool,
+        maxconn: Option<u32>,
+    ) -> Self {
+        let maxconn = maxconn.unwrap_or_else(|| process.hard_maxconn.load(Ordering::Relaxed));
+        let fullconns = fullconns(&config, maxconn);
+        let stuck_to = stuck_to(&config);
+        let reload = before.filter(|_| is_reload).map(|before| Reload {
+            generation,
+            states: States::of(&config),
+            entrances: Entrances::of(before),
+        });
+        let table = |name: &str, table: &StickTable| {
+            let is_kept = |before: &&Self| {
+                !is_reload || keeps_table(&config, name) && keeps_table(&before.config, name)
+            };
+            let old = before.filter(is_kept).and_then(|before| before.tables.get(name));
+            stick_table(settings_of(&stuck_to, name, table), old)
+        };
+        let proxies: Vec<_> = (config.proxies.iter().zip(fullconns))
+            .map(|(proxy, fullconn)| {
+                let old = Namesakes::of(proxy, before);
+                // A command changes one proxy: the others are as they were.
+                if let Some(same) = old.unchanged(proxy).filter(|_| !is_reload) {
+                    return Arc::clone(same);
+                }
+                let table = proxy.stick_table.as_ref().map(|it| table(&proxy.name, it));
+                let settings = pool_settings(&config.global, proxy, fullconn);
+                Arc::new(state(proxy, settings, table, &old, reload.as_ref()))
+            })
+            .collect();
+        // Each tunnel may keep another state alive, and each `add server` makes one.
+        let places = |wanted: fn(&Proxy) -> bool, old: Option<&Arc<HashMap<_, _>>>| {
+            let all = config.proxies.iter().enumerate().filter(move |(_, proxy)| wanted(proxy));
+            let new: HashMap<_, _> =
+                all.map(|(place, proxy)| (Arc::clone(&proxy.name), place)).collect();
+            old.filter(|old| ***old == new).cloned().unwrap_or_else(|| Arc::new(new))
+        };
+        let mut tables: HashMap<Arc<str>, Arc<Table>> = HashMap::new();
+        for proxy in &proxies {
+            if let Some(table) = &proxy.table {
+                tables.insert(Arc::clone(&proxy.config.name), Arc::clone(table));
+            }
+        }
+        for peers in &config.peers {
+            for (name, settings) in &peers.tables {
+                let name = format!("{}/{name}", peers.name);
+                tables.insert(name.as_str().into(), table(&name, settings));
+            }
+        }
+        let caches = config.caches.iter().map(|settings| {
+            let old = before.and_then(|before| before.caches.get(&settings.name));
+            // Other rules and servers give other responses, and a reload is the only way to empty a cache.
+            let same = old.filter(|_| !is_reload).cloned();
+            let cache = same.unwrap_or_else(|| Arc::new(Cache::new(Arc::clone(settings))));
+            (Arc::clone(&settings.name), cache)
+        });
+        let world = Self {
+            generation,
+            loaded: generation,
+            files: Arc::clone(&config),
+            tunnel_ends: OnceLock::new(),
+            replaced: Arc::default(),
+            variables: Arc::default(),
+            followers: followers(&proxies, before),
+            caches: caches.collect(),
+            frontends: places(|proxy| proxy.kind.is_frontend(), before.map(|it| &it.frontends)),
+            backends: places(|proxy| proxy.kind.is_backend(), before.map(|it| &it.backends)),
+            proxies,
+            tables,
+            process,
+            config: Arc::clone(&config),
+        };
+        if is_reload {
+            reload::align_followers(&world);
+        }
+        world
+    }
+}
+
+/// The places of servers that track others. Only proxies that `before` did not have are searched.
+fn followers(proxies: &[Arc<ProxyState>], before: Option<&World>) -> Vec<(usize, usize)> {
+    let is_known = |place: usize| {
+        before.zip(proxies.get(place)).is_some_and(|(before, proxy)| before.has_at(place, proxy))
+    };
+    let known = before.iter().flat_map(|before| &before.followers).copied();
+    let mut all: Vec<_> = known.filter(|(place, _)| is_known(*place)).collect();
+    for (place, proxy) in proxies.iter().enumerate().filter(|(place, _)| !is_known(*place)) {
+        let servers = proxy.servers.iter().enumerate();
+        let followers = servers.filter(|(_, server)| server.config.track.is_some());
+        all.extend(followers.map(|(server, _)| (place, server)));
+    }
+    all.sort_unstable();
+    all
+}
+
+/// The proxies that had this one's name. A frontend and a backend may have the same name: each has a state of its own.
+/// When a `listen` section becomes the two of them, or the other way round, each side keeps its part.
+struct Namesakes<'a> {
+    front: Option<&'a Arc<ProxyState>>,
+    back: Option<&'a Arc<ProxyState>>,
+}
+
+impl<'a> Namesakes<'a> {
+    fn of(proxy: &Proxy, before: Option<&'a World>) -> Self {
+        let front = |world: &'a World| world.proxies.get(*world.frontends.get(&proxy.name)?);
+        Self {
+            front: before.filter(|_| proxy.kind.is_frontend()).and_then(front),
+            back: before.filter(|_| proxy.kind.is_backend()).and_then(|it| it.backend(&proxy.name)),
+        }
+    }
+
+    /// The proxy itself, if nothing of it has changed.
+    fn unchanged(&self, proxy: &Arc<Proxy>) -> Option<&'a Arc<ProxyState>> {
+        self.front.or(self.back).filter(|old| Arc::ptr_eq(&old.config, proxy))
+    }
+}
+
+/// A table with the entries of the `old` one.
+fn stick_table(settings: balance::stick::Settings, old: Option<&Arc<Table>>) -> Arc<Table> {
+    if let Some(same) = old.filter(|old| *old.settings() == settings) {
+        return Arc::clone(same);
+    }
+    let table = Table::new(settings);
+    if let Some(old) = old {
+        table.inherit(old, time());
+    }
+    Arc::new(table)
+}
+
+fn state(
+    proxy: &Arc<Proxy>,
+    settings: select::Settings,
+    table: Option<Arc<Table>>,
+    &Namesakes { front, back: old }: &Namesakes<'_>,
+    reload: Option<&Reload<'_>>,
+) -> ProxyState {
+    let before = old.map_or(&[][..], |old| &old.servers);
+    let places = namesakes(before, &proxy.servers);
+    let (mut servers, mut weights) = (Vec::new(), Vec::new());
+    for (line, place) in proxy.servers.iter().zip(&places) {
+        let namesake = place.map(|place| &before[place]);
+        let (server, weight) = match (reload, namesake) {
+            (Some(reload), _) => {
+                let old = old.zip(namesake).map(|(proxy, server)| (&**proxy, &**server));
+                let (server, weight) = reload::server(proxy, line, old, reload);
+                (Arc::new(server), weight)
+            }
+            (None, Some(old)) => (continued(line, old), line.weight),
+            (None, None) => (Arc::new(new_server(line, None)), line.weight),
+        };
+        servers.push(server);
+        weights.push(weight);
+    }
+    // Rules may lead to a backend that is `disabled`: there is no server to choose then.
+    let offered = servers.iter().filter(|_| !proxy.disabled);
+    // A reload leaves slots and queues with the old generation.
+    let (pool, waiters) = if let Some(old) = old.filter(|_| reload.is_none()) {
+        let mut pool = lock(&old.pool);
+        let members = offered.zip(places).map(|(server, place)| {
+            let place = place.and_then(|place| pool.find(place, |it| it.is(server)));
+            let known = place.and_then(|place| pool.member(place)).copied();
+            (known.unwrap_or_else(|| member(server)), Arc::clone(server), place)
+        });
+        let members: Vec<_> = members.collect();
+        pool.renew(settings, members);
+        drop(pool);
+        old.serve_queue();
+        (Arc::clone(&old.pool), Arc::clone(&old.waiters))
+    } else {
+        let members = offered.zip(weights).map(|(server, weight)| {
+            let takes = settings.takes_weight(weight, server.config.weight);
+            let weight = if takes { weight.min(256) } else { server.config.weight };
+            (Member { weight, ..member(server) }, Arc::clone(server))
+        });
+        (Arc::new(Mutex::new(Pool::of(settings, members))), Arc::default())
+    };
+    let counters = front.map_or_else(new_counters, |old| Arc::clone(&old.front));
+    ProxyState {
+        front: Arc::clone(&counters),
+        label: Arc::new(Label {
+            name: Arc::clone(&proxy.name),
+            id: proxy.id,
+            mode: proxy.mode,
+            counters,
+        }),
+        outages: old.map_or_else(Arc::default, |old| Arc::clone(&old.outages)),
+        errors: front.or(old).map_or_else(Arc::default, |old| Arc::clone(&old.errors)),
+        back: old.map_or_else(new_counters, |old| Arc::clone(&old.back)),
+        listening: listening(proxy, front),
+        demands: front
+            .filter(|old| judges_as(&old.config, proxy, reload.is_some()))
+            .map_or_else(Arc::default, |old| Arc::clone(&old.demands)),
+        maxconn: match front.filter(|_| reload.is_none()) {
+            Some(old) => Arc::clone(&old.maxconn),
+            None => Arc::new(AtomicU32::new(limit_for(proxy.maxconn))),
+        },
+        arriving: Arc::default(),
+        // It is the state of the sockets, which generations share: `reload::finish` resumes them. One that is shut down
+        // or `disabled` leaves its former self paused, and listens when a reload brings it back.
+        paused: front
+            .filter(|_| !proxy.is_shut_down && !proxy.disabled)
+            .map_or_else(Arc::default, |old| Arc::clone(&old.paused)),
+        waiters,
+        pool,
+        engines: proxy
+            .engines
+            .iter()
+            .map(|it| Arc::new(EngineState::new(Arc::clone(it))))
+            .collect(),
+        table,
+        servers,
+        names: OnceLock::new(),
+        config: Arc::clone(proxy),
+    }
+}
+
+/// For each line, the place of the server that had its name.
+fn namesakes(old: &[Arc<ServerState>], new: &[Arc<Server>]) -> Vec<Option<usize>> {
+    let edit = Edit::between(old, new, |old, new| Arc::ptr_eq(&old.config, new));
+    let places: HashMap<&str, usize> =
+        edit.old.clone().map(|place| (&*old[place].config.name, place)).collect();
+    let lines = new.iter().enumerate();
+    lines.map(|(at, line)| edit.origin(at).or_else(|| places.get(&*line.name).copied())).collect()
+}
+
+/// Whether both frontends ask the same of clients in a handshake. After an order only their certificates count: who
+/// adds a site to a `crt-list` must not end the connections of all others.
+fn judges_as(one: &Proxy, other: &Proxy, is_reload: bool) -> bool {
+    let [own, others] = [one, other].map(|proxy| {
+        let all = proxy.binds.iter().filter_map(|bind| bind.tls.as_deref()).map(ServerTls::demands);
+        all.map(|(certificates, rest)| (certificates, is_reload.then_some(rest)))
+    });
+    std::ptr::eq(one, other) || own.eq(others)
+}
+
+/// The addresses of its `bind` lines, each with its line.
+fn sockets(proxy: &Proxy) -> impl Iterator<Item = (&Bind, &Endpoint)> {
+    proxy.binds.iter().flat_map(|bind| bind.endpoints.iter().map(move |it| (bind, it)))
+}
+
+/// Numbers its sockets; those that were there count on, in their order if they have the same address.
+fn listening(proxy: &Proxy, old: Option<&Arc<ProxyState>>) -> Vec<Arc<Listening>> {
+    let used: Vec<u32> = proxy.binds.iter().filter_map(|bind| bind.id).collect();
+    let mut known = HashMap::<_, VecDeque<_>>::new();
+    let before = old.into_iter().flat_map(|old| sockets(&old.config).zip(&old.listening));
+    for ((bind, endpoint), socket) in before {
+        known.entry((endpoint, &bind.network)).or_default().push_back(socket);
+    }
+    let mut next = 1;
+    let all = sockets(proxy);
+    all.map(|(bind, endpoint)| {
+        let id = bind.id.unwrap_or_else(|| {
+            while used.contains(&next) {
+                next += 1;
+            }
+            next
+        });
+        next += 1;
+        let old = known.get_mut(&(endpoint, &bind.network)).and_then(VecDeque::pop_front);
+        Arc::new(Listening {
+            id,
+            name: bind.name.clone().map(Arc::new),
+            endpoint: endpoint.clone(),
+            access: Access::of(bind),
+            limit: bind.maxconn,
+            counters: old.map_or_else(new_counters, |old| Arc::clone(&old.counters)),
+        })
+    })
+    .collect()
+}
+
+/// The names of the tables that `stick` rules use.
+fn stuck_to(config: &Config) -> HashSet<&str> {
+    let rules = config
+        .proxies
+        .iter()
+        .flat_map(|user| user.stick_rules.iter().map(move |rule| (user, rule)));
+    rules.map(|(user, rule)| rule.table.as_deref().unwrap_or(&user.name)).collect()
+}
+
+/// Where `stick` rules use a table, it stores servers without being told.
+fn settings_of(
+    stuck_to: &HashSet<&str>,
+    name: &str,
+    table: &StickTable,
+) -> balance::stick::Settings {
+    let mut settings = table.settings.clone();
+    if stuck_to.contains(name) {
+        for data in [Data::ServerId, Data::ServerKey] {
+            if settings.store.iter().all(|store| store.data != data) {
+                settings.store.push(Store { data, count: 1, period: Duration::ZERO });
+            }
+        }
+    }
+    settings
+}
+
+fn new_counters() -> Arc<Counters> {
+    Arc::new(Counters { last_session: AtomicI64::new(-1), ..Counters::default() })
+}
+
+fn pool_settings(global: &Global, proxy: &Proxy, fullconn: u32) -> select::Settings {
+    /// What is random differs from process to process.
+    static SEED: LazyLock<u64> = LazyLock::new(|| u64::from(std::process::id()) << 16);
+    select::Settings {
+        algorithm: proxy.balance.algorithm,
+        hash: proxy.hash,
+        balance_factor: proxy.balance_factor,
+        affinity: proxy.affinity,
+        all_backups: proxy.options.all_backups,
+        redispatch: proxy.redispatch != 0 && !proxy.options.persist,
+        refuses_stranded: global.written_for.is_at_least(2, 8),
+        fullconn: proxy.fullconn.unwrap_or(fullconn),
+        seed: *SEED | u64::from(proxy.id),
+    }
+}
+
+/// `fullconn` of each proxy that has none: a tenth of what all frontends that lead there take together.
+fn fullconns(config: &Config, most: u32) -> Vec<u32> {
+    let mut sums = vec![0_u64; config.proxies.len()];
+    let fronts = config.proxies.iter().enumerate().filter(|(_, proxy)| proxy.kind.is_frontend());
+    for (place, front) in fronts {
+        let mut leads_to = vec![place];
+        leads_to.extend(front.default_backend);
+        leads_to.extend(front.switching.iter().filter_map(|switch| match switch.to {
+            BackendChoice::Known(place) => Some(place),
+            // HAProxy does not count where an expression may lead.
+            BackendChoice::Named(_) => None,
+        }));
+        leads_to.sort_unstable();
+        leads_to.dedup();
+        let takes = u64::from(front.maxconn.unwrap_or(most));
+        leads_to.into_iter().for_each(|place| sums[place] += takes);
+    }
+    let tenth = |sum: u64| u32::try_from(sum.div_ceil(10)).unwrap_or(u32::MAX).max(1);
+    sums.into_iter().map(tenth).collect()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,153 @@
+//! The rule of a reload: afterwards the proxy decides as HAProxy would after a reload of the same files. It keeps only
+//! resources and observations whose key is unchanged.
+//!
+//! | state | after a reload | where |
+//! |---|---|---|
+//! | listeners, client connections, idle server connections, TLS sessions | kept if their settings are equal | `Transaction::renew`, `ConnectSpec::eq`, `tls::sessions` |
+//! | counters | kept by name | `build` |
+//! | health and DNS results | kept by backend, name, address and check; checked again at once | `server` |
+//! | changes by the runtime API or Lua, agent verdicts | reset, unless a state file supplies them | `build`, `finish` |
+//! | stick tables | kept only with `peers` | `keeps_table` |
+//! | running requests, queues, `maxconn` slots | finish in the old generation | `build`, `former` |
+//!
+//! [`changes`] lists what a reload would reset.
+
+#[cfg(test)]
+mod tests;
+
+use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock, PoisonError};
+
+use balance::health::Event;
+use haproxy_cfg::model::server::{Host, Server};
+use haproxy_cfg::model::{Config, Proxy};
+use proxy_io::lock::lock;
+
+use super::{first_port, is_service, new_server, restore};
+use crate::state::health::{align_pool, tracked_view};
+use crate::state::{Entrances, ProxyState, Resolution, ServerState, World};
+use crate::txn::time;
+
+/// What the servers of a new generation are built from, beside their lines.
+pub(crate) struct Reload<'a> {
+    pub(crate) generation: u64,
+    /// The state files of the new configuration.
+    pub(crate) states: haproxy_cfg::States<'a>,
+    /// The `mode tcp` listeners of the old one.
+    pub(crate) entrances: Entrances,
+}
+
+/// A server as it would start, with what is kept of the `old` one that had its backend and name. Returns its weight too.
+pub(crate) fn server(
+    proxy: &Proxy,
+    line: &Arc<Server>,
+    old: Option<(&ProxyState, &ServerState)>,
+    reload: &Reload<'_>,
+) -> (ServerState, u32) {
+    let mut new = new_server(line, old.map(|(_, old)| old));
+    let saved = reload.states.line(&proxy.name, &line.name);
+    let mut weight = saved.and_then(|it| restore::apply(&new, it)).unwrap_or(line.weight);
+    let Some((old_proxy, old)) = old else { return (new, weight) };
+    weight = keep_resolution(&mut new, old).filter(|_| !line.ignores_weight).unwrap_or(weight);
+
+    let is_same_place = new.address() == old.address()
+        && (new.address().is_some() || line.address == old.config.address);
+    let has_same_key = is_same_place && probe(proxy, line) == probe(&old_proxy.config, &old.config);
+    new.checks = match has_same_key {
+        true => Arc::clone(&old.checks),
+        false => Arc::new(old.checks.for_other_check(reload.generation)),
+    };
+    let (mut health, before) = (lock(&new.health), lock(&old.health).clone());
+    if !(has_same_key && !saved.is_some_and(restore::is_forced_down) && health.inherit(&before)) {
+        *lock(&new.checks.check) = None;
+    }
+    *lock(&new.checks.agent) = None;
+    health.skip_slow_start();
+    health.inherit_time(&before);
+    new.awaits_name.store(health.has_chance(), Ordering::Relaxed);
+    drop(health);
+
+    // Connections of FastCGI, and tunnels through our own listeners, belong to the generation that made them.
+    let is_bound = line.protocol.as_deref() == Some("fcgi") || reload.entrances.may_include(old);
+    if is_same_place && !is_bound && pooling(proxy, &new) == pooling(&old_proxy.config, old) {
+        new.idle = Arc::clone(&old.idle);
+    }
+    (new, weight)
+}
+
+/// Everything but the server's address that decides the result of its check.
+fn probe<'a>(proxy: &'a Proxy, server: &'a Server) -> impl PartialEq + 'a {
+    let source = server.source.as_ref().or(proxy.source.as_ref());
+    (
+        (server.check.probe(), proxy.checks_of(server), proxy.timeouts.check),
+        (&server.track, &server.tls, &server.send_proxy, &server.protocol),
+        (source, server.socks4, &server.namespace),
+    )
+}
+
+/// What decides whether a connection to the server may wait for a request. `ConnectSpec` has how it was made.
+fn pooling(proxy: &Proxy, server: &ServerState) -> impl PartialEq + use<> {
+    let line = &server.config;
+    (server.socket_file, proxy.reuse, proxy.options.connection, line.pool_max, line.max_reuse)
+}
+
+/// Takes over the last DNS answer if both lines look up the same address. Returns the weight of an SRV record.
+fn keep_resolution(new: &mut ServerState, old: &ServerState) -> Option<u32> {
+    fn lookup(server: &Server) -> Option<impl PartialEq> {
+        let Host::Name(name, _) = &server.address.host else { return None };
+        let section = server.resolvers.as_ref()?;
+        Some((name, first_port(server), section, server.prefer_ipv4, &server.prefer_nets))
+    }
+    if lookup(&new.config) != lookup(&old.config) {
+        return None;
+    }
+    let resolution = (*lock(&old.resolution))?;
+    let is_record = matches!(&new.config.address.host, Host::Name(name, _) if is_service(name));
+    let (address, weight) = match resolution {
+        Resolution::At(at, weight) if is_record => (Some(at), weight),
+        Resolution::At(at, _) => (Some(SocketAddr::new(at.ip(), new.port())), None),
+        Resolution::Nowhere => (None, None),
+    };
+    // A new server whose `init-addr` is this address gives way.
+    new.former = address.map(OnceLock::from).unwrap_or_default();
+    *lock(&new.resolution) = Some(resolution);
+    *lock(&new.target) = lock(&old.target).clone();
+    *new.address.write().unwrap_or_else(PoisonError::into_inner) = address;
+    lock(&new.health).handle(Event::Resolved(address.is_some()), time());
+    weight
+}
+
+/// Whether a `peers` section shares the stick table of this name, as `proxy` or `section/table`. A section that is
+/// disabled, or does not name this node, shares nothing.
+pub fn keeps_table(config: &Config, name: &str) -> bool {
+    config.peers.iter().filter(|section| section.is_active()).any(|section| {
+        let is_own = name.split_once('/').is_some_and(|(it, _)| it == section.name);
+        let mut owners = config.proxies.iter().filter(|proxy| *proxy.name == *name);
+        is_own
+            || owners.any(|proxy| {
+                proxy.stick_table.as_ref().and_then(|it| it.peers.as_ref()) == Some(&section.name)
+            })
+    })
+}
+
+/// Gives servers that track others the state of these, before the generation serves. That is no event.
+pub(crate) fn align_followers(world: &World) {
+    // Each round reaches one more link of a chain.
+    for _ in 0..world.followers.len() {
+        let mut has_changed = false;
+        for &(proxy, place) in &world.followers {
+            let server = &world.proxies[proxy].servers[place];
+            let Some(view) = tracked_view(world, server) else { continue };
+            let mut health = lock(&server.health);
+            has_changed |= !health.handle(Event::Tracked(view), time()).is_empty();
+            health.skip_slow_start();
+        }
+        if !has_changed {
+            break;
+        }
+    }
+    for proxy in world.followers.chunk_by(|a, b| a.0 == b.0) {
+        align_pool(&world.proxies[proxy[0].0]);
+    }
+}

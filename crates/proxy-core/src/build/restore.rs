@@ -1,0 +1,280 @@
+//! `load-server-state-from-file`: servers begin as the process before left them. The file is the answer to
+//! `show servers state`. A worker that takes the place of another one gets the same from its master: after a death, or
+//! after an upgrade, with which the configuration may have changed.
+
+use std::collections::HashSet;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
+
+use balance::health::Event;
+use haproxy_cfg::States;
+use haproxy_cfg::model::Config;
+use haproxy_cfg::model::server::{Host, Port, Server};
+use proxy_io::lock::lock;
+
+use crate::state::{ServerState, World, health};
+use crate::txn::time;
+
+// The columns of `show servers state`.
+const ADDRESS: usize = 4;
+const STATE: usize = 5;
+const ADMIN: usize = 6;
+const WEIGHT: usize = 7;
+const CONFIGURED_WEIGHT: usize = 8;
+const CHECK_RESULT: usize = 11;
+const CHECK_HEALTH: usize = 12;
+const CHECK_STATE: usize = 13;
+const AGENT_STATE: usize = 14;
+const FQDN: usize = 17;
+const PORT: usize = 18;
+const SERVICE: usize = 19;
+const TLS: usize = 20;
+const CHECK_PORT: usize = 21;
+const CHECK_ADDRESS: usize = 22;
+
+/// The columns behind those of HAProxy, which only masters see: [`configured`], `Health::own_bits`, and the port in the
+/// file, which a server without an address has too.
+const CONFIGURED: usize = 25;
+const OWN: usize = 26;
+const CONFIGURED_PORT: usize = 27;
+/// 1: an order has said whether traffic has TLS.
+const ORDERED_TLS: usize = 28;
+/// One more of them: [`configured_checks`], or a dash where no order has moved the checks.
+const CHECKS: usize = 30;
+/// The host in the file, or a dash where no order has given another name.
+const HOST: usize = 31;
+
+/// The bit of `AGENT_STATE` for a configured agent.
+const EXISTS: u32 = 2;
+/// `STATE` of a server that is down.
+const STOPPED: u32 = 0;
+/// `CHECK_RESULT` of a check that has passed.
+const PASSED: u32 = 3;
+
+/// The address in the file.
+pub fn configured(server: &Server) -> String {
+    crate::build::first_address(server).map_or_else(|| "-".to_owned(), |at| at.to_string())
+}
+
+/// `addr` and `port` in the file, as one word.
+pub fn configured_checks(server: &Server) -> String {
+    let check = &server.check;
+    let (port, address) = check.moved_from.unwrap_or((check.port, check.address));
+    format!("{}:{}", address.map(|it| it.to_string()).unwrap_or_default(), port.unwrap_or(0))
+}
+
+/// Orders that had changed the configuration of the worker before. They also count when files are read again for the new one.
+pub fn restore_settings(config: &mut Config, states: Option<&str>) {
+    let (told, version) = (States::parse(states.unwrap_or_default()), config.global.written_for);
+    // First: without its name a server would pass for another machine.
+    change_servers(config, &told, ordered_name, |it, (name, ip)| it.rename(&name, ip));
+    change_servers(config, &told, ordered_checks, |it, (port, ip)| {
+        it.move_checks(port, ip, version);
+    });
+    haproxy_cfg::restore_tls(config, states);
+    change_servers(config, &told, ordered_clear_text, |it, ()| it.switch_tls(false, version));
+    haproxy_cfg::restore_publication(config, states);
+}
+
+/// Changes each server in whose saved line `find` finds an order. Only those are copied.
+fn change_servers<T>(
+    config: &mut Config,
+    told: &States<'_>,
+    find: fn(&Server, &[&str]) -> Option<T>,
+    change: impl Fn(&mut Server, T),
+) {
+    for proxy in &mut config.proxies {
+        for place in 0..proxy.servers.len() {
+            let server = &proxy.servers[place];
+            let line = told.line(&proxy.name, &server.name);
+            if let Some(order) = line.and_then(|line| find(server, line)) {
+                change(Arc::make_mut(&mut Arc::make_mut(proxy).servers[place]), order);
+            }
+        }
+    }
+}
+
+/// `set server … fqdn` counts unless the line has changed since.
+fn ordered_name(server: &Server, line: &[&str]) -> Option<(String, Option<IpAddr>)> {
+    let &host = line.get(HOST).filter(|it| **it != "-")?;
+    let is_same = server.host_in_file().as_deref() == Some(host) && !has_other_port(server, line);
+    // That of a service has a column of its own.
+    let name = if line[SERVICE] == "-" { line[FQDN] } else { line[SERVICE] };
+    (is_same && server.resolvers.is_some()).then(|| (name.to_owned(), line[ADDRESS].parse().ok()))
+}
+
+/// Checks ask where orders to the worker before had sent them, unless the line has changed since: the server keeps its
+/// ordered address too.
+fn ordered_checks(server: &Server, line: &[&str]) -> Option<(Option<u16>, Option<IpAddr>)> {
+    let is_moved = *line.get(CHECKS)? == configured_checks(server);
+    let port = line[CHECK_PORT].parse().ok().filter(|port| *port > 0);
+    (is_moved && !is_of_another(server, line)).then(|| (port, line[CHECK_ADDRESS].parse().ok()))
+}
+
+/// The same for `set server … ssl off`: the port that was ordered with it speaks no TLS.
+fn ordered_clear_text(server: &Server, line: &[&str]) -> Option<()> {
+    let is_off = number(line, ORDERED_TLS)? == 1 && line[TLS] == "0";
+    (is_off && !is_of_another(server, line)).then_some(())
+}
+
+/// Gives the servers of a configuration that has just been built their old state: `states`, or what files say.
+/// Lines that do not fit are passed over.
+pub fn restore(world: &World, states: Option<&str>) {
+    let (told, files) = (States::parse(states.unwrap_or_default()), States::of(&world.config));
+    // Servers of `add server` are lost, and may have replaced those of the file: such a backend starts as the file says.
+    let is_lost = |[backend, name]: &[&str; 2]| {
+        world.backend(backend).is_some_and(|it| it.server(name).is_none())
+    };
+    let incomplete: HashSet<&str> = told.servers().filter(is_lost).map(|[it, _]| it).collect();
+    for proxy in &world.proxies {
+        for it in &proxy.servers {
+            let (backend, name) = (&*proxy.config.name, &*it.config.name);
+            let applies =
+                |line: &&[&str]| !incomplete.contains(backend) && !is_of_another(&it.config, line);
+            let told = told.line(backend, name).filter(applies);
+            if let Some(line) = told.or_else(|| files.line(backend, name)) {
+                let weight = apply(it, line);
+                proxy.follow_address(it);
+                let mut pool = lock(&proxy.pool);
+                if let Some((place, weight)) = proxy.place(&pool, it).zip(weight) {
+                    pool.set_weight(place, weight);
+                }
+            }
+        }
+        health::align_pool(proxy);
+    }
+}
+
+/// Whether a master's line is about another machine than the file means by that name now.
+fn is_of_another(server: &Server, fields: &[&str]) -> bool {
+    let Some(&before) = fields.get(CONFIGURED) else { return false };
+    let now = configured(server);
+    let was_at = fields[ADDRESS].parse::<IpAddr>().ok().zip(fields[PORT].parse::<u16>().ok());
+    // A name that nobody follows means the machine that is found while the file is read.
+    let goes_by_name = server.resolvers.is_some() || now == "-";
+    (before != now || has_other_port(server, fields))
+        && !(goes_by_name && has_same_name(server, fields))
+        && was_at.is_none_or(|at| SocketAddr::from(at).to_string() != now)
+}
+
+/// Whether the file has the name of a host and the port of a master's line.
+fn has_same_name(server: &Server, fields: &[&str]) -> bool {
+    matches!(&server.address.host, Host::Name(name, _) if fields.get(FQDN) == Some(&name.as_str()))
+        && !has_other_port(server, fields)
+}
+
+/// Whether the file has changed a server's port since a master's line was made.
+fn has_other_port(server: &Server, fields: &[&str]) -> bool {
+    number(fields, CONFIGURED_PORT)
+        .is_some_and(|port| port != u32::from(crate::build::first_port(server)))
+}
+
+/// Whether a line has its server down although its last check passed: a command or its agent has done that.
+pub(crate) fn is_forced_down(fields: &[&str]) -> bool {
+    number(fields, STATE) == Some(STOPPED)
+        && number(fields, ADMIN) == Some(0)
+        && number(fields, CHECK_RESULT) == Some(PASSED)
+}
+
+fn number(fields: &[&str], place: usize) -> Option<u32> {
+    fields.get(place)?.parse().ok()
+}
+
+/// Gives a server the address and health of one line. Returns the weight for its pool, if the line has one that applies.
+pub(crate) fn apply(server: &ServerState, fields: &[&str]) -> Option<u32> {
+    // The address first: a server that has none is in maintenance, and would begin anew when that ends.
+    put_back(server, fields);
+    set_state(server, fields)?;
+    set_target(server, fields);
+    saved_weight(&server.config, fields)
+}
+
+fn set_state(server: &ServerState, fields: &[&str]) -> Option<()> {
+    let number = |place| number(fields, place);
+    lock(&server.health).restore(
+        number(STATE)? as u8,
+        number(ADMIN)? as u8,
+        number(CHECK_HEALTH)?,
+        time(),
+    );
+    let [check, agent, own] =
+        [CHECK_STATE, AGENT_STATE, OWN].map(|place| number(place).unwrap_or(0));
+    lock(&server.health).restore_sources(check, agent, own, time());
+    Some(())
+}
+
+/// The host of its SRV record, which may have another address by now.
+fn set_target(server: &ServerState, fields: &[&str]) {
+    if let Host::Name(name, _) = &server.config.address.host
+        && let Some(&[host, _, service]) = fields.get(FQDN..=SERVICE)
+        && service == name
+        && host != "-"
+    {
+        *lock(&server.target) = Some(host.into());
+    }
+}
+
+/// A weight that an operator had set counts until the file has another. What an agent set goes with it.
+fn saved_weight(server: &Server, fields: &[&str]) -> Option<u32> {
+    let had_agent = number(fields, AGENT_STATE).unwrap_or(0) & EXISTS != 0;
+    let is_unasked = had_agent && server.check.agent.is_none();
+    let counts = number(fields, CONFIGURED_WEIGHT)? == server.weight && !is_unasked;
+    number(fields, WEIGHT).filter(|_| counts)
+}
+
+/// Whether the saved port is one for clear text, while the server's line has one for TLS. No state file switches that off.
+fn has_got_tls(server: &Server, fields: &[&str]) -> bool {
+    server.tls.as_ref().is_some_and(|tls| tls.traffic)
+        && matches!(server.address.port, Port::Fixed(_))
+        // No SRV record, and no TLS.
+        && matches!(fields.get(SERVICE..=TLS), Some(&["-", "0" | "-1"]))
+}
+
+/// Where it was. What the configuration says today is right: for a name, `init-addr last` has taken the address of this
+/// file already. Masters know more.
+fn put_back(server: &ServerState, fields: &[&str]) {
+    let saved: Option<IpAddr> = fields.get(ADDRESS).and_then(|ip| ip.parse().ok());
+    // So a server is shown that has no address of its own.
+    let saved =
+        saved.filter(|ip| !ip.is_unspecified() || server.config.address.host != Host::AsAsked);
+    let port = fields.get(PORT).and_then(|port| port.parse().ok()).filter(|port| *port > 0);
+    // For a line with `:+1` a file has the offset there.
+    let has_offset = matches!(server.config.address.port, Port::Offset(offset) if offset != 0);
+    let fits = !has_offset && !has_got_tls(&server.config, fields);
+    let port = port.filter(|_| fits || fields.get(CONFIGURED).is_some());
+    let mut address = server.address.write().unwrap_or_else(PoisonError::into_inner);
+    // The C library finds any of a name's addresses first; the states belong to the one that `resolvers` chose.
+    let is_followed = server.config.resolvers.is_some() && has_same_name(&server.config, fields);
+    let ip = match fields.get(CONFIGURED) {
+        // The file has another one since.
+        Some(before) if **before != *configured(&server.config) && !is_followed => return,
+        Some(_) if has_other_port(&server.config, fields) => return,
+        // Name servers have taken it away. Where it was at the start, another machine may be by now.
+        Some(before)
+            if is_followed && saved.is_none() && **before == *configured(&server.config) =>
+        {
+            *address = None;
+            lock(&server.health).handle(Event::Resolved(false), time());
+            None
+        }
+        Some(_) => saved.or(address.map(|at| at.ip())),
+        None => address.map(|at| at.ip()).or(match server.config.address.host {
+            Host::Name(_, ip) => ip,
+            _ => None,
+        }),
+    };
+    if let Some(port) = port {
+        server.last_port.store(port, Ordering::Relaxed);
+    }
+    if let Some(saved) = saved.filter(|saved| ip.is_none_or(|ip| ip == *saved)) {
+        let _ = server.former.set(SocketAddr::new(saved, port.unwrap_or(0)));
+    }
+    let Some(ip) = ip else { return };
+    let port = port.or(address.map(|at| at.port()));
+    let before = address.replace(SocketAddr::new(ip, port.unwrap_or(0)));
+    if before.is_none() {
+        // Nobody need ask for its name before it serves again.
+        lock(&server.health).handle(Event::Resolved(true), time());
+    }
+}

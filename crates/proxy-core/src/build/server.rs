@@ -1,0 +1,134 @@
+//! One server from its line.
+
+use std::net::SocketAddr;
+use std::os::unix::fs::MetadataExt as _;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, RwLock};
+
+use balance::health::{self, Health};
+use balance::select::Member;
+use haproxy_cfg::model::server::{Host, Port, Server};
+use proxy_io::lock::lock;
+
+use super::new_counters;
+use crate::state::ServerState;
+use crate::txn::time;
+
+/// A server as it starts. Of a `namesake` it keeps the counters, and the TLS sessions if their settings are equal.
+pub fn new_server(line: &Arc<Server>, namesake: Option<&ServerState>) -> ServerState {
+    let address = first_address(line);
+    let mut health = Health::new(health_settings(line), time());
+    let has_place = address.is_some() || !matches!(line.address.host, Host::Name(..));
+    health.handle(health::Event::Resolved(has_place), time());
+    ServerState {
+        checks: Arc::default(),
+        address: Arc::new(RwLock::new(address)),
+        socket_file: match &line.address.host {
+            Host::Unix(path) => path.metadata().ok().map(|it| (it.dev(), it.ino())),
+            _ => None,
+        },
+        last_port: first_port(line).into(),
+        former: OnceLock::new(),
+        overruled: Mutex::default(),
+        resolution: Mutex::default(),
+        awaits_name: AtomicBool::default(),
+        target: Mutex::default(),
+        health: Arc::new(Mutex::new(health)),
+        counters: namesake.map_or_else(new_counters, |old| Arc::clone(&old.counters)),
+        idle: Arc::default(),
+        tls: line.tls.as_ref().filter(|tls| tls.traffic).map(|tls| {
+            let same =
+                namesake.filter(|old| old.config.tls.as_ref().is_some_and(|old| old.is_same(tls)));
+            same.and_then(|old| old.tls.clone())
+                .unwrap_or_else(|| proxy_transport::tls::connecting(tls))
+        }),
+        config: Arc::clone(line),
+    }
+}
+
+/// A server that keeps all of its state, although a command may have changed its settings.
+pub(super) fn continued(line: &Arc<Server>, old: &Arc<ServerState>) -> Arc<ServerState> {
+    if Arc::ptr_eq(&old.config, line) {
+        return Arc::clone(old);
+    }
+    // After `set server … fqdn` the answers for the former name do not apply.
+    let same_name = (host_name(&old.config) == host_name(line)).then_some(old);
+    Arc::new(ServerState {
+        checks: Arc::clone(&old.checks),
+        address: Arc::clone(&old.address),
+        socket_file: old.socket_file,
+        last_port: old.last_port.load(Ordering::Relaxed).into(),
+        former: old.former.clone(),
+        overruled: Mutex::new(same_name.and_then(|old| *lock(&old.overruled))),
+        resolution: Mutex::new(same_name.and_then(|old| *lock(&old.resolution))),
+        target: Mutex::new(lock(&old.target).clone()),
+        health: Arc::clone(&old.health),
+        idle: Arc::clone(&old.idle),
+        ..new_server(line, Some(old))
+    })
+}
+
+fn host_name(server: &Server) -> Option<&str> {
+    if let Host::Name(name, _) = &server.address.host { Some(name) } else { None }
+}
+
+/// Whether a name is that of SRV records, as `_http._tcp.example.com`.
+pub fn is_service(name: &str) -> bool {
+    name.starts_with('_')
+}
+
+/// Where it is at the start; port 0: the one that the client asks.
+pub fn first_address(server: &Server) -> Option<SocketAddr> {
+    let ip = match &server.address.host {
+        Host::Ip(ip) => *ip,
+        // Its port is in the records, or in the state of the process before.
+        Host::Name(name, _) if is_service(name) => return None,
+        Host::Name(_, ip) => (*ip)?,
+        Host::Unix(_) | Host::Abstract(_) | Host::AsAsked => return None,
+    };
+    Some(SocketAddr::new(ip, first_port(server)))
+}
+
+/// The port in the file; 0: none.
+pub fn first_port(server: &Server) -> u16 {
+    match server.address.port {
+        Port::Fixed(port) => port,
+        Port::Offset(_) => 0,
+    }
+}
+
+/// What the pool is to know of a server.
+pub(super) fn member(server: &ServerState) -> Member {
+    let config = &server.config;
+    Member {
+        id: config.id,
+        key: server.ring_key(),
+        weight: config.weight,
+        backup: config.backup,
+        // Without a `maxconn` above it `minconn` is a fixed limit, which commands and agents move as a whole.
+        maxconn: config.maxconn.max(config.minconn),
+        minconn: if config.minconn < config.maxconn { config.minconn } else { 0 },
+        maxqueue: config.maxqueue,
+        usable: lock(&server.health).usable(),
+    }
+}
+
+fn health_settings(server: &Server) -> health::Settings {
+    let check = &server.check;
+    health::Settings {
+        check: check.enabled,
+        rise: check.rise,
+        fall: check.fall,
+        interval: check.interval,
+        fast: check.fast,
+        down: check.down,
+        agent: check.agent.as_ref().map(|agent| agent.interval),
+        error_limit: server.error_limit,
+        on_error: server.on_error,
+        slow_start: server.slow_start,
+        initial: server.initial,
+        disabled: server.disabled,
+        added: server.added,
+        track: server.track.as_ref().map(|(backend, server)| format!("{backend}/{server}").into()),
+    }
+}

@@ -1,0 +1,188 @@
+//! What a cache keeps, in the order in which it was used.
+
+use std::collections::{BTreeMap, HashMap};
+use std::fmt::Write as _;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use proxy_io::clock::{self, Millis};
+
+use super::policy::Key;
+use super::variant::{Accepts, Variant};
+use super::way::Way;
+use super::{Cache, Object};
+
+/// So many objects that are being sent are passed over when one has to make way.
+const BUSY: usize = 64;
+
+#[derive(Debug, Default)]
+pub(super) struct Shelf {
+    /// With the turn in which each was used last.
+    objects: HashMap<Key, Vec<(u64, Arc<Object>)>>,
+    /// Turns, the oldest first.
+    turns: BTreeMap<u64, Key>,
+    /// What is being copied, and its number.
+    expected: HashMap<Key, Vec<(Variant, u64)>>,
+    /// Counts turns and numbers.
+    last: u64,
+}
+
+impl Shelf {
+    fn next(&mut self) -> u64 {
+        self.last += 1;
+        self.last
+    }
+
+    /// An object that this client can have, and that was fetched by this way.
+    pub(super) fn find(
+        &mut self,
+        key: &Key,
+        accepts: Option<Accepts>,
+        way: Option<&Way>,
+        now: Millis,
+    ) -> Option<Arc<Object>> {
+        self.drop_where(key, |object| object.until <= now);
+        let next = self.next();
+        let objects = self.objects.get_mut(key)?;
+        let fits = |object: &Object| object.variant.fits(accepts) && object.way.as_deref() == way;
+        let (turn, object) = objects.iter_mut().find(|(_, object)| fits(object))?;
+        self.turns.remove(turn);
+        self.turns.insert(next, *key);
+        *turn = next;
+        Some(Arc::clone(object))
+    }
+
+    fn drop_where(&mut self, key: &Key, gone: impl Fn(&Object) -> bool) {
+        let Some(objects) = self.objects.get_mut(key) else { return };
+        objects.retain(|(turn, object)| {
+            let gone = gone(object);
+            if gone {
+                self.turns.remove(turn);
+            }
+            !gone
+        });
+        if objects.is_empty() {
+            self.objects.remove(key);
+        }
+    }
+
+    /// Somebody begins to copy a response; `most`: so many variants there may be. `None`: it is not wanted.
+    pub(super) fn expect(
+        &mut self,
+        key: Key,
+        variant: Variant,
+        way: Option<&Way>,
+        now: Millis,
+        most: usize,
+    ) -> Option<u64> {
+        let number = self.next();
+        let stays = |object: &Object| object.until > now && !is_replaced(object, variant, way);
+        let objects = self.objects.get(&key).into_iter().flatten();
+        let others = objects.filter(|(_, object)| stays(object)).count();
+        let expected = self.expected.entry(key).or_default();
+        let wanted = others + expected.len() < most
+            && !expected.iter().any(|(other, _)| overlap(variant, *other));
+        if wanted {
+            expected.push((variant, number));
+        } else if expected.is_empty() {
+            self.expected.remove(&key);
+        }
+        wanted.then_some(number)
+    }
+
+    /// It was copied, or given up. `false`: it was not expected any more.
+    pub(super) fn expect_no_more(&mut self, key: &Key, number: u64) -> bool {
+        let Some(expected) = self.expected.get_mut(key) else { return false };
+        let place = expected.iter().position(|(_, other)| *other == number);
+        if let Some(place) = place {
+            expected.remove(place);
+        }
+        if expected.is_empty() {
+            self.expected.remove(key);
+        }
+        place.is_some()
+    }
+
+    /// Puts a whole object there, unless its URL was changed since it began to come.
+    pub(super) fn put(&mut self, key: Key, number: u64, object: Arc<Object>) {
+        if self.expect_no_more(&key, number) {
+            self.drop_where(&key, |other| {
+                is_replaced(other, object.variant, object.way.as_deref())
+            });
+            let turn = self.next();
+            self.turns.insert(turn, key);
+            self.objects.entry(key).or_default().push((turn, object));
+        }
+    }
+
+    /// Everything that is known of a URL is out of date.
+    pub(super) fn forget(&mut self, key: &Key) {
+        self.drop_where(key, |_| true);
+        self.expected.remove(key);
+    }
+
+    /// Takes away what was used longest ago, and is not being sent.
+    pub(super) fn pop(&mut self) -> Option<Arc<Object>> {
+        for _ in 0..BUSY {
+            let (turn, key) = self.turns.pop_first()?;
+            let next = self.next();
+            let objects = self.objects.get_mut(&key)?;
+            let place = objects.iter().position(|(other, _)| *other == turn)?;
+            if Arc::strong_count(&objects[place].1) == 1 {
+                let (_, object) = objects.swap_remove(place);
+                if objects.is_empty() {
+                    self.objects.remove(&key);
+                }
+                return Some(object);
+            }
+            objects[place].0 = next;
+            self.turns.insert(next, key);
+        }
+        None
+    }
+
+    /// `show cache`
+    pub(super) fn show(&self, cache: &Cache) -> String {
+        let all = self.objects.iter().flat_map(|(key, objects)| {
+            objects
+                .iter()
+                .map(|(_, object)| (u32::from_be_bytes([key[0], key[1], key[2], key[3]]), object))
+        });
+        let mut all: Vec<_> = all.collect();
+        all.sort_unstable_by_key(|(hash, _)| *hash);
+        let unused = all.iter().filter(|(_, object)| Arc::strong_count(object) == 1);
+        let unused: usize = unused.map(|(_, object)| object.claim.blocks).sum();
+        let room = &cache.room;
+        let free = room.blocks - room.taken.load(Ordering::Relaxed).min(room.blocks) + unused;
+        let mut out = format!(
+            "{:p}: {} (shctx:{:p}, available blocks:{free})\n",
+            cache,
+            cache.settings.name,
+            Arc::as_ptr(room),
+        );
+        let now = clock::passed() as i64;
+        for (hash, object) in all {
+            // Writing to a string cannot fail.
+            let _ = writeln!(
+                out,
+                "{:p} hash:{hash} vary:0x{:016x} size:{} ({} blocks), refcount:{}, expire:{}",
+                Arc::as_ptr(object),
+                object.variant.number(),
+                object.size(),
+                object.claim.blocks,
+                Arc::strong_count(object) - 1,
+                (object.until as i64 - now) / 1000,
+            );
+        }
+        out
+    }
+}
+
+/// Whether a new response takes the place of another one of the same URL. Each way past `auth-request` keeps its own.
+fn is_replaced(old: &Object, variant: Variant, way: Option<&Way>) -> bool {
+    overlap(variant, old.variant) && way.zip(old.way.as_deref()).is_none_or(|(new, old)| new == old)
+}
+
+fn overlap(new: Variant, old: Variant) -> bool {
+    new == old || new.is_for_all() || old.is_for_all()
+}

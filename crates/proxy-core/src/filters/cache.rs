@@ -1,0 +1,225 @@
+//! A request on its way past the cache: `cache-use` looks for an answer, `cache-store` keeps the one that a
+//! server gave.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::task::{Context, Waker};
+use std::time::UNIX_EPOCH;
+
+use haproxy_cfg::model::Proxy;
+use haproxy_cfg::model::action::Action;
+use http::Head;
+use http::h1::{Framing, write_chunk_size};
+use proxy_io::clock;
+use proxy_io::socket::Reader;
+use proxy_transport::side::Side;
+use proxy_transport::transport::Stream;
+
+use crate::cache::policy::{self, Key, Purpose};
+use crate::cache::variant::Accepts;
+use crate::cache::way::{Way, site};
+use crate::cache::{Cache, Copying, Object};
+use crate::session::connection::Session;
+use crate::session::http::request::Rest;
+use crate::session::http::send::Asked;
+use crate::state::count;
+use crate::txn::Transaction;
+use crate::txn::checkcache::is_lasting;
+
+/// What `cache-use` found out about a request.
+#[derive(Debug)]
+pub(crate) struct Visit {
+    key: Key,
+    /// See [`site`].
+    site: Option<Key>,
+    accepts: Option<Accepts>,
+    purpose: Purpose,
+    /// The answer.
+    found: Option<Found>,
+    /// Caches that may have an answer from behind `auth-request`. They are asked when the request's [`Way`] is known.
+    guarded: Vec<(Arc<Cache>, Option<Accepts>)>,
+    /// An earlier `cache-store` has refused the response as private.
+    is_private: bool,
+    /// What is to be copied of the response.
+    copies: Vec<Copying>,
+}
+
+/// An object, and the cache that had it.
+#[derive(Debug)]
+struct Found {
+    cache: Arc<Cache>,
+    object: Arc<Object>,
+    /// The client has it already. Later rules may remove the fields that say so, to get whole answers from servers.
+    known: bool,
+}
+
+impl Found {
+    fn new(cache: Arc<Cache>, object: Arc<Object>, request: &Head) -> Self {
+        let known = policy::is_known(request, &object.head, object.modified);
+        Self { cache, object, known }
+    }
+}
+
+fn seconds_since_1970() -> u64 {
+    clock::date(clock::now()).duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
+}
+
+/// `cache-use`
+pub(crate) fn visit(txn: &mut Transaction, name: &str) {
+    let before = txn.visit.take();
+    let purpose = policy::purpose(&txn.request);
+    let purpose = before.as_ref().map_or(purpose, |it| purpose.after(it.purpose));
+    let Some(cache) = txn.world.caches.get(name) else { return };
+    let request = &txn.request;
+    let (key, site) = (policy::key(request), site(txn));
+    let accepts = cache.settings.varies.then(|| Accepts::of(request));
+    let (mut found, mut guarded) = (None, Vec::new());
+    if matches!(purpose, Purpose::Read { answer: true, .. }) {
+        // What another cache has for the same request still counts.
+        if let Some(before) = before.filter(|it| it.key == key) {
+            (found, guarded) = (before.found, before.guarded);
+        }
+        let [lookups, hits] = counters(txn);
+        count(lookups);
+        match cache.find(&key, accepts, None) {
+            Some(object) => {
+                count(hits);
+                found = Some(Found::new(Arc::clone(cache), object, request));
+            }
+            None if site.is_some() => guarded.push((Arc::clone(cache), accepts)),
+            None => {}
+        }
+    }
+    let (is_private, copies) = (false, Vec::new());
+    let visit = Visit { key, site, accepts, purpose, found, guarded, is_private, copies };
+    txn.visit = Some(Box::new(visit));
+}
+
+/// Of lookups and of hits.
+fn counters(txn: &Transaction) -> &[AtomicU64; 2] {
+    txn.back.as_ref().map_or(&txn.front.front.cache, |back| &back.back.cache)
+}
+
+/// `cache-store`
+pub(crate) fn store(txn: &mut Transaction, name: &str) {
+    let site = txn.visit.as_ref().and_then(|visit| visit.site);
+    let way = Way::of(txn, site, &txn.back.as_ref().unwrap_or(&txn.front).config);
+    let Some(visit) = txn.visit.as_mut().filter(|_| txn.record.cache.is_none()) else { return };
+    let Some(cache) = txn.world.caches.get(name) else { return };
+    match visit.purpose {
+        Purpose::Change if matches!(txn.response.status(), 200..=399) => cache.forget(&visit.key),
+        // A rule behind `cache-use` has changed the method.
+        Purpose::Read { .. } if txn.request.method() != b"GET" => {}
+        // A rule that has replaced the fields since must say `public` to overrule that, as in HAProxy.
+        Purpose::Read { .. } if visit.is_private && !policy::is_public(&txn.response) => {}
+        // `set-status 200` does not make a page for everybody of a 304, a 401 or a 503.
+        Purpose::Read { keep: true, .. } if is_lasting(txn.record.server_status) => {
+            let now = seconds_since_1970();
+            let copy = cache.copy(visit.key, visit.accepts, way, &txn.response, now);
+            visit.is_private = copy.is_none() && policy::is_private(&txn.response, now);
+            visit.copies.extend(copy);
+        }
+        _ => {}
+    }
+}
+
+/// It has a `cache-store` for this cache.
+fn stores_in(proxy: &Proxy, cache: &Cache) -> bool {
+    let mut actions = proxy.response_rules.iter().map(|rule| &rule.action);
+    actions.any(|it| matches!(it, Action::StoreInCache(name) if *name == cache.settings.name))
+}
+
+impl Transaction {
+    /// The rules of a proxy have run, and the request would go to `backend`. A guarded page in one of their caches becomes the
+    /// answer if it came the same way.
+    pub(crate) fn admit_to_cache(&mut self, backend: &Proxy) {
+        let Some(mut visit) = self.visit.take_if(|it| !it.guarded.is_empty()) else { return };
+        let way = Way::of(self, visit.site, backend);
+        let found = visit.guarded.drain(..).rev().find_map(|(cache, accepts)| {
+            let object = cache.find(&visit.key, accepts, way.as_ref())?;
+            Some(Found::new(cache, object, &self.request))
+        });
+        if found.is_some() {
+            let [_, hits] = counters(self);
+            count(hits);
+            visit.found = found;
+        }
+        self.visit = Some(visit);
+    }
+
+    /// A cache has the answer.
+    pub(crate) fn is_cached(&self) -> bool {
+        self.visit.as_ref().is_some_and(|visit| visit.found.is_some())
+    }
+
+    /// What is to be copied of a response whose body came marked in one way, and is sent in another.
+    pub(crate) fn copies(&mut self, came: Framing, sent: Framing) -> Vec<Copying> {
+        let Some(visit) = &mut self.visit else { return Vec::new() };
+        let mut copies = std::mem::take(&mut visit.copies);
+        let front = &self.front.config;
+        if self.record.compression.is_some() && front.compression.is_some() {
+            // As in HAProxy. A site may never have noticed that its personal pages lack `private`.
+            copies.retain(|copy| stores_in(front, &copy.cache));
+        }
+        let proxies = [&self.front].into_iter().chain(&self.back);
+        let scripted = proxies.map(|it| &it.config).find(|it| !it.script_filters.is_empty());
+        let before = scripted.map_or(&[][..], |it| &it.caches_before_scripts);
+        for copy in &mut copies {
+            // Filters behind a cache see each of its answers: they must not find their own work there.
+            copy.is_unfiltered = before.contains(&copy.cache.settings.name);
+            copy.begin(if copy.is_unfiltered { came } else { sent });
+        }
+        copies.sort_by_key(|copy| !copy.is_unfiltered);
+        copies
+    }
+}
+
+impl Session {
+    /// The answer that a cache has, as if a server had given it.
+    pub(crate) fn recall(&mut self, rest: &mut Rest) -> Option<Asked> {
+        let Found { cache, object, known } = self.txn.visit.as_mut()?.found.take()?;
+        let txn = &mut self.txn;
+        let (came, age) = object.came;
+        let age = age + (clock::passed() - came) / 1000;
+        txn.response.clone_from(&object.head);
+        txn.response.add(b"age", age.to_string().as_bytes());
+        if known {
+            txn.response.set_status(304, b"Not Modified");
+        }
+        if txn.back.is_none() {
+            count(&txn.front.front.intercepted);
+        }
+        let record = &mut txn.record;
+        record.cache = Some(Arc::clone(&cache.settings.name));
+        record.server = Some("<CACHE>".into());
+        (record.queue, record.connect, record.response) = (0, 0, 0);
+        self.letters(b"LR");
+
+        let framing = if known || rest.head_only { Framing::None } else { object.framing };
+        // A rule before `cache-store` may have taken the field away. It decides anew for each client.
+        if framing == Framing::Chunked && !self.txn.response.has(b"transfer-encoding") {
+            self.txn.response.add(b"transfer-encoding", b"chunked");
+        }
+        let mut side = Side::new(Stream::Plain(reader(object, framing).into()));
+        side.read_for(&self.client);
+        if framing != Framing::None {
+            // Its beginning is there at once, and leaves together with the head.
+            let mut context = Context::from_waker(Waker::noop());
+            let _ = side.input.poll_fill(&mut context, &mut side.stream);
+        }
+        Some(self.answered_inside(side, framing, rest))
+    }
+}
+
+/// Reads a cached body in the framing in which it came from its server.
+fn reader(object: Arc<Object>, framing: Framing) -> Reader {
+    let (mut begin, mut end) = (Vec::new(), &b""[..]);
+    if framing == Framing::Chunked {
+        end = b"0\r\n\r\n";
+        if !object.body.is_empty() {
+            write_chunk_size(object.body.len() as u64, &mut begin);
+            end = b"\r\n0\r\n\r\n";
+        }
+    }
+    Reader::new(begin, object, end)
+}

@@ -1,0 +1,145 @@
+//! Services of our own that answer requests: the statistics page and the metrics. What they report goes the way of a
+//! server's answer, with compression, limits of bandwidth and time-outs.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use balance::stick::Data;
+use haproxy_cfg::model::Proxy;
+use haproxy_cfg::model::proxy::Stats;
+use http::h1::Framing;
+use http::{Head, Version};
+use proxy_io::guarded::guarded;
+use proxy_io::socket::Socket;
+use proxy_transport::side::Side;
+use proxy_transport::transport::Stream;
+use sample::base64;
+
+use crate::rules::{self, Received};
+use crate::session::connection::{End, Session};
+use crate::session::http::request::Rest;
+use crate::session::http::send::Asked;
+use crate::state::ProxyState;
+use crate::state::control::{LocalBody, LocalResponse, PIECE, Report};
+use crate::txn::{Transaction, local_response};
+
+/// A report that answers a request, with the head of that answer.
+#[derive(Debug)]
+pub(crate) struct Reporting {
+    pub head: Head,
+    pub report: Box<dyn Report>,
+}
+
+/// The statistics page of this proxy, if the request is for it.
+pub(crate) fn page_for<'a>(config: &'a Proxy, request: &Head) -> Option<&'a Stats> {
+    config.stats.as_ref().filter(|settings| is_wanted(settings, request))
+}
+
+/// Whether the statistics wait for the body of this request. Who has no password is refused at once.
+pub(crate) fn reads_body(settings: &Stats, txn: &Transaction) -> bool {
+    txn.request.method() == b"POST" && is_authorized(settings, txn)
+}
+
+fn is_authorized(settings: &Stats, txn: &Transaction) -> bool {
+    knows_user(settings, txn.request.get(txn.record.login_field()))
+}
+
+/// `use-service prometheus-exporter`
+///
+/// # Errors
+/// The answer is no report.
+pub(crate) fn metrics(txn: &mut Transaction) -> Result<(), End> {
+    txn.record.server = Some("<PROMEX>".into());
+    let control = txn.world.process.control.ok_or(End::Close)?;
+    take(txn, control.metrics(&txn.request))
+}
+
+fn take(txn: &mut Transaction, LocalResponse { mut head, body }: LocalResponse) -> Result<(), End> {
+    (txn.record.queue, txn.record.connect, txn.record.response) = (0, 0, 0);
+
+    match body {
+        LocalBody::Report(report) => {
+            txn.reporting = Some(Rc::new(Reporting { head, report }));
+            Ok(())
+        }
+        LocalBody::Short(body) => {
+            head.add(b"content-length", body.len().to_string().as_bytes());
+            txn.response = head;
+            Err(End::Answer(Some(body.into())))
+        }
+    }
+}
+
+impl Session {
+    /// Answers a request that the rules of that page have let in. `body`: that of the request, if all of it came.
+    ///
+    /// # Errors
+    /// The answer is no report.
+    pub(crate) async fn statistics(
+        &mut self,
+        proxy: &ProxyState,
+        settings: &Stats,
+        body: Option<&[u8]>,
+    ) -> Result<(), End> {
+        let txn = &mut self.txn;
+        if !is_authorized(settings, txn) {
+            txn.count(Data::ErrorCount, 1);
+            return Err(End::Answer(local_response::authenticate(txn, &settings.realm)));
+        }
+        let admin =
+            settings.admin.iter().any(|when| rules::holds(when.as_ref(), txn, Received::default()));
+        self.unless_rule_failed()?;
+        let txn = &self.txn;
+        // An order is carried out at once, as it came. Filters see other requests on the way to their report.
+        let is_shown = txn.filters.is_some() && txn.request.method() == b"POST";
+        let order = is_shown.then(|| txn.request.clone());
+        if is_shown {
+            self.filter_head(false, body.is_some_and(<[u8]>::is_empty)).await?;
+            self.filter_end(false, body.unwrap_or_default())?;
+        }
+        let request = order.as_ref().unwrap_or(&self.txn.request);
+        let control = self.txn.world.process.control.ok_or(End::Close)?;
+        let answer = control.statistics_page(&self.txn.world, &proxy.config, request, body, admin);
+        take(&mut self.txn, answer.ok_or(End::Close)?)
+    }
+
+    /// The report that answers the request, as if a server had given it.
+    pub(crate) fn report(&mut self, rest: &mut Rest) -> Option<Asked> {
+        let reporting = self.txn.reporting.clone()?;
+        self.txn.response.clone_from(&reporting.head);
+        let framing = match self.txn.request.version() {
+            _ if rest.head_only => Framing::None,
+            Version::Http10 => Framing::UntilClose,
+            _ => Framing::Chunked,
+        };
+        // A piece ends with the object that has filled it.
+        let (ours, theirs) = Socket::pair(PIECE + PIECE / 4);
+        if framing != Framing::None {
+            let world = Arc::clone(&self.txn.world);
+            // It ends when our end of the pipe is dropped.
+            let writing = async move { reporting.report.send(&world, theirs, framing).await };
+            tokio::task::spawn_local(guarded(writing));
+        }
+        Some(self.answered_inside(Side::new(Stream::Plain(ours)), framing, rest))
+    }
+}
+
+/// Whether a request is for the statistics: its target begins with `stats uri`, and it reads them or gives an
+/// order.
+pub(crate) fn is_wanted(settings: &Stats, head: &Head) -> bool {
+    matches!(head.method(), b"GET" | b"HEAD" | b"POST")
+        && head.path_and_query().starts_with(settings.uri.as_bytes())
+}
+
+/// Whether the request names one of the users of `stats auth`, if there are any. `login`: the value of its field for that.
+pub(crate) fn knows_user(settings: &Stats, login: Option<&[u8]>) -> bool {
+    let given = login.and_then(|value| {
+        let (scheme, token) = http::list::values(value).next()?.split_at_checked(6)?;
+        scheme.eq_ignore_ascii_case(b"basic ").then(|| base64(token.trim_ascii())).flatten()
+    });
+    let is_given = |(user, password): &(String, String)| {
+        let known = format!("{user}:{password}");
+        given.as_deref().is_some_and(|given| *given == *sample::raw::show(known.as_bytes()))
+    };
+    settings.users.is_empty() || settings.users.iter().any(is_given)
+}

@@ -1,0 +1,156 @@
+//! Scripts in Lua at work. A script that waits is a rule that waits: it runs on the connection's thread, and
+//! others have their turn meanwhile.
+//!
+//! | file | what it holds |
+//! |---|---|
+//! | `host` | what scripts ask and change |
+//! | `table` | stick tables as scripts see them |
+//! | `action` | `http-request lua.name` and its like |
+//! | `filter` | `filter lua.name`: messages on their way |
+//! | `service` | `use-service lua.name`: a server inside of the proxy |
+//! | `command` | commands of the runtime API that scripts answer |
+//! | `wait` | what scripts wait for: time, sockets, answers of other servers |
+//! | `socket` | connections that scripts make, keep and share |
+//! | `task` | scripts that belong to no connection |
+
+pub(crate) mod action;
+mod client;
+pub mod command;
+pub(crate) mod filter;
+mod host;
+pub(crate) mod service;
+mod socket;
+mod table;
+pub mod task;
+mod wait;
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use lua::{Datum, Kept, Kind, Step};
+use proxy_io::thread::here;
+use sample::inputs::{Call, Inputs};
+use sample::record::RuleError;
+use sample::{Type, Value};
+
+use self::host::{About, Stage};
+use crate::state::World;
+use crate::txn::Transaction;
+
+pub(crate) use self::client::configure;
+pub use self::host::forget_former;
+
+/// Runs a fetch or a converter, which cannot wait.
+pub(crate) fn look(world: &World, call: Call<'_>, inputs: &Inputs<'_>) -> Option<Value<'static>> {
+    let scripts = world.config.global.scripts.as_ref()?;
+    let (kind, word, what) = match call.input {
+        Some(_) => (Kind::Converter, "converter", "Lua converter"),
+        None => (Kind::Fetch, "fetch", "Lua sample-fetch"),
+    };
+    let Some(mut run) = scripts.begin(kind, call.name, here()) else {
+        inputs.record.rule_error.set(Some(RuleError::Script));
+        return None;
+    };
+    let first = match call.input {
+        Some(value) => Datum::from(&*value.into_bytes()),
+        None => Datum::Bool(inputs.record.http),
+    };
+    let args = [word.into(), call.name.into(), first].into_iter();
+    let args = args.chain(call.args.into_iter().map(Datum::from)).collect();
+    let mut kept = kept(inputs);
+    let mut stage = Stage::new(world, About::Look(inputs));
+    // Once there is a server, what is inspected comes from there.
+    stage.of_response = inputs.record.connect >= 0;
+    let step = run.go(&mut stage, &mut kept, args);
+    keep(inputs, kept);
+    let why = match step {
+        // As in HAProxy the last of several results counts.
+        Step::Done(mut values) => return values.pop().map(value),
+        Step::Wait(what, mut values) if what == "done" => {
+            values.truncate(1);
+            return values.pop().map(value);
+        }
+        Step::Wait(what, _) if matches!(&*what, "reply" | "close") => return None,
+        Step::Wait(..) | Step::Yield => "yield not allowed".to_owned(),
+        Step::Failed(why) => why,
+    };
+    complain(world, &format!("{what} '{}': {why}.", call.name));
+    inputs.record.rule_error.set(Some(RuleError::Script));
+    None
+}
+
+/// What scripts have left with a request.
+#[derive(Default)]
+struct Private {
+    /// `set_priv`; a service shares it.
+    kept: Rc<Cell<Option<Kept>>>,
+    /// Calls of fetches that change the request or the response: expressions cannot, so they wait for [`catch_up`].
+    changes: Vec<(String, Vec<Datum>)>,
+}
+
+impl Private {
+    fn edit(inputs: &Inputs<'_>, edit: impl FnOnce(&mut Self)) {
+        let mut private = inputs.private.borrow_mut();
+        if let Some(private) =
+            private.get_or_insert_with(|| Box::new(Self::default())).downcast_mut()
+        {
+            edit(private);
+        }
+    }
+}
+
+/// What scripts keep with the request, while one of them has it.
+fn kept(inputs: &Inputs<'_>) -> Option<Kept> {
+    inputs.private.borrow_mut().as_mut()?.downcast_mut::<Private>()?.kept.take()
+}
+
+fn keep(inputs: &Inputs<'_>, kept: Option<Kept>) {
+    if kept.is_some() {
+        Private::edit(inputs, |private| private.kept.set(kept));
+    }
+}
+
+/// Makes the changes that fetches have asked for.
+#[inline]
+pub(crate) fn catch_up(txn: &mut Transaction) {
+    let Some(private) = txn.private.get_mut() else { return };
+    let Some(Private { changes, .. }) = private.downcast_mut() else { return };
+    for (name, args) in std::mem::take(changes) {
+        if let Err(why) = host::change(txn, &name, &host::Args(args)) {
+            complain(&txn.world, &format!("Lua sample-fetch: {why}."));
+            txn.record.rule_error.set(Some(RuleError::Script));
+        }
+    }
+}
+
+/// Whether no reload lies between two configurations, but only orders of the runtime API.
+fn have_same_scripts(one: &World, other: &World) -> bool {
+    let scripts = |world: &World| world.config.global.scripts.as_ref().map(Arc::as_ptr);
+    scripts(one) == scripts(other)
+}
+
+/// A script failed: the log hears of it.
+fn complain(world: &World, text: &str) {
+    log::error!("{text}");
+    world.logger().process_event(&world.config.global, 3, text);
+}
+
+/// A value of a script for expressions. As in HAProxy `nil` is false.
+fn value(datum: Datum) -> Value<'static> {
+    match datum {
+        Datum::Nil | Datum::Table(_) | Datum::Handle(_) => Value::Bool(false),
+        Datum::Bool(yes) => Value::Bool(yes),
+        Datum::Int(number) => Value::Int(number),
+        Datum::Number(number) => Value::Int(number as i64),
+        Datum::Text(text) => Value::Text(text.into()),
+    }
+}
+
+/// A value of an expression for scripts. As in HAProxy true is 1.
+fn datum(value: Value<'_>) -> Datum {
+    match value.kind() {
+        Type::Bool | Type::Int => value.to_int().into(),
+        _ => Datum::Text(value.into_bytes().into_owned()),
+    }
+}

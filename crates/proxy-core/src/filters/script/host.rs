@@ -1,0 +1,546 @@
+//! What scripts ask of the proxy, and what they change.
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::sync::atomic::Ordering;
+
+use http::Head;
+use lua::{Datum, Host};
+use proxy_io::lock::lock;
+use sample::inputs::Inputs;
+use sample::pattern::Regex;
+use sample::variables::{Name, Scope};
+use sample::{Compiler, Expression, Files, NoFiles, Value};
+
+use super::action::Said;
+use super::task::Tasks;
+use super::{Private, datum, table, value};
+use crate::rules::Received;
+use crate::state::World;
+use crate::state::control::ControlPlane;
+use crate::txn::Transaction;
+
+/// So many compiled expressions are kept by each thread.
+const KEPT: usize = 1024;
+/// The file of a public key has no more bytes.
+const LARGEST_KEY: u64 = 65536;
+/// Scripts add no keys beyond these: tokens that choose the path can spell it in many ways.
+const MOST_KEYS: usize = 4096;
+/// What a task is told that uses the `txn` of an action.
+const NO_REQUEST: &str =
+    "a task cannot access a request: read the values that it needs before 'register_task'";
+
+type Answer = Result<Vec<Datum>, String>;
+
+thread_local! {
+    /// Expressions that scripts have used: by configuration, proxy and text.
+    static COMPILED: RefCell<HashMap<(u64, String, String), Expression>> = RefCell::default();
+}
+
+/// Where a script runs.
+pub(super) struct Stage<'s> {
+    pub(super) world: &'s World,
+    pub(super) about: About<'s>,
+    /// Whose table and servers fetches mean that name none. `None`: those of the proxy that has the stream now.
+    pub(super) proxy: Option<&'s str>,
+    /// `act:wake_time`: when an action wants to be run again, in milliseconds.
+    pub(super) wakes: Option<u64>,
+    /// It looks at what a server said, not at what the client did.
+    pub(super) of_response: bool,
+    /// What the script does to the streams.
+    pub(super) said: Said,
+}
+
+impl<'s> Stage<'s> {
+    pub(super) fn new(world: &'s World, about: About<'s>) -> Self {
+        Self { world, about, proxy: None, wakes: None, of_response: false, said: Said::default() }
+    }
+}
+
+/// What it may look at and change.
+pub(super) enum About<'s> {
+    /// No connection.
+    Nothing,
+    /// An expression is evaluated: variables may change, messages do so afterwards.
+    Look(&'s Inputs<'s>),
+    /// A rule runs.
+    Rule(&'s mut Transaction, Received<'s>),
+}
+
+/// The arguments of a call.
+pub(super) struct Args(pub(super) Vec<Datum>);
+
+impl Args {
+    fn text(&self, at: usize) -> Result<String, String> {
+        self.bytes(at).map(|text| String::from_utf8_lossy(&text).into_owned())
+    }
+
+    /// As a word of the configuration, which loses no byte.
+    fn word(&self, at: usize) -> Result<String, String> {
+        self.bytes(at).map(|text| sample::raw::hide(&text))
+    }
+
+    fn bytes(&self, at: usize) -> Result<Vec<u8>, String> {
+        let text = self.0.get(at).and_then(Datum::text);
+        text.ok_or_else(|| format!("bad argument #{}: string expected", at + 1))
+    }
+
+    fn int(&self, at: usize) -> Result<i64, String> {
+        let number = self.0.get(at).and_then(Datum::int);
+        number.ok_or_else(|| format!("bad argument #{}: number expected", at + 1))
+    }
+
+    fn flag(&self, at: usize) -> bool {
+        self.0.get(at).is_some_and(Datum::is_true)
+    }
+
+    /// The call of a fetch or a converter, from its name on: `name("a","b")`.
+    fn call(&self, from: usize) -> Result<String, String> {
+        let mut text = self.text(from)?;
+        let given = self.0.iter().rposition(|it| *it != Datum::Nil).map_or(0, |last| last + 1);
+        if given > from + 1 {
+            let quoted = (from + 1..given).map(|at| {
+                let text = if self.0[at] == Datum::Nil { String::new() } else { self.word(at)? };
+                Ok(quoted(&text))
+            });
+            let quoted = quoted.collect::<Result<Vec<_>, String>>()?;
+            text.push_str(&format!("({})", quoted.join(",")));
+        }
+        Ok(text)
+    }
+}
+
+impl Host for Stage<'_> {
+    fn call(&mut self, name: &str, args: Vec<Datum>) -> Answer {
+        let args = Args(args);
+        match name {
+            "log" => self.log(&args),
+            "task" => {
+                self.world.process.extension::<Tasks>().registered.notify_waiters();
+                // Tasks that register each other would never end.
+                if !matches!(self.about, About::Nothing) {
+                    super::task::resume(self.world);
+                }
+                Ok(Vec::new())
+            }
+            "wake time" => {
+                self.wakes = u64::try_from(args.int(0)?).ok();
+                Ok(Vec::new())
+            }
+            "environment" => Ok(vec![self.world.variable(&args.text(0)?).into()]),
+            "written for" => Ok(vec![
+                self.world.config.global.written_for.is_at_least_named(&args.text(0)?).into(),
+            ]),
+            "process variable" => {
+                let name = Name::parse(&args.text(0)?).filter(|it| it.scope == Scope::Process);
+                let value = name.and_then(|it| lock(&self.world.variables).get(&it).cloned());
+                Ok(vec![value.map_or(Datum::Nil, |value| as_configured(self.world, value))])
+            }
+            // Files are read while the configuration is: here there may be none.
+            "file" => Ok(vec![Datum::Nil]),
+            "info" => Ok(vec![words(self.control()?.process_statistics(self.world))]),
+            "proxies" => Ok(self.proxies(args.0.first().and_then(Datum::int))),
+            "statistics" => self.statistics(&args),
+            "patterns" => haproxy_cfg::change_list_for_scripts(&self.world.config.lists, &args.0)
+                .map(|()| Vec::new()),
+            "table" => table::answer(self.world, &args.0),
+            "order" => self.order(&args, None),
+            "order with payload" => {
+                let payload = args.text(0)?;
+                self.order(&Args(args.0[1..].to_vec()), Some(&payload))
+            }
+            "load map" => self.map(&args).map(|_| Vec::new()),
+            "look up" => {
+                let (map, key) = (self.map(&args)?, args.bytes(2)?);
+                let found = map.look_up(&key).map_err(|error| error.to_string())?;
+                Ok(vec![found.map_or(Datum::Nil, datum)])
+            }
+            "name of fetch" => Ok(vec![sample::fetch_called(&args.text(0)?).into()]),
+            "name of converter" => Ok(vec![sample::converter_called(&args.text(0)?).into()]),
+            "input" => Ok(vec![self.input(args.flag(0)).into()]),
+            "may wait" => {
+                let acts = matches!(&self.about, About::Rule(txn, _) if !txn.record.http);
+                Ok(vec![(acts && !self.of_response).into()])
+            }
+            "edit" => self.edit(&args),
+            "send" => self.send(&args),
+            "is full" => {
+                let most = self.world.config.global.tune.buffer as i64;
+                Ok(vec![(args.int(0)? >= most).into()])
+            }
+            "fetch" | "converter" | "variable" | "set variable" | "unset variable" | "headers"
+            | "start line" => match &mut self.about {
+                About::Nothing if name == "converter" => {
+                    self.world.without_connection(&RefCell::default(), |inputs| {
+                        look(self.world, self.proxy, inputs, name, &args)
+                    })
+                }
+                About::Nothing => Err(NO_REQUEST.to_owned()),
+                About::Look(inputs) => look(self.world, self.proxy, inputs, name, &args),
+                About::Rule(txn, received) => {
+                    let mut inputs = received.inputs(txn);
+                    inputs.payload.data =
+                        self.said.edited.as_deref().unwrap_or(inputs.payload.data);
+                    look(self.world, self.proxy, &inputs, name, &args)
+                }
+            },
+            _ => match &mut self.about {
+                About::Rule(txn, _) => change(txn, name, &args).map(|()| Vec::new()),
+                About::Look(inputs) => {
+                    Private::edit(inputs, |it| it.changes.push((name.to_owned(), args.0)));
+                    Ok(Vec::new())
+                }
+                About::Nothing => Err(NO_REQUEST.to_owned()),
+            },
+        }
+    }
+}
+
+impl Stage<'_> {
+    /// The bytes under inspection. `None`: there are none on this side.
+    fn input(&self, response: bool) -> Option<&[u8]> {
+        let received = match &self.about {
+            _ if response != self.of_response => return None,
+            About::Nothing => return None,
+            About::Look(inputs) => inputs.payload.data,
+            About::Rule(_, received) => received.payload.unwrap_or_default().data,
+        };
+        Some(self.said.edited.as_deref().unwrap_or(received))
+    }
+
+    /// Puts a text in place of so many bytes from an offset on. Answers with its length, or -1 if there is no
+    /// room.
+    fn edit(&mut self, args: &Args) -> Answer {
+        match &self.about {
+            About::Rule(txn, _) if !txn.record.http => {}
+            _ => return Err("a channel can be modified only by rules in mode tcp".to_owned()),
+        }
+        let most = self.world.config.global.tune.buffer;
+        let Some(input) = self.input(args.flag(0)) else { return Ok(vec![Datum::Int(-1)]) };
+        let (text, size) = (args.bytes(3)?, input.len());
+        let at = usize::try_from(args.int(1)?).map_or(size, |at| at.min(size));
+        let end = usize::try_from(args.int(2)?).map_or(size, |length| at.saturating_add(length));
+        let new = [&input[..at], &text, &input[end.min(size)..]].concat();
+        if new.len() > most {
+            return Ok(vec![Datum::Int(-1)]);
+        }
+        self.said.edited = Some(new);
+        Ok(vec![Datum::Int(text.len() as i64)])
+    }
+
+    /// Sends a text to the server or to the client, ahead of what waits.
+    fn send(&mut self, args: &Args) -> Answer {
+        let to_client = args.flag(0);
+        match &mut self.about {
+            About::Rule(txn, _) if !txn.record.http => txn.script_answered |= to_client,
+            _ => return Err("a channel can be modified only by rules in mode tcp".to_owned()),
+        }
+        let text = args.bytes(1)?;
+        self.said.sent[usize::from(to_client)].extend_from_slice(&text);
+        Ok(vec![Datum::Int(text.len() as i64)])
+    }
+
+    /// To the log of the proxy, or of the process, and to standard error.
+    fn log(&self, args: &Args) -> Answer {
+        let (level, text) = (args.int(0)?.clamp(0, 7), args.text(1)?);
+        // Scripts log what clients have sent: that must not begin a line of its own.
+        let text = text.replace(char::is_control, ".");
+        lua::say(level, &text);
+        let own = match &self.about {
+            About::Rule(txn, _) if args.flag(2) => Some(&txn.front),
+            About::Look(inputs) if args.flag(2) => self.world.proxy(inputs.frontend),
+            _ => None,
+        };
+        let logger = self.world.logger();
+        match own {
+            Some(proxy) => logger.event(&proxy.config.logs, level as u8, &text),
+            None => logger.process_event(&self.world.config.global, level as u8, &text),
+        }
+        Ok(Vec::new())
+    }
+
+    /// All proxies with their servers and listeners, unless the script knows this configuration.
+    fn proxies(&self, known: Option<i64>) -> Vec<Datum> {
+        let generation = self.world.generation as i64;
+        if known == Some(generation) {
+            return vec![Datum::Nil];
+        }
+        let listeners = |place: usize| {
+            let sockets = self.world.proxies[place].listening.iter();
+            sockets.map(|it| it.title().into_owned()).collect()
+        };
+        let list = haproxy_cfg::proxies_for_scripts(&self.world.config, listeners);
+        vec![list, generation.into()]
+    }
+
+    /// The statistics of a proxy's frontend (0), its backend (1), a server (2) or a listener (3).
+    fn statistics(&self, args: &Args) -> Answer {
+        let name = args.text(2).unwrap_or_default();
+        let (proxy, kind) = (args.text(0)?, args.int(1)?);
+        let backend = self.world.backend(&proxy).filter(|_| kind == 2);
+        if let Some(server) = backend.and_then(|it| it.server(&name)) {
+            server.checks.read_by_scripts.fetch_max(self.world.loaded + 1, Ordering::Relaxed);
+        }
+        let found = self.control()?.statistics(self.world, &proxy, kind, &name);
+        Ok(vec![found.map_or(Datum::Nil, words)])
+    }
+
+    /// Says a command to the runtime API. Answers with what was wrong.
+    fn order(&self, args: &Args, payload: Option<&str>) -> Answer {
+        let words = (0..args.0.len()).map(|at| args.text(at)).collect::<Result<Vec<_>, _>>()?;
+        let answer = self.control()?.run_command(self.world, &words, payload).ok_or(NOT_RUNNING)?;
+        let answer = answer.trim();
+        Ok(vec![(!answer.is_empty()).then(|| answer.to_owned()).into()])
+    }
+
+    fn control(&self) -> Result<&dyn ControlPlane, &'static str> {
+        self.world.process.control.ok_or(NOT_RUNNING)
+    }
+
+    /// The map of a file, by a matching method.
+    fn map(&self, args: &Args) -> Result<Expression, String> {
+        let text = format!("str(),map_{}({})", args.text(1)?, quoted(&args.text(0)?));
+        compiled(self.world, "", text)
+    }
+}
+
+/// A table with words for keys.
+fn words<K: AsRef<str>>(all: impl IntoIterator<Item = (K, Datum)>) -> Datum {
+    Datum::Table(all.into_iter().map(|(key, value)| (key.as_ref().into(), value)).collect())
+}
+
+fn quoted(text: &str) -> String {
+    format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
+}
+
+/// Scripts look at the environment, and at no files but the keys of `jwt_verify`.
+struct Outside<'a> {
+    world: &'a World,
+    reads_key: bool,
+}
+
+impl Files for Outside<'_> {
+    fn read(&self, path: &str) -> Result<String, String> {
+        // A token may have chosen the path.
+        let is_small = |file: std::fs::Metadata| (1..=LARGEST_KEY).contains(&file.len());
+        if self.reads_key && std::fs::metadata(path).is_ok_and(is_small) {
+            let text = sys::fsafe::read_text(path.as_ref()).map_err(|error| error.to_string())?;
+            return Ok(String::from_utf8_lossy(&text).into_owned());
+        }
+        NoFiles.read(path)
+    }
+
+    fn environment(&self, name: &str) -> Option<String> {
+        self.world.variable(name)
+    }
+}
+
+/// An expression that a script uses, compiled at its first use.
+fn compiled(world: &World, proxy: &str, text: String) -> Result<Expression, String> {
+    let key = (world.generation, proxy.to_owned(), text);
+    if let Some(known) = COMPILED.with_borrow(|all| all.get(&key).cloned()) {
+        return Ok(known);
+    }
+    let config = &world.config;
+    let reads_key =
+        key.2.starts_with("str(),jwt_verify(") && config.public_keys.count() < MOST_KEYS;
+    let outside = Outside { world, reads_key };
+    let mut compiler = Compiler::new(&outside, config.users.clone())
+        .with_lists(config.lists.clone())
+        .with_keys(config.public_keys.clone());
+    compiler.begin(proxy);
+    let made = compiler.expression(&key.2).map_err(|error| error.message)?;
+    forget_former(world);
+    COMPILED.with_borrow_mut(|all| {
+        if all.len() >= KEPT {
+            all.clear();
+        }
+        all.insert(key, made.clone());
+    });
+    Ok(made)
+}
+
+/// Forgets this thread's expressions of earlier configurations: they hold their maps and lists.
+pub fn forget_former(world: &World) {
+    COMPILED
+        .with_borrow_mut(|all| all.retain(|(generation, ..), _| *generation >= world.generation));
+}
+
+/// A value for scripts, by `tune.lua.bool-sample-conversion`.
+fn as_configured(world: &World, value: Value<'_>) -> Datum {
+    match value {
+        Value::Bool(yes) if world.config.global.lua_booleans => Datum::Bool(yes),
+        value => datum(value),
+    }
+}
+
+/// Questions about a connection.
+fn look(
+    world: &World,
+    proxy: Option<&str>,
+    inputs: &Inputs<'_>,
+    name: &str,
+    args: &Args,
+) -> Answer {
+    let proxy = proxy.or(inputs.backend).unwrap_or(inputs.frontend);
+    let found = |found: Option<Value<'_>>, as_text: bool| match found {
+        Some(value) if as_text => Datum::Text(value.into_bytes().into_owned()),
+        Some(value) => as_configured(world, value),
+        None if as_text => "".into(),
+        None => Datum::Nil,
+    };
+    Ok(vec![match name {
+        "fetch" => {
+            let expression = compiled(world, proxy, args.call(1)?)?;
+            found(expression.eval(inputs).value(), args.flag(0))
+        }
+        "converter" => {
+            // Its value stands between its name and its arguments.
+            let mut call = Args(args.0.clone());
+            let input = if call.0.len() > 2 { call.0.remove(2) } else { Datum::Nil };
+            let expression = compiled(world, proxy, format!("str(),{}", call.call(1)?))?;
+            found(expression.convert(value(input), inputs), args.flag(0))
+        }
+        "variable" => {
+            let Some(name) = Name::parse(&args.text(0)?) else { return Ok(vec![Datum::Nil]) };
+            let value = match name.scope {
+                Scope::Process => lock(&world.variables).get(&name).cloned(),
+                _ => inputs.variables.borrow().get(&name).cloned(),
+            };
+            found(value, false)
+        }
+        "set variable" | "unset variable" => {
+            let given = || value(args.0.get(1).cloned().unwrap_or(Datum::Nil));
+            let new = (name == "set variable").then(given);
+            let Some(name) = Name::parse(&args.text(0)?) else {
+                return Ok(vec![Datum::Bool(false)]);
+            };
+            let mut process;
+            let mut own;
+            let variables = if name.scope == Scope::Process {
+                process = lock(&world.variables);
+                let known =
+                    process.get(&name).is_some() || world.config.named_variables.contains(&name);
+                if args.flag(2) && !known {
+                    return Ok(vec![Datum::Bool(false)]);
+                }
+                &mut *process
+            } else {
+                own = inputs.variables.borrow_mut();
+                &mut *own
+            };
+            let room = &world.config.global.tune.variables;
+            match new {
+                Some(value) if !variables.has_room(&name, &value, room) => {
+                    return Ok(vec![Datum::Bool(false)]);
+                }
+                Some(value) => variables.set(&name, value),
+                None => variables.unset(&name),
+            }
+            Datum::Bool(true)
+        }
+        "start line" => {
+            let head = if args.flag(0) { inputs.response } else { inputs.request };
+            head.map_or(Datum::Nil, start_line)
+        }
+        _ => {
+            let head = if args.flag(0) { inputs.response } else { inputs.request };
+            head.map_or(Datum::Nil, headers)
+        }
+    }])
+}
+
+fn start_line(head: &Head) -> Datum {
+    let (status, version) = (head.status(), ("version", head.version().name().into()));
+    match status {
+        0 => words([("method", head.method().into()), ("uri", head.target().into()), version]),
+        _ => {
+            words([("code", status.to_string().into()), ("reason", head.reason().into()), version])
+        }
+    }
+}
+
+/// All fields by name, their values counted from 0.
+pub(super) fn headers(head: &Head) -> Datum {
+    let mut all: Vec<(Datum, Vec<(Datum, Datum)>)> = Vec::new();
+    for (name, value) in head.fields() {
+        let name = Datum::from(name);
+        let at = all.iter().position(|(known, _)| *known == name).unwrap_or_else(|| {
+            all.push((name, Vec::new()));
+            all.len() - 1
+        });
+        let values = &mut all[at].1;
+        values.push((Datum::Int(values.len() as i64), value.into()));
+    }
+    Datum::Table(all.into_iter().map(|(name, values)| (name, Datum::Table(values))).collect())
+}
+
+/// Changes that a script makes.
+pub(super) fn change(txn: &mut Transaction, name: &str, args: &Args) -> Result<(), String> {
+    let request = &mut txn.request;
+    match name {
+        "set method" => request.set_method(&args.bytes(0)?),
+        "set uri" => http::url::set_uri(request, &args.bytes(0)?),
+        "set path" => {
+            request.set_target(&http::url::with_path(request, Some(&args.bytes(0)?), None));
+        }
+        "set query" => {
+            request.set_target(&http::url::with_path(request, None, Some(&args.bytes(0)?)));
+        }
+        "set status" => {
+            // A status line has three digits: 1200 must not become a success.
+            let (status, reason) = match u16::try_from(args.int(0)?) {
+                Ok(status @ 100..=999) => (status, args.text(1).ok()),
+                _ => (500, None),
+            };
+            let reason = reason.unwrap_or_else(|| http::reason(status).to_owned());
+            txn.response.set_status(status, reason.as_bytes());
+        }
+        "set log level" => txn.overrides.log_level = Some(u8::try_from(args.int(0)?).ok()),
+        "set tos" => txn.marks.0 = Some(args.int(0)? as u8),
+        "set mark" => txn.marks.1 = Some(args.int(0)? as u32),
+        "set priority class" => {
+            txn.overrides.priority.0 = args.int(0)?.clamp(-2047, 2047) as i32;
+        }
+        "set priority offset" => {
+            txn.overrides.priority.1 = args.int(0)?.clamp(-524_287, 524_287) as i32;
+        }
+        "change header" | "replace header" => {
+            let response = args.flag(0);
+            let head = if response { &mut txn.response } else { &mut txn.request };
+            if response && head.status() == 0 {
+                return Err("there is no response yet".to_owned());
+            }
+            if name == "replace header" {
+                let regex = Regex::new(&args.word(2)?, false)?;
+                let (field, with) = (args.bytes(1)?, args.bytes(3)?);
+                return haproxy_cfg::model::action::replace_fields(
+                    head,
+                    &field,
+                    &regex,
+                    &with,
+                    args.flag(4),
+                )
+                .map_err(|error| error.to_string());
+            }
+            let field = args.bytes(2)?;
+            match &*args.text(1)? {
+                "add" => head.add(&field, &args.bytes(3)?),
+                // Without a value the script fails, and a response passes: not with what its sender has put there.
+                "set" => match args.bytes(3) {
+                    Ok(value) => head.set(&field, &value),
+                    Err(why) => {
+                        head.remove(&field);
+                        return Err(why);
+                    }
+                },
+                _ => drop(head.remove(&field)),
+            }
+            http::url::follow_host(head, &field);
+        }
+        _ => return Err(format!("'{name}' is not available here")),
+    }
+    Ok(())
+}
+
+const NOT_RUNNING: &str = "the proxy is not running yet";

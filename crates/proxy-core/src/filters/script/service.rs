@@ -1,0 +1,340 @@
+//! `use-service lua.name`: a script answers in a server's place. It sits at the other end of a connection
+//! within the process, so that rules, compression and logs see an answer as any other.
+
+use std::cell::{Cell, RefCell};
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use http::h1::{self, Body, Framing, write_chunk_size};
+use http::{Head, Version};
+use lua::{Datum, Driven, Kept, Kind, Run, Step};
+use proxy_io::clock;
+use proxy_io::socket::Socket;
+use proxy_io::thread::here;
+use proxy_io::timer::Timer;
+use proxy_transport::framing;
+use proxy_transport::side::Side;
+use proxy_transport::transport::Stream;
+use sample::variables::Variables;
+use tokio::task::JoinHandle;
+
+use super::action::begin_answer;
+use super::host::{About, Stage, headers};
+use super::wait::{LARGEST, Waits};
+use super::{Private, complain};
+use crate::rules::Received;
+use crate::txn::{Transaction, local_response};
+use crate::upstream::connect::{Held, Link};
+
+/// Bytes that may be on the way to or from a script.
+const ON_THE_WAY: usize = 64 << 10;
+
+/// The service of a request.
+#[derive(Debug)]
+pub(crate) struct Service {
+    /// Its name.
+    name: Arc<str>,
+    /// The script, once it runs, and the variables that it leaves.
+    runs: Option<(JoinHandle<()>, Told)>,
+    /// Its variables when the request last heard of them.
+    known: Variables,
+}
+
+type Told = Rc<RefCell<Option<Variables>>>;
+
+impl Drop for Service {
+    fn drop(&mut self) {
+        if let Some((task, _)) = &self.runs {
+            task.abort();
+        }
+    }
+}
+
+impl Service {
+    /// A rule asked for it.
+    pub(crate) fn new(name: &Arc<str>) -> Box<Self> {
+        Box::new(Self { name: Arc::clone(name), runs: None, known: Variables::default() })
+    }
+
+    /// Request and answer are whole, and the script may go on to store or to tell something. Its session waits for that,
+    /// so that `maxconn` and a soft stop count it; `shutdown session` ends both.
+    pub(crate) async fn finish(&mut self, timer: &mut Timer) {
+        if let Some((task, _)) = &mut self.runs {
+            let _ = timer.within(clock::NEVER, task).await;
+        }
+    }
+
+    /// Its name, without `lua.`.
+    pub(crate) fn name(&self) -> &Arc<str> {
+        &self.name
+    }
+}
+
+/// Begins the service that a rule asked for: the connection to it.
+pub(crate) fn begin(txn: &mut Transaction) -> Option<Held> {
+    let name = Arc::clone(&txn.service.as_ref().filter(|service| service.runs.is_none())?.name);
+    let scripts = txn.world.config.global.scripts.clone()?;
+    let run = scripts.begin(Kind::Service, &name, here())?;
+    let http = scripts.find(Kind::Service, &name)?.places.iter().any(|mode| mode == "http");
+    let (ours, theirs) = Socket::pair(ON_THE_WAY);
+    let (world, front) = (Arc::clone(&txn.world), Arc::clone(&txn.front));
+    let mut own = Transaction::new(world, front, txn.client.clone(), txn.record.http);
+    own.back.clone_from(&txn.back);
+    own.request = txn.request.clone();
+    // It is made now at the latest: else the script and the log would each make their own.
+    let _ = txn.plain().unique_id();
+    own.record.unique_id.clone_from(&txn.record.unique_id);
+    own.variables = txn.variables.clone();
+    own.tracked = txn.tracked.lend();
+    let mut kept = Rc::default();
+    Private::edit(&txn.plain(), |private| kept = Rc::clone(&private.kept));
+    let told = Told::default();
+    let applet = Applet {
+        name: Arc::clone(&name),
+        side: Side::new(Stream::Plain(theirs)),
+        body: Body::new(Framing::UntilClose),
+        ready: Vec::new(),
+        txn: own,
+        http,
+        answer: Answer::None,
+        told: Rc::clone(&told),
+        kept,
+    };
+    let task = tokio::task::spawn_local(applet.serve(run));
+    txn.record.server = Some(format!("<lua.{name}>").into());
+    if let Some(service) = &mut txn.service {
+        service.runs = Some((task, told));
+        service.known.clone_from(txn.variables.get_mut());
+    }
+    Some(Link::inside(Side::new(Stream::Plain(ours))))
+}
+
+/// What the script has set until now counts for the request, too.
+pub(crate) fn learn(txn: &mut Transaction) {
+    let Some(service) = &mut txn.service else { return };
+    if let Some(now) = service.runs.as_ref().and_then(|(_, told)| told.borrow_mut().take()) {
+        txn.variables.get_mut().take_changes(&service.known, &now);
+        service.known = now;
+    }
+}
+
+/// How far the answer is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Answer {
+    None,
+    /// Its body goes as it is, or in chunks.
+    Plain,
+    Chunked,
+}
+
+/// A service at work.
+struct Applet {
+    name: Arc<str>,
+    side: Side,
+    /// What is to come, and what came and was not asked for yet.
+    body: Body,
+    ready: Vec<u8>,
+    txn: Transaction,
+    http: bool,
+    answer: Answer,
+    told: Told,
+    /// `set_priv`, of the request.
+    kept: Rc<Cell<Option<Kept>>>,
+}
+
+impl Applet {
+    async fn serve(mut self, run: Run) {
+        // Who has asked is gone: nobody needs an answer.
+        let _ = run.drive(async |run| self.answer(run).await).await;
+        let Side { stream, input, .. } = &mut self.side;
+        // What the script has not read is thrown away: a client that is cut off while it sends may miss the answer.
+        if stream.close().await.is_ok() && self.http {
+            input.clear();
+            while let Ok(1..) = input.fill(stream).await {
+                input.clear();
+            }
+        }
+    }
+
+    async fn answer(&mut self, mut run: Driven<'_>) -> io::Result<()> {
+        let mode = if self.http { "http" } else { "tcp" };
+        let mut answers: Vec<Datum> = vec!["service".into(), (&*self.name).into(), mode.into()];
+        if self.http {
+            answers.push(self.begin().await?);
+        }
+        let mut waits = Waits::default();
+        loop {
+            let world = Arc::clone(&self.txn.world);
+            let about = About::Rule(&mut self.txn, Received::default());
+            let mut own = self.kept.take();
+            let step = run.go(&mut Stage::new(&world, about), &mut own, answers);
+            self.kept.set(own);
+            self.told.replace(Some(self.txn.variables.borrow().clone()));
+            answers = match waits.follow(step) {
+                Step::Done(_) => break,
+                Step::Failed(why) => {
+                    complain(&world, &format!("Lua applet {mode} '<lua.{}>': {why}.", self.name));
+                    if self.answer != Answer::None {
+                        // Who gets half of an answer must see that.
+                        return Ok(());
+                    }
+                    break;
+                }
+                Step::Yield => {
+                    tokio::task::yield_now().await;
+                    Vec::new()
+                }
+                Step::Wait(what, values) => match &*what {
+                    "done" | "close" | "reply" => break,
+                    "head" => self.head(&values).await?,
+                    "send" => self.send(&values).await?,
+                    "receive" => {
+                        let size = values.first().and_then(Datum::int);
+                        // -1 is all, too.
+                        self.receive(size.and_then(|size| usize::try_from(size).ok())).await?
+                    }
+                    "line" => self.line().await?,
+                    _ => waits.answer(&what, &values).await,
+                },
+            };
+        }
+        match self.answer {
+            Answer::None if self.http => {
+                let body = local_response::page(&mut self.txn.response, 500);
+                let mut out = Vec::new();
+                h1::write_head(&self.txn.response, &mut out);
+                out.extend_from_slice(&body);
+                self.side.stream.send(&out).await?;
+            }
+            Answer::Chunked => self.side.stream.send(b"0\r\n\r\n").await?,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Reads past the head of the request, and tells what the class has of it.
+    async fn begin(&mut self) -> io::Result<Datum> {
+        let mut head = Head::default();
+        let limits = h1::Limits { head: usize::MAX, fields: usize::MAX };
+        let framing = loop {
+            match h1::parse_request(self.side.input.bytes(), &mut head, &limits, true) {
+                Ok(Some(parsed)) => {
+                    self.side.input.consume(parsed.length);
+                    if parsed.expects_continue {
+                        self.side.stream.send(b"HTTP/1.1 100 Continue\r\n\r\n").await?;
+                    }
+                    break parsed.framing;
+                }
+                Ok(None) if self.side.input.fill(&mut self.side.stream).await? > 0 => {}
+                _ => return Err(io::ErrorKind::InvalidData.into()),
+            }
+        };
+        self.body = Body::new(framing);
+        let request = &self.txn.request;
+        let length = match framing {
+            Framing::Length(length) => length as i64,
+            // As in HAProxy, what has come so far: scripts read no body whose length is 0.
+            _ => framing::payload(self.side.input.bytes(), framing).len() as i64,
+        };
+        let version = request.version().name();
+        Ok(Datum::Table(vec![
+            ("method".into(), request.method().into()),
+            ("version".into(), version.into()),
+            ("path".into(), request.path().into()),
+            ("qs".into(), request.query().unwrap_or_default().into()),
+            ("length".into(), length.into()),
+            ("headers".into(), headers(request)),
+        ]))
+    }
+
+    /// `start_response`
+    async fn head(&mut self, values: &[Datum]) -> io::Result<Vec<Datum>> {
+        let head = &mut self.txn.response;
+        begin_answer(head, values.first(), values.get(1));
+        for (_, field) in values.get(2).map(Datum::entries).unwrap_or_default() {
+            if let [(_, name), (_, value)] = field.entries() {
+                head.add(&name.text().unwrap_or_default(), &value.text().unwrap_or_default());
+            }
+        }
+        let bodiless = crate::txn::headers::is_bodiless(head.status());
+        let old = self.txn.request.version() == Version::Http10;
+        // Chunks are ours to make: a script that copies the fields of another answer may name them, too.
+        head.remove(b"transfer-encoding");
+        self.answer = match head.has(b"content-length") || bodiless || old {
+            true => Answer::Plain,
+            false => {
+                head.set(b"transfer-encoding", b"chunked");
+                Answer::Chunked
+            }
+        };
+        let mut out = Vec::new();
+        h1::write_head(head, &mut out);
+        self.side.stream.send(&out).await?;
+        Ok(Vec::new())
+    }
+
+    async fn send(&mut self, values: &[Datum]) -> io::Result<Vec<Datum>> {
+        let text = values.first().and_then(Datum::text).unwrap_or_default();
+        if self.answer == Answer::Chunked && !text.is_empty() {
+            let mut out = Vec::with_capacity(text.len() + 16);
+            write_chunk_size(text.len() as u64, &mut out);
+            out.extend_from_slice(&text);
+            out.extend_from_slice(b"\r\n");
+            self.side.stream.send(&out).await?;
+        } else {
+            self.side.stream.send(&text).await?;
+        }
+        Ok(vec![Datum::Int(text.len() as i64)])
+    }
+
+    /// Takes more of the request. `false`: that was all.
+    ///
+    /// # Errors
+    /// The script would take a part of a body for the whole: it ends here.
+    async fn more(&mut self) -> io::Result<bool> {
+        if self.body.is_done() {
+            return Ok(false);
+        }
+        let is_full = self.ready.len() >= LARGEST;
+        let Side { stream, input, .. } = &mut self.side;
+        if is_full || input.is_empty() && input.fill(stream).await? == 0 {
+            if self.body.may_close() {
+                return Ok(false);
+            }
+            if is_full {
+                let (name, most) = (&self.name, LARGEST >> 20);
+                let why = format!("cannot receive more than {most} MiB at once");
+                complain(&self.txn.world, &format!("Lua applet http '<lua.{name}>': {why}."));
+            }
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        let bytes = self.side.input.bytes();
+        let piece = self.body.advance(bytes).map_err(io::Error::other)?;
+        self.ready.extend_from_slice(&bytes[piece.data.clone()]);
+        self.side.input.consume(piece.consumed);
+        Ok(true)
+    }
+
+    /// So many bytes, or all that is to come.
+    async fn receive(&mut self, size: Option<usize>) -> io::Result<Vec<Datum>> {
+        let size = size.unwrap_or(usize::MAX);
+        while self.ready.len() < size && self.more().await? {}
+        let taken = self.ready.len().min(size);
+        Ok(vec![self.ready.drain(..taken).collect::<Vec<_>>().into()])
+    }
+
+    /// A line with its end, or what is left.
+    async fn line(&mut self) -> io::Result<Vec<Datum>> {
+        let mut seen = 0;
+        loop {
+            if let Some(end) = self.ready[seen..].iter().position(|&byte| byte == b'\n') {
+                return Ok(vec![self.ready.drain(..=seen + end).collect::<Vec<_>>().into()]);
+            }
+            seen = self.ready.len();
+            if !self.more().await? {
+                return Ok(vec![std::mem::take(&mut self.ready).into()]);
+            }
+        }
+    }
+}

@@ -1,0 +1,329 @@
+//! The class `Socket`. A connection belongs to its value in the script, which may keep it for other requests, on any
+//! thread. One that is neither closed nor kept ends when garbage is collected.
+
+use std::future::poll_fn;
+use std::io;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, LazyLock, Mutex, Weak};
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use lua::{Datum, Handle, Scripts};
+use proxy_io::clock::Millis;
+use proxy_io::lock::lock;
+use proxy_transport::linger::Lingering;
+use proxy_transport::side::Side;
+use proxy_transport::transport::Stream;
+use tokio::sync::{Mutex as Turns, Notify, watch};
+
+use super::wait::{FOREVER, LARGEST, within};
+
+/// The pause before garbage is collected is ten times what that took the last time: no script runs during it. It is at
+/// least the first of these, and at most the second once [`MANY`] descriptors may be waiting for it.
+const PAUSE: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(100));
+const MANY: u64 = 64;
+/// [`see_off`] gives up on a server that takes nothing for so long.
+const LAST_PAUSE: Millis = 5000;
+/// The system does not tell when all has arrived: it is asked at this interval.
+const LOOK_AGAIN: Duration = Duration::from_millis(50);
+
+/// How many connections scripts have left open at their end.
+static LEFT_OPEN: LazyLock<watch::Sender<u64>> = LazyLock::new(|| watch::Sender::new(0));
+
+/// Does something with the connection in the first argument. `None`: it has ended.
+pub(super) async fn answer(what: &str, args: &[Datum], used: &mut Used) -> Option<Datum> {
+    let Datum::Handle(Handle(handle)) = args.first()? else { return None };
+    let connection: Arc<Connection> = Arc::clone(handle).downcast().ok()?;
+    let time = args.get(2).and_then(Datum::int).filter(|it| *it > 0);
+    match what {
+        "ends" => connection.address(args.get(1)?.is_true()).map(Datum::from),
+        "write" => {
+            let text = args.get(1)?.text()?;
+            connection.or_end(within(time, FOREVER, connection.write(&text))).await.ok()?;
+            used.add(&connection, true);
+            connection.is_answered.store(false, Relaxed);
+            Some(Datum::Int(text.len() as i64))
+        }
+        "read" => {
+            let mut text = Vec::new();
+            let read = connection.or_end(connection.read(args.get(1)?, time, &mut text)).await;
+            used.add(&connection, false);
+            connection.is_answered.store(true, Relaxed);
+            // What came before the end or the time-out is an answer too.
+            (read.is_ok() || !text.is_empty()).then(|| text.into())
+        }
+        _ => {
+            let mut side = connection.end()?;
+            // The server sees the end first. Without the reset behind it, our port would be kept for a minute.
+            if connection.is_answered.load(Relaxed) && side.backlog().is_none() {
+                side.stream.reset_on_drop();
+            }
+            let _ = side.stream.close().await;
+            see_off(side);
+            None
+        }
+    }
+}
+
+/// Keeps a connection open while the server takes what was sent. With an unread answer the system would reset it, and
+/// drop the rest.
+fn see_off(mut side: Side) {
+    fn is_sending(side: &Side) -> bool {
+        side.backlog().is_some_and(|it| it.has_data && it.pause < LAST_PAUSE)
+    }
+    if !is_sending(&side) {
+        return;
+    }
+    let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+    let Some(place) = Lingering::begin() else { return };
+    runtime.spawn(async move {
+        let _place = place;
+        while is_sending(&side) {
+            side.input.clear();
+            let heard = tokio::time::timeout(LOOK_AGAIN, side.input.fill(&mut side.stream)).await;
+            if matches!(heard, Ok(Ok(0) | Err(_))) {
+                return;
+            }
+            tokio::task::yield_now().await;
+        }
+    });
+}
+
+/// Collects garbage whenever scripts may have forgotten connections, for ever.
+pub(super) async fn end_forgotten(scripts: &Scripts) {
+    let mut left_open = LEFT_OPEN.subscribe();
+    let (mut seen, mut pause) = (0, Duration::ZERO);
+    while left_open.wait_for(|&all| all > seen).await.is_ok() {
+        let many = left_open.wait_for(|&all| all >= seen + MANY);
+        let _ = tokio::time::timeout(pause.saturating_sub(PAUSE.1), many).await;
+        // Those that come later may belong to a run that has not let go of its values yet.
+        seen = *left_open.borrow();
+        tokio::time::sleep(pause.clamp(PAUSE.0, PAUSE.1)).await;
+        let began = Instant::now();
+        scripts.collect();
+        pause = began.elapsed() * 10;
+    }
+}
+
+/// The connections that one run of a script has made.
+#[derive(Debug, Default)]
+pub(super) struct Opened(Vec<Weak<Connection>>);
+
+impl Opened {
+    /// One more; returns what the script holds it by.
+    pub(super) fn add(&mut self, stream: Stream) -> Datum {
+        let connection = Arc::new(Connection::default());
+        *lock(&connection.side) = Some(Side::new(stream));
+        self.0.push(Arc::downgrade(&connection));
+        Datum::Handle(Handle(connection))
+    }
+
+    /// How many of them are still open.
+    pub(super) fn count(&mut self) -> usize {
+        self.0.retain(|it| it.upgrade().is_some_and(|it| lock(&it.side).is_some()));
+        self.0.len()
+    }
+}
+
+impl Drop for Opened {
+    fn drop(&mut self) {
+        let open = self.count() as u64;
+        if open > 0 {
+            LEFT_OPEN.send_modify(|all| *all += open);
+        }
+    }
+}
+
+/// The connections that one run of a script was the last to use. If it is broken off or fails, the answers that it has
+/// not read must not go to another one.
+#[derive(Debug, Default)]
+pub(super) struct Used(Vec<Use>);
+
+#[derive(Debug)]
+struct Use {
+    connection: Weak<Connection>,
+    /// See [`Connection::uses`].
+    number: u64,
+    has_asked: bool,
+}
+
+impl Used {
+    /// The script has come to its end: what it leaves to others, it means to.
+    pub(super) fn release(&mut self) {
+        self.0.clear();
+    }
+
+    fn add(&mut self, connection: &Arc<Connection>, has_asked: bool) {
+        let number = connection.uses.fetch_add(1, Relaxed) + 1;
+        self.0.retain(|it| it.if_last().is_some());
+        self.0.push(Use { connection: Arc::downgrade(connection), number, has_asked });
+    }
+}
+
+impl Drop for Used {
+    fn drop(&mut self) {
+        for used in &self.0 {
+            let Some(connection) = used.if_last() else { continue };
+            let has_rest = lock(&connection.side).as_ref().is_some_and(|it| !it.input.is_empty());
+            // A script that reads already is there for the answers to others.
+            if (used.has_asked || has_rest) && connection.reading.try_lock().is_ok() {
+                connection.is_out_of_step.store(true, Relaxed);
+            }
+        }
+    }
+}
+
+impl Use {
+    /// The connection, if it is open and nobody has used it since.
+    fn if_last(&self) -> Option<Arc<Connection>> {
+        let connection = self.connection.upgrade();
+        connection.filter(|it| it.uses.load(Relaxed) == self.number && lock(&it.side).is_some())
+    }
+}
+
+#[derive(Debug, Default)]
+struct Connection {
+    /// `None`: it has ended.
+    side: Mutex<Option<Side>>,
+    /// Scripts that share it read one after the other, and write so. `true`: one has read.
+    reading: Turns<bool>,
+    writing: Turns<()>,
+    ended: Notify,
+    /// How often scripts have read or written.
+    uses: AtomicU64,
+    /// The last of these was a read.
+    is_answered: AtomicBool,
+    /// What comes next was meant for a script that is gone. That is no harm to those that only write.
+    is_out_of_step: AtomicBool,
+}
+
+impl Connection {
+    fn address(&self, remote: bool) -> Option<String> {
+        let side = lock(&self.side);
+        let socket = side.as_ref()?.stream.options()?;
+        let address = if remote { socket.peer_addr() } else { socket.local_addr() };
+        Some(address.ok()?.as_socket()?.to_string())
+    }
+
+    /// Whether it is out of step, or closed since the last answer. The system would take one more question, but scripts
+    /// connect again only when `send` fails. A server that is never read may have closed just its own half.
+    fn answers_no_more(&self) -> bool {
+        let Ok(has_read) = self.reading.try_lock() else { return false };
+        if *has_read && self.is_out_of_step.load(Relaxed) {
+            return true;
+        }
+        let mut side = lock(&self.side);
+        side.as_mut().filter(|side| *has_read && side.input.is_empty()).is_some_and(|side| {
+            matches!(side.input.fill_now(&mut side.stream), Poll::Ready(Ok(0) | Err(_)))
+        })
+    }
+
+    async fn write(&self, mut text: &[u8]) -> io::Result<()> {
+        let _turn = self.writing.lock().await;
+        if self.answers_no_more() {
+            return Err(io::ErrorKind::BrokenPipe.into());
+        }
+        while !text.is_empty() {
+            let sent = self.wait(|side, context| side.stream.poll_send(context, text, b"")).await?;
+            text = &text[sent..];
+        }
+        self.wait(|side, context| side.stream.poll_flush(context)).await
+    }
+
+    /// Reads a line (`*l`), all (`*a`) or so many bytes into `text`, which keeps what came if not all does. Fails when
+    /// the connection ends, or is silent for `time` milliseconds.
+    async fn read(&self, pattern: &Datum, time: Option<i64>, text: &mut Vec<u8>) -> Result<(), ()> {
+        let mut has_read = self.reading.lock().await;
+        *has_read = true;
+        if self.is_out_of_step.load(Relaxed) {
+            return Err(());
+        }
+        while text.len() < LARGEST {
+            if take(lock(&self.side).as_mut().ok_or(())?, pattern, text) {
+                return Ok(());
+            }
+            let more = self.wait(|side, context| side.input.poll_fill(context, &mut side.stream));
+            if within(time, FOREVER, more).await.map_err(drop)? == 0 {
+                text.extend_from_slice(self.end().ok_or(())?.input.bytes());
+                break;
+            }
+        }
+        Err(())
+    }
+
+    /// Waits for `poll`, unless another script ends the connection.
+    async fn wait<T>(
+        &self,
+        mut poll: impl FnMut(&mut Side, &mut Context<'_>) -> Poll<io::Result<T>>,
+    ) -> io::Result<T> {
+        let gone = || Err(io::ErrorKind::NotConnected.into());
+        let ended = self.ended.notified();
+        let polling = poll_fn(|context| match lock(&self.side).as_mut() {
+            Some(side) => poll(side, context),
+            None => Poll::Ready(gone()),
+        });
+        tokio::select! {
+            biased;
+            done = polling => done,
+            () = ended => gone(),
+        }
+    }
+
+    /// Ends the connection if `work` fails or is given up: an answer that comes late must not be taken for the next one.
+    async fn or_end<E>(&self, work: impl Future<Output = Result<(), E>>) -> Result<(), E> {
+        struct Ending<'c>(&'c Connection);
+        impl Drop for Ending<'_> {
+            fn drop(&mut self) {
+                // Nor must the system deliver the question later.
+                if let Some(side) = self.0.end() {
+                    side.stream.reset_on_drop();
+                }
+            }
+        }
+        let ending = Ending(self);
+        work.await?;
+        std::mem::forget(ending);
+        Ok(())
+    }
+
+    fn end(&self) -> Option<Side> {
+        let side = lock(&self.side).take();
+        self.ended.notify_waiters();
+        side
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        if let Some(side) = self.end() {
+            see_off(side);
+        }
+    }
+}
+
+/// Moves to `text` what has come of `pattern`; half a line waits for its end in the buffer. `true`: that was all.
+fn take(side: &mut Side, pattern: &Datum, text: &mut Vec<u8>) -> bool {
+    let size = pattern.int().map(|size| size.max(0) as usize);
+    let all = matches!(pattern, Datum::Text(text) if text.starts_with(b"*a"));
+    let bytes = side.input.bytes();
+    let (taken, done) = match size {
+        Some(size) => {
+            let taken = bytes.len().min(size - text.len());
+            (taken, text.len() + taken == size)
+        }
+        None if all => (bytes.len(), false),
+        None => match bytes.iter().position(|&byte| byte == b'\n') {
+            Some(end) => (end + 1, true),
+            None if side.input.is_full() => (bytes.len(), false),
+            None => (0, false),
+        },
+    };
+    text.extend_from_slice(&bytes[..taken]);
+    side.input.consume(taken);
+    if done && size.is_none() {
+        text.pop();
+        text.pop_if(|byte| *byte == b'\r');
+    }
+    done
+}

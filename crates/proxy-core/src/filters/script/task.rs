@@ -1,0 +1,206 @@
+//! `core.register_task`: scripts that belong to no connection. They have a thread of their own, which ends
+//! with their configuration, and begins again for a task of a request that still goes by that.
+
+use std::sync::mpsc::{Sender, channel};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::{Duration, Instant};
+
+use haproxy_cfg::model::action::Action;
+use lua::{Datum, Driven, Kind, Scripts, Step};
+use proxy_io::lock::lock;
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::host::{About, Stage};
+use super::wait::Waits;
+use super::{complain, have_same_scripts, socket};
+use crate::state::draining::{REMINDER, RESPITE};
+use crate::state::{ProxyState, World};
+use crate::txn::Transaction;
+
+/// How long tasks that were registered while the proxy ran may outlive their configuration. Most of them finish the
+/// work of a request, but some never end.
+const GRACE: Duration = Duration::from_secs(10);
+/// How long a configuration waits for its tasks to begin. One may run a command, or give an order that waits for its turn
+/// to change the configuration.
+pub const HEAD_START: Duration = Duration::from_millis(250);
+/// So long after a reload a kept connection that cannot go over may bring its last request.
+const LAST_REQUESTS: Duration = Duration::from_millis(REMINDER + RESPITE);
+
+/// Keeps the tasks of a request's configuration running: it may yet come to a script that waits for one of them.
+#[derive(Debug)]
+pub(crate) struct Claim {
+    _call: Arc<()>,
+}
+
+impl Claim {
+    /// For a request or a stream whose rules begin.
+    #[inline]
+    pub(crate) fn of(txn: &Transaction) -> Option<Self> {
+        let scripts = txn.world.config.global.scripts.as_ref()?;
+        may_wait(scripts).then(|| Self { _call: scripts.expect_call() })
+    }
+
+    /// Whether it is still needed when the rules of the request have run: an answer may take hours.
+    pub(crate) fn is_needed(txn: &Transaction, back: &ProxyState) -> bool {
+        let (front, back) = (&txn.front.config, &back.config);
+        let mut rules =
+            back.answer_rules.0.iter().chain(&back.response_rules).chain(&front.response_rules);
+        txn.service.is_some() || rules.any(|rule| matches!(rule.action, Action::Script { .. }))
+    }
+}
+
+/// Whether requests can come to a function that may wait.
+fn may_wait(scripts: &Scripts) -> bool {
+    scripts.functions().iter().any(|it| matches!(it.kind, Kind::Action | Kind::Service))
+}
+
+/// Is closed when requests go by the configuration of the tasks.
+type Held = watch::Receiver<()>;
+
+/// What the threads of tasks share. An extension of the process.
+#[derive(Debug, Default)]
+pub(super) struct Tasks {
+    /// Notified when a script has registered a task.
+    pub(super) registered: Notify,
+    /// The scripts of earlier generations whose thread takes no more tasks.
+    ended: Mutex<Vec<Weak<Scripts>>>,
+}
+
+impl Tasks {
+    fn mark_ended(&self, scripts: &Arc<Scripts>) {
+        let mut all = lock(&self.ended);
+        all.retain(|it| it.strong_count() > 0);
+        all.push(Arc::downgrade(scripts));
+    }
+
+    /// Whether they were among them.
+    fn take_ended(&self, scripts: &Arc<Scripts>) -> bool {
+        let mut all = lock(&self.ended);
+        let place = all.iter().position(|it| it.as_ptr() == Arc::as_ptr(scripts));
+        place.map(|place| all.swap_remove(place)).is_some()
+    }
+}
+
+/// Begins the tasks of a configuration, and returns when each has come to its first wait. Requests count on what they
+/// set until then, and on the orders of `core.register_init`, which are tasks too.
+///
+/// They connect nowhere until the result is dropped: one that calls a frontend of ours must not meet the former
+/// configuration.
+pub fn begin(world: &Arc<World>) -> watch::Sender<()> {
+    let (hold, held) = watch::channel(());
+    let (waiter, begun) = channel();
+    start(world, Some(waiter), held);
+    let _ = begun.recv_timeout(HEAD_START);
+    hold
+}
+
+/// A request has registered a task. If it is from before a reload, nobody may be there to run that.
+pub(super) fn resume(world: &World) {
+    let scripts = world.config.global.scripts.as_ref();
+    if scripts.is_some_and(|scripts| world.process.extension::<Tasks>().take_ended(scripts)) {
+        // The request's own: a later one with these scripts, made by an order, may be gone.
+        let (hold, held) = watch::channel(());
+        drop(hold);
+        start(&Arc::new(world.clone()), None, held);
+    }
+}
+
+/// With a `waiter` the tasks that wait are those of the files. It is dropped when they have begun.
+fn start(world: &Arc<World>, waiter: Option<Sender<()>>, held: Held) {
+    let Some(scripts) = world.config.global.scripts.clone() else { return };
+    let world = Arc::clone(world);
+    let thread = std::thread::Builder::new().name("lua".to_owned());
+    let begun = thread.spawn(move || match proxy_io::runtime::runtime() {
+        Ok(runtime) => {
+            runtime.block_on(async {
+                tokio::select! {
+                    () = tasks(world, &scripts, waiter, held) => {}
+                    () = socket::end_forgotten(&scripts) => {}
+                }
+            });
+            // The tasks end with it, and then their sockets.
+            drop(runtime);
+            scripts.collect();
+        }
+        Err(error) => log::error!("cannot start Lua tasks: {error}"),
+    });
+    if let Err(error) = begun {
+        log::error!("cannot start Lua tasks: {error}");
+    }
+}
+
+/// Runs tasks until other scripts are in force, and no request can be waiting for these.
+async fn tasks(
+    mut world: Arc<World>,
+    scripts: &Arc<Scripts>,
+    waiter: Option<Sender<()>>,
+    held: Held,
+) {
+    let process = Arc::clone(&world.process);
+    let (mut of_files, mut later) = (JoinSet::new(), JoinSet::new());
+    if let Some(waiter) = waiter {
+        spawn(&world, scripts, &held, &mut of_files);
+        // They run in this order.
+        of_files.spawn_local(async move { drop(waiter) });
+    }
+    let mut replaced: Option<Instant> = None;
+    loop {
+        let registered = process.extension::<Tasks>().registered.notified();
+        spawn(&world, scripts, &held, &mut later);
+        let _ = timeout(Duration::from_secs(1), registered).await;
+        match process.newer(&world) {
+            Some(now) if have_same_scripts(&world, &now) => world = now,
+            Some(now) => {
+                let may_be_called = may_wait(scripts)
+                    && replaced.get_or_insert_with(Instant::now).elapsed() < LAST_REQUESTS
+                    && process.clients.all().iter().any(|it| it.is_older(now.loaded));
+                if !may_be_called && !scripts.are_called() {
+                    break;
+                }
+            }
+            None => {}
+        }
+    }
+    drop(of_files);
+    // In this order no task of a request is left without a thread.
+    process.extension::<Tasks>().mark_ended(scripts);
+    spawn(&world, scripts, &held, &mut later);
+    let _ = timeout(GRACE, later.join_all()).await;
+}
+
+/// Adds the tasks that wait to those that run.
+fn spawn(world: &Arc<World>, scripts: &Scripts, held: &Held, running: &mut JoinSet<()>) {
+    while running.try_join_next().is_some() {}
+    for run in scripts.tasks() {
+        let (world, held) = (Arc::clone(world), held.clone());
+        running.spawn_local(run.drive(async |run| task(run, world, held).await));
+    }
+}
+
+async fn task(mut run: Driven<'_>, mut world: Arc<World>, mut held: Held) {
+    let (mut waits, mut own, mut answers) = (Waits::default(), None, Vec::new());
+    loop {
+        if let Some(now) = world.process.newer(&world).filter(|now| have_same_scripts(&world, now))
+        {
+            world = now;
+        }
+        let mut stage = Stage::new(&world, About::Nothing);
+        answers = match waits.follow(run.go(&mut stage, &mut own, answers)) {
+            Step::Done(_) => return,
+            Step::Failed(why) => return complain(&world, &format!("Lua task: {why}.")),
+            Step::Yield => {
+                tokio::task::yield_now().await;
+                Vec::<Datum>::new()
+            }
+            Step::Wait(what, _) if what == "done" => return,
+            Step::Wait(what, values) => {
+                if what != "sleep" {
+                    let _ = held.changed().await;
+                }
+                waits.answer(&what, &values).await
+            }
+        };
+    }
+}

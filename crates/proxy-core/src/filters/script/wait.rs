@@ -1,0 +1,216 @@
+//! What scripts wait for: time, sockets, answers of other servers.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use haproxy_cfg::model::bind::Verify;
+use haproxy_cfg::model::server::ClientTls;
+use lua::{Datum, Step};
+use proxy_io::hosts::{self, Asker};
+use proxy_io::socket::Socket;
+use proxy_transport::tls;
+use proxy_transport::transport::Stream;
+use tokio::time::{Instant, sleep_until};
+
+use super::client;
+use super::socket::{self, Opened, Used};
+
+/// How long a connection may take to be made, unless the script says so.
+pub(super) const CONNECT: Duration = Duration::from_secs(5);
+/// The longest pause before another try to connect.
+pub(super) const PAUSE: Duration = Duration::from_secs(1);
+/// The most that a script reads at once.
+pub(super) const LARGEST: usize = 64 << 20;
+
+/// What one run of a script waits for.
+#[derive(Debug, Default)]
+pub(super) struct Waits {
+    sockets: Opened,
+    used: Used,
+}
+
+impl Waits {
+    /// Hears of each step of the run, to tell an end that the script has chosen from any other.
+    pub(super) fn follow(&mut self, step: Step) -> Step {
+        let is_end = match &step {
+            Step::Done(_) => true,
+            Step::Wait(what, _) => matches!(&**what, "done" | "close" | "reply"),
+            Step::Yield | Step::Failed(_) => false,
+        };
+        if is_end {
+            self.used.release();
+        }
+        step
+    }
+
+    /// Waits, and says what came of it.
+    pub(super) async fn answer(&mut self, what: &str, args: &[Datum]) -> Vec<Datum> {
+        let int = |at: usize| args.get(at).and_then(Datum::int);
+        match what {
+            "sleep" => {
+                let time = Duration::from_millis(int(0).unwrap_or(0).max(0) as u64);
+                if time.is_zero() {
+                    tokio::task::yield_now().await;
+                } else {
+                    tokio::time::sleep(time).await;
+                }
+                Vec::new()
+            }
+            "connect" => {
+                let secured = args.get(2).is_some_and(Datum::is_true);
+                let address = args.first().and_then(Datum::text).unwrap_or_default();
+                let address = String::from_utf8_lossy(&address).into_owned();
+                // 0 means that the address is complete. What is no port leads nowhere.
+                let port = args
+                    .get(1)
+                    .filter(|it| **it != Datum::Nil && it.int() != Some(0))
+                    .map(|it| it.int().and_then(|port| u16::try_from(port).ok()).unwrap_or(0));
+                let name = address.split(':').next();
+                let name = name.filter(|name| name.parse::<IpAddr>().is_err());
+                let tls =
+                    if secured { client_tls().map(|tls| Some((tls, name))) } else { Ok(None) };
+                let time = int(3).filter(|it| *it > 0);
+                let limit = time.map_or(CONNECT, |time| Duration::from_millis(time as u64));
+                let retries = int(4).unwrap_or(0);
+                let connecting = async { reach(&address, port, tls?, limit, retries).await };
+                match connecting.await {
+                    Ok(stream) => {
+                        vec![self.sockets.add(stream), Datum::Int(self.sockets.count() as i64)]
+                    }
+                    Err(_) => vec![Datum::Nil, "Can't connect".into()],
+                }
+            }
+            "disconnect" | "ends" | "write" | "read" => {
+                vec![socket::answer(what, args, &mut self.used).await.into()]
+            }
+            "http" => client::ask(args).await,
+            _ => vec![Datum::Nil],
+        }
+    }
+}
+
+/// As long as a script may wait that has set no time-out: a day.
+pub(super) const FOREVER: Duration = Duration::from_secs(86_400);
+
+/// Does something within so many milliseconds; what went wrong is said in HAProxy's words.
+pub(super) async fn within<T>(
+    time: Option<i64>,
+    usual: Duration,
+    what: impl Future<Output = io::Result<T>>,
+) -> Result<T, &'static str> {
+    let time = time.map_or(usual, |time| Duration::from_millis(time as u64));
+    match tokio::time::timeout(time, what).await {
+        Ok(Ok(done)) => Ok(done),
+        Ok(Err(_)) => Err("connection closed."),
+        Err(_) => Err("timeout"),
+    }
+}
+
+/// Connects the socket of a script; each try has this time. As in HAProxy, nobody waits for a unix socket or a route.
+async fn reach(
+    address: &str,
+    port: Option<u16>,
+    tls: Option<(&Arc<tls::Connector>, Option<&str>)>,
+    limit: Duration,
+    mut retries: i64,
+) -> io::Result<Stream> {
+    use io::ErrorKind::{InvalidInput, NetworkUnreachable};
+    loop {
+        let next = Instant::now() + limit.min(PAUSE);
+        let error = match tokio::time::timeout(limit, connect(address, port, tls)).await {
+            Ok(Ok(stream)) => return Ok(stream),
+            Ok(Err(error)) => error,
+            Err(late) => io::Error::from(late),
+        };
+        if retries <= 0
+            || unix_path(address).is_some()
+            || matches!(error.kind(), InvalidInput | NetworkUnreachable)
+        {
+            return Err(error);
+        }
+        retries -= 1;
+        sleep_until(next).await;
+    }
+}
+
+/// Connects to an address in HAProxy's words: `192.0.2.1`, `192.0.2.1:80`, `unix@/path`, `/path`. `tls`: how it is
+/// spoken, and the name of the server.
+pub(super) async fn connect(
+    address: &str,
+    port: Option<u16>,
+    tls: Option<(&Arc<tls::Connector>, Option<&str>)>,
+) -> io::Result<Stream> {
+    let socket = match unix_path(address) {
+        // A script that names a port means a host, which its client may have chosen.
+        Some(_) if port.is_some() => return Err(io::ErrorKind::InvalidInput.into()),
+        Some(path) => Socket::connect_unix(path).await?,
+        None => {
+            let host = match address.split_once('@') {
+                Some(("ipv4" | "ipv6" | "tcp" | "tcp4" | "tcp6", host)) => host,
+                _ => address,
+            };
+            let stream = match (host.parse::<SocketAddr>(), port) {
+                (Ok(whole), None) => sys::blocking::connect([whole]).await?,
+                _ => {
+                    let (host, port) =
+                        host_and_port(host, port).ok_or(io::ErrorKind::InvalidInput)?;
+                    let found = hosts::look_up(Asker::Script, host, port).await;
+                    if found.is_empty() {
+                        return Err(io::ErrorKind::NotFound.into());
+                    }
+                    sys::blocking::connect(found).await?
+                }
+            };
+            stream.set_nodelay(true)?;
+            stream.into()
+        }
+    };
+    let Some((config, name)) = tls else { return Ok(Stream::Plain(socket)) };
+    Stream::connect_tls(config, name, socket).await.map(|(stream, _)| stream)
+}
+
+/// The unix socket that an address names, if it does.
+fn unix_path(address: &str) -> Option<String> {
+    let path = match address.strip_prefix("unix@") {
+        Some(path) => Some(path.to_owned()),
+        None => address
+            .strip_prefix("abns@")
+            .map(|name| format!("\0{}", haproxy_cfg::model::bind::padded(name))),
+    };
+    path.or_else(|| address.starts_with('/').then(|| address.to_owned()))
+}
+
+/// The [`plain_host`] of an address, which ends with its port unless one is given.
+fn host_and_port(address: &str, port: Option<u16>) -> Option<(&str, u16)> {
+    if let Some(port) = port {
+        return Some((plain_host(address)?, port));
+    }
+    let (host, port) = address.rsplit_once(':')?;
+    Some((plain_host(host)?, port.parse().ok()?))
+}
+
+/// A name, or an address without its brackets. `None` for `0x7f.1`, `2130706433` and `::1%1`: the system would make an
+/// address of them that rules and scripts have not seen.
+pub(super) fn plain_host(host: &str) -> Option<&str> {
+    let bare = host.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(host);
+    if bare.parse::<IpAddr>().is_ok() {
+        return Some(bare);
+    }
+    let is_number = |part: &str| match part.as_bytes() {
+        [b'0', b'x' | b'X', digits @ ..] => digits.iter().all(u8::is_ascii_hexdigit),
+        digits => digits.iter().all(u8::is_ascii_digit),
+    };
+    (!host.contains(['[', ']', ':']) && !host.split('.').all(is_number)).then_some(host)
+}
+
+/// As HAProxy: who opens a socket does not ask who the other side is.
+fn client_tls() -> io::Result<&'static Arc<tls::Connector>> {
+    static TLS: OnceLock<Result<Arc<tls::Connector>, String>> = OnceLock::new();
+    let made = TLS.get_or_init(|| {
+        let settings = ClientTls { traffic: true, verify: Verify::None, ..ClientTls::default() };
+        tls::connecting(&settings)
+    });
+    made.as_ref().map_err(|error| io::Error::other(error.clone()))
+}

@@ -1,0 +1,627 @@
+//! Agents that are told of sessions and requests, and answer with variables (`filter spoe`).
+//!
+//! A connection to an agent has one question at a time and waits for the next one as connections to other
+//! servers do (`idle`), unless the agent takes more (`line`). Who is asked is the choice of the agent's backend.
+
+pub(crate) mod frame;
+mod line;
+mod way;
+
+use std::cell::Cell;
+use std::collections::HashMap;
+use std::fmt::Write as _;
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use haproxy_cfg::model::proxy::Kind;
+use haproxy_cfg::model::spoe::{Engine, Event, Message};
+use http::h1::Framing;
+use proxy_io::clock::{self, Millis};
+use proxy_io::lock::lock;
+use proxy_io::thread::here;
+use proxy_io::timer::Timer;
+use proxy_transport::framing;
+use proxy_transport::side::Side;
+use sample::inputs::Bytes;
+use sample::record::RuleError;
+use sample::variables::{Name, Scope};
+use sample::{Found, Needs, Value};
+use tokio::sync::{Notify, Semaphore};
+
+use self::frame::{Action, Frame, Status};
+use self::line::Line;
+use self::way::{SPARES, Search, Way};
+use crate::body::flow::Halt;
+use crate::rules::{self, Received, set_variable};
+use crate::session::connection::{End, Session};
+use crate::state::log::level;
+use crate::state::slot::Slot;
+use crate::state::{Counted, ProxyState, Rate, ServerState, World, count};
+use crate::txn::Transaction;
+use crate::upstream::connect::{self, Held};
+
+pub use self::frame::frames;
+pub use self::line::end_former;
+
+/// Bytes of a frame that head and body leave to other arguments, however small `tune.maxrewrite` is.
+const LEAST_RESERVE: usize = 1024;
+/// Bytes of HAProxy's buffer that describe a message, and each of its fields. They too are left to other arguments.
+const OVERHEAD: (usize, usize) = (72, 8);
+/// An answer whose client has given its stream up is awaited no longer than this.
+const LONGEST_IN_VAIN: Millis = 5000;
+
+/// An engine of a proxy at work.
+#[derive(Debug)]
+pub struct EngineState {
+    config: Arc<Engine>,
+    /// No other one calls itself so.
+    id: String,
+    /// The configuration in force has other engines.
+    is_retired: AtomicBool,
+    /// New connections in the last second, by thread: `maxconnrate` is for each.
+    connections: Mutex<HashMap<u32, Rate>>,
+    /// Rings for one of the questions that wait for a connection, when one has become free.
+    freed: Notify,
+    /// See [`SPARES`].
+    spares: Semaphore,
+    /// Until then questions that could reach no agent do not try again: another one has just tried in vain.
+    next_try: AtomicU64,
+    /// Questions that have a connection for themselves now.
+    alone: AtomicU32,
+    /// Errors in the last second.
+    errors: Rate,
+    /// Answers in the last second.
+    answers: Rate,
+    /// Questions now, all, and those that went wrong.
+    busy: AtomicU32,
+    asked: AtomicU64,
+    failed: AtomicU64,
+}
+
+impl EngineState {
+    /// Nobody was asked yet.
+    pub(crate) fn new(config: Arc<Engine>) -> Self {
+        Self {
+            config,
+            id: format!("{:032x}", fastrand::u128(..)),
+            is_retired: AtomicBool::default(),
+            connections: Mutex::default(),
+            freed: Notify::new(),
+            spares: Semaphore::new(SPARES),
+            next_try: AtomicU64::default(),
+            alone: AtomicU32::default(),
+            errors: Rate::default(),
+            answers: Rate::default(),
+            busy: AtomicU32::default(),
+            asked: AtomicU64::default(),
+            failed: AtomicU64::default(),
+        }
+    }
+}
+
+impl EngineState {
+    /// More questions wait than were answered in the last second: another connection may help.
+    fn needs_more(&self) -> bool {
+        let busy = self.busy.load(Ordering::Relaxed);
+        busy > 1 && busy >= self.answers.read()
+    }
+
+    /// Counts a new connection of this thread. `false`: it has made enough for now.
+    fn may_connect(&self) -> bool {
+        let Some(most) = self.config.connection_rate else { return true };
+        let mut all = lock(&self.connections);
+        let rate = all.entry(here()).or_default();
+        let may = rate.read() < most;
+        if may {
+            rate.count();
+        }
+        may
+    }
+
+    /// Keeps a connection for the next question.
+    fn keep(&self, link: Held, server: &ServerState) {
+        if !self.is_retired.load(Ordering::Relaxed) {
+            // Engines cannot use each other's: together they need more than there are questions at once. None makes a
+            // connection while one of its own waits.
+            let maxconn = server.config.maxconn;
+            server.idle.needed(if maxconn > 0 { maxconn } else { u32::MAX });
+            connect::keep(link, server);
+            self.freed.notify_one();
+        }
+    }
+
+    /// Its configuration has been replaced. No other engine can use its connections, which would take the places of
+    /// their own, here and at the agent.
+    pub(crate) fn retire(&self, world: &World) {
+        self.is_retired.store(true, Ordering::Relaxed);
+        let servers = world.backend(&self.config.backend).into_iter().flat_map(|it| &it.servers);
+        servers.for_each(|server| server.idle.empty());
+    }
+
+    /// Questions of the last second went wrong, and none was answered.
+    fn is_away(&self) -> bool {
+        self.errors.read() > 0 && self.answers.read() == 0
+    }
+}
+
+/// Counts a question until it is answered, or nobody waits any more.
+struct Busy<'a>(&'a AtomicU32);
+
+impl<'a> Busy<'a> {
+    fn begin(questions: &'a AtomicU32) -> Self {
+        questions.fetch_add(1, Ordering::Relaxed);
+        Self(questions)
+    }
+}
+
+impl Drop for Busy<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// What an engine did for a request until now.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct EngineRun {
+    /// The place of its [`EngineState`] in memory.
+    engine: usize,
+    /// It went wrong, and is not asked again.
+    failed: bool,
+    /// How long everybody waited.
+    took: Millis,
+}
+
+/// What an agent is told.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum News<'a> {
+    /// Something happened.
+    Event(Event),
+    /// `send-spoe-group`: the group.
+    Group(&'a str),
+}
+
+impl News<'_> {
+    /// Whether this is an occasion for a message. In a group its event does not count.
+    fn concerns(self, message: &Message) -> bool {
+        match self {
+            Self::Event(now) => message.event.as_ref().is_some_and(|(event, _)| *event == now),
+            Self::Group(_) => true,
+        }
+    }
+}
+
+/// The bytes that came of a body: from whom (`None`: the client), and how it is marked.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Arrived<'a>(pub Option<&'a Side>, pub Framing);
+
+/// Why there is no answer, as `option set-on-error` tells it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Code(u32);
+
+impl Code {
+    /// Time was over, or no agent could be reached.
+    const TIME: Self = Self(1);
+    /// No connection is free, and `maxconnrate` allows no other.
+    const NONE_FREE: Self = Self(2);
+    /// More than the agent takes.
+    const TOO_BIG: Self = Self(3);
+
+    /// The agent has ended the connection, and has no complaint about what it was sent.
+    fn is_closing(self) -> bool {
+        [Status::NORMAL, Status::IO, Status::TIMEOUT].map(Self::from).contains(&self)
+    }
+}
+
+impl From<Status> for Code {
+    fn from(status: Status) -> Self {
+        Self(status.0.saturating_add(256))
+    }
+}
+
+/// When the question had been sent, and when the answer was there; in milliseconds from the beginning.
+#[derive(Debug, Default)]
+struct Times {
+    sent: Cell<Option<Millis>>,
+    answered: Cell<Option<Millis>>,
+}
+
+impl Session {
+    /// Where there are agents, a head may take no more than in HAProxy's buffer. A larger one may not fit into a frame.
+    ///
+    /// # Errors
+    /// It takes more.
+    pub(crate) fn check_size_for_agents(&mut self) -> Result<(), End> {
+        if taken_by(&self.txn.request) <= self.limits().head || !has_agents(&self.txn.world) {
+            return Ok(());
+        }
+        self.count_request();
+        self.txn.count_front(|counters| &counters.request_errors);
+        self.letters(b"PR");
+        Err(self.error(400))
+    }
+
+    /// Tells the agents of the filters that hear of an event on the way to this backend.
+    ///
+    /// # Errors
+    /// See [`Self::consult`].
+    pub(crate) async fn announce(
+        &mut self,
+        back: Option<&Arc<ProxyState>>,
+        event: Event,
+        body: Arrived<'_>,
+    ) -> Result<(), End> {
+        let front = &self.txn.front;
+        let back = back.filter(|back| !Arc::ptr_eq(front, back));
+        if front.engines.is_empty() && back.is_none_or(|back| back.engines.is_empty()) {
+            return Ok(());
+        }
+        let proxies: Vec<_> = [Some(front), back].into_iter().flatten().cloned().collect();
+        for proxy in proxies {
+            for engine in &proxy.engines {
+                Box::pin(self.consult(engine, News::Event(event), body)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Tells the agents of a `listen` that serves as another proxy's backend of an event that they have missed.
+    ///
+    /// # Errors
+    /// See [`Self::consult`].
+    pub(crate) async fn catch_up(
+        &mut self,
+        back: &ProxyState,
+        event: Event,
+        body: Arrived<'_>,
+    ) -> Result<(), End> {
+        if back.config.kind != Kind::Listen {
+            return Ok(());
+        }
+        for engine in &back.engines {
+            Box::pin(self.consult(engine, News::Event(event), body)).await?;
+        }
+        Ok(())
+    }
+
+    /// `send-spoe-group` in a rule of this proxy. Another proxy may have another engine of the same name.
+    ///
+    /// # Errors
+    /// See [`Self::consult`].
+    pub(crate) async fn send_group(
+        &mut self,
+        proxy: &ProxyState,
+        name: &str,
+        group: &str,
+        body: Arrived<'_>,
+    ) -> Result<(), End> {
+        if let Some(engine) = proxy.engines.iter().find(|engine| *engine.config.name == *name) {
+            Box::pin(self.consult(engine, News::Group(group), body)).await?;
+        }
+        Ok(())
+    }
+
+    /// Asks an agent, and does what it says.
+    ///
+    /// # Errors
+    /// The session was cut, or its stream given up, before the agent had answered. No later rule is run: it would take
+    /// the message for a harmless one, and may put it into a cache. Or the message was too large, and the agent's
+    /// section does not handle errors.
+    async fn consult(
+        &mut self,
+        engine: &Arc<EngineState>,
+        news: News<'_>,
+        body: Arrived<'_>,
+    ) -> Result<(), End> {
+        let config = &engine.config;
+        let place = Arc::as_ptr(engine).addr();
+        let run = self.txn.engine_runs.iter().find(|run| run.engine == place).copied();
+        let mut run = run.unwrap_or(EngineRun { engine: place, failed: false, took: 0 });
+        let hurried = config.error_rate.is_some_and(|most| engine.errors.read() >= most);
+        // Who only tries a configuration asks nobody.
+        if run.failed && !config.goes_on || hurried || self.txn.leaves_out() {
+            return Ok(());
+        }
+        let began = clock::now();
+        let Some(payload) = self.payload(config, news, body) else {
+            return self.unless_rule_failed();
+        };
+        count(&engine.asked);
+        let busy = Busy::begin(&engine.busy);
+        let back = self.txn.world.backend(&config.backend).map(Arc::as_ref);
+        let limit = clock::span(config.timeouts[2].or_else(|| back?.config.timeouts.server));
+        let times = Times::default();
+        let answer = {
+            let mut asking = pin!(ask(&self.txn, engine, &payload, &times));
+            let mut heard = self.timer.within(began.saturating_add(limit), asking.as_mut()).await;
+            // A question that is dropped costs its connection. A client could use up `maxconnrate` so, and pass unjudged.
+            if heard.is_err() && self.is_given_up() && times.sent.get().is_some() {
+                let deadline = began.saturating_add(limit).min(clock::now() + LONGEST_IN_VAIN);
+                heard = Timer::default().within(deadline, asking).await;
+            }
+            heard.unwrap_or(Err(Code::TIME))
+        };
+        drop(busy);
+        // That is no failure of the agent: with `maxerrrate` it would not be asked about others.
+        if answer.is_err() && self.timer.cut().is_some() {
+            let (phase, status) = if body.0.is_some() { (b'H', 502) } else { (b'R', 503) };
+            self.halted(Halt::Client, phase);
+            return Err(self.error(status));
+        }
+        let took = clock::now() - began;
+        run.took += took;
+        let status = match answer {
+            Ok(actions) => {
+                engine.answers.count();
+                self.obey(config, actions);
+                Code(0)
+            }
+            Err(code) => {
+                count(&engine.failed);
+                // That is the client's doing, who must not switch the agent off by `maxerrrate`.
+                if code != Code::TOO_BIG && code != Status::TOO_BIG.into() {
+                    engine.errors.count();
+                } else if config.error.is_none() && !config.goes_on {
+                    self.txn.record.rule_error.set(Some(RuleError::FrameSize));
+                }
+                run.failed = true;
+                code
+            }
+        };
+        let txn = &mut self.txn;
+        let mut tell = |name: &Option<Name>, number: u64| {
+            if let Some(name) = name {
+                set_variable(txn, name, Some(Value::Int(number as i64)));
+            }
+        };
+        tell(&config.time, took);
+        tell(&config.total_time, run.took);
+        if status != Code(0) {
+            tell(&config.error, status.0.into());
+        }
+        self.txn.engine_runs.retain(|run| run.engine != place);
+        self.txn.engine_runs.push(run);
+        self.log_news(engine, news, status, began, &times);
+        self.unless_rule_failed()
+    }
+
+    /// The messages that are to be sent now. `None`: there are none.
+    fn payload(&mut self, engine: &Engine, news: News<'_>, body: Arrived<'_>) -> Option<Vec<u8>> {
+        let Arrived(side, framing) = body;
+        let messages = match news {
+            News::Event(_) => &engine.messages,
+            News::Group(name) => &engine.groups.iter().find(|(group, _)| **group == *name)?.1,
+        };
+        let messages = messages.iter().filter(|message| news.concerns(message));
+        if side.is_none() && framing != Framing::None && messages.clone().any(tells_of_body) {
+            self.show_latest_body(framing);
+        }
+        let input = side.unwrap_or(&self.client).input.bytes();
+        let data = framing::payload(input, framing);
+        let head = if side.is_some() { &self.txn.response } else { &self.txn.request };
+        let which = usize::from(side.is_some());
+        // It never grows: `req.body_len` must hold for each agent that was asked.
+        let before = self.txn.overrides.body_rooms[which].unwrap_or(usize::MAX);
+        let room = body_room(&self.txn.world, head).min(before);
+        let complete = data.len() <= room && framing::is_complete(input, framing);
+        let received = Received {
+            // Nobody waits for more of it: a condition must hold or not.
+            payload: Some(Bytes { data: &input[..input.len().min(room)], complete: true }),
+            body: Bytes { data: &data[..data.len().min(room)], complete },
+        };
+        let wanted = |message: &&Message| match (news, &message.event) {
+            (News::Event(_), Some((_, condition))) => {
+                rules::holds(condition.as_ref(), &self.txn, received)
+            }
+            _ => true,
+        };
+        let mut inputs = received.inputs(&self.txn);
+        // What the transaction has kept stands in for no bytes at all, and must fit too.
+        for bytes in [&mut inputs.body, &mut inputs.payload] {
+            bytes.data = &bytes.data[..bytes.data.len().min(room)];
+        }
+        let mut payload = Vec::new();
+        let mut has_body = false;
+        for message in messages.filter(wanted) {
+            has_body |= tells_of_body(message);
+            let arguments = message.arguments.iter().map(|(name, expression)| {
+                let value = match expression.eval(&inputs) {
+                    Found::Value(value) => Some(value),
+                    Found::Nothing | Found::NotYet => None,
+                };
+                (name.as_str(), value)
+            });
+            frame::message(&message.name, arguments, &mut payload);
+        }
+        if has_body {
+            self.txn.overrides.body_rooms[which] = Some(room);
+        }
+        (!payload.is_empty()).then_some(payload)
+    }
+
+    /// Does what an agent says. Names that no variable can have are passed over.
+    fn obey(&mut self, engine: &Engine, actions: Vec<Action>) {
+        for Action { scope, name, value } in actions {
+            let fits =
+                |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-');
+            if name.is_empty() || !name.bytes().all(fits) {
+                continue;
+            }
+            let may_make =
+                scope != Scope::Process || engine.trusted || engine.registered.contains(&name);
+            let name = Name { scope, name: format!("{}.{name}", engine.prefix).into() };
+            let is_known = || {
+                let World { config, variables, .. } = &*self.txn.world;
+                config.named_variables.contains(&name) || lock(variables).get(&name).is_some()
+            };
+            if may_make || is_known() {
+                set_variable(&mut self.txn, &name, value);
+            }
+        }
+    }
+
+    fn log_news(
+        &self,
+        engine: &EngineState,
+        news: News<'_>,
+        status: Code,
+        began: Millis,
+        times: &Times,
+    ) {
+        let config = &engine.config;
+        if config.logs.targets.is_empty() || status == Code(0) && config.logs_errors_only {
+            return;
+        }
+        let what = match news {
+            News::Event(event) => format!("EVENT:{}", event.name()),
+            News::Group(group) => format!("GROUP:{group}"),
+        };
+        let since = |at: Option<Millis>, from: Option<Millis>| {
+            at.zip(from).map_or(-1, |(at, from)| (at - from) as i64)
+        };
+        let (sent, answered) = (times.sent.get(), times.answered.get());
+        let (queued, waited) = (since(sent, Some(began)), since(answered, sent));
+        let back = self.txn.world.backend(&config.backend);
+        let servers = back.into_iter().flat_map(|it| &it.servers);
+        let idle: u32 = servers.map(|server| server.idle.count()).sum();
+        let busy = engine.busy.load(Ordering::Relaxed);
+        let mut line = format!(
+            "SPOE: [{}] <{what}> sid={} st={} 0/{queued}/{waited}/{}/{}",
+            config.agent,
+            self.txn.record.number,
+            status.0,
+            if answered.is_some() { 0 } else { -1 },
+            clock::now() - began,
+        );
+        // Writing to a string cannot fail.
+        let _ = write!(
+            line,
+            " {idle}/{} 0/{busy} {}/{}",
+            idle + busy,
+            engine.failed.load(Ordering::Relaxed),
+            engine.asked.load(Ordering::Relaxed),
+        );
+        let level = if status == Code(0) { level::NOTICE } else { level::WARNING };
+        self.txn.world.logger().event(&config.logs, level, &line);
+    }
+}
+
+/// One of its arguments looks at a body.
+fn tells_of_body(message: &Message) -> bool {
+    message.arguments.iter().any(|(_, it)| it.needs().contains(Needs::BODY))
+}
+
+/// How much of a body agents get: what HAProxy's buffer holds beside the head and its reserve. With more, a message that
+/// has head and body would not fit into a frame.
+pub(crate) fn body_room(world: &World, head: &http::Head) -> usize {
+    let tune = &world.config.global.tune;
+    let reserve = tune.rewrite.max(LEAST_RESERVE.min(tune.buffer / 4));
+    tune.buffer.saturating_sub(reserve + taken_by(head))
+}
+
+/// The bytes that a head takes of HAProxy's buffer.
+fn taken_by(head: &http::Head) -> usize {
+    OVERHEAD.0 + OVERHEAD.1 * head.fields().len() + head.size()
+}
+
+/// Any proxy has a `filter spoe`.
+pub(crate) fn has_agents(world: &World) -> bool {
+    world.proxies.iter().any(|proxy| !proxy.engines.is_empty())
+}
+
+/// After so many used connections have closed, a question gets a last, new one: it may be what crashes the agents.
+const MOST_CLOSED: u8 = 2;
+
+/// Asks an agent. A connection that it closed just now is nobody's fault: another one is taken.
+async fn ask(
+    txn: &Transaction,
+    engine: &Arc<EngineState>,
+    payload: &[u8],
+    times: &Times,
+) -> Result<Vec<Action>, Code> {
+    let world = &txn.world;
+    let back = world.backend(&engine.config.backend).ok_or(Code::TIME)?;
+    let request = txn.record.number;
+    let ask_shared = async |line: &Line| {
+        let answer = line.ask(request, payload).await;
+        line.make_way();
+        answer
+    };
+    let (mut closed, began) = (0, clock::now());
+    loop {
+        let since = (closed == MOST_CLOSED).then_some(began);
+        let way = Search { txn, engine, back, since }.find().await?;
+        let is_new = since.is_some() || matches!(&way, Way::Own(link, _) if !link.reused);
+        times.sent.set(Some(clock::now()));
+        let answer = match way {
+            Way::Shared(line) => ask_shared(&line).await,
+            Way::Own(link, slot) if link.agreed.pipelines => {
+                ask_shared(&Line::begin(engine, link, slot)).await
+            }
+            Way::Own(link, slot) => {
+                let _alone = Busy::begin(&engine.alone);
+                let _session = Counted::begin(&back.back);
+                ask_alone(engine, link, &slot, request, payload).await
+            }
+        };
+        times.answered.set(answer.is_ok().then(clock::now));
+        match answer {
+            Err(code) if code.is_closing() && !is_new => closed += 1,
+            answer => return answer,
+        }
+    }
+}
+
+/// Asks over a connection that takes one question at a time.
+async fn ask_alone(
+    engine: &EngineState,
+    mut link: Held,
+    slot: &Slot,
+    request: u64,
+    payload: &[u8],
+) -> Result<Vec<Action>, Code> {
+    let of = frame::ids(request, link.uses.into());
+    let Ok(question) = frame::notify(of, payload, link.agreed) else {
+        engine.keep(link, slot.server());
+        return Err(Code::TOO_BIG);
+    };
+    link.side.stream.send(&question).await.map_err(|_| Status::IO)?;
+    match answer(&mut link, of).await {
+        Ok(actions) => {
+            link.uses += 1;
+            engine.keep(link, slot.server());
+            Ok(actions)
+        }
+        Err(status) => {
+            // It may have gone already.
+            let _ = link.side.stream.send(&frame::disconnect(status)).await;
+            Err(status.into())
+        }
+    }
+}
+
+/// The answer to the question of these numbers.
+async fn answer(link: &mut Held, question: (u64, u64)) -> Result<Vec<Action>, Status> {
+    loop {
+        match next(link).await? {
+            Frame::Ack { of, actions } if of == question => return Ok(actions),
+            Frame::Disconnect(status) => return Err(status),
+            Frame::Ack { .. } | Frame::Hello(_) | Frame::Other => {}
+        }
+    }
+}
+
+/// The next frame of an agent.
+async fn next(link: &mut Held) -> Result<Frame, Status> {
+    let Side { stream, input, .. } = &mut link.side;
+    loop {
+        if let Some((frame, length)) = frame::read(input.bytes(), link.agreed.largest)? {
+            input.consume(length);
+            return Ok(frame);
+        }
+        match input.fill(stream).await {
+            Ok(1..) => {}
+            _ => return Err(Status::IO),
+        }
+    }
+}

@@ -1,0 +1,176 @@
+//! Tasks that serve streams, one after the other. To begin a task costs as much as a good part of a small request,
+//! so a thread keeps some that have nothing to do, with their timers.
+
+use std::cell::{Cell, OnceCell, RefCell};
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
+
+use http::h1::Parsed;
+use proxy_io::guarded::guarded;
+use proxy_io::timer::Timer;
+use tokio::task::AbortHandle;
+
+use crate::session::connection::Session;
+
+/// So many of a thread's workers wait for streams: more than that end.
+const SPARE: usize = 256;
+
+thread_local! {
+    static IDLE: RefCell<Vec<Rc<Worker>>> = const { RefCell::new(Vec::new()) };
+}
+
+/// The streams of a connection that are served now. When this is dropped they end without a word.
+#[derive(Default)]
+pub(super) struct Streams(Rc<Running>);
+
+#[derive(Default)]
+struct Running {
+    workers: RefCell<Vec<Rc<Worker>>>,
+    /// One has ended, and the connection has not heard of it yet.
+    has_ended: Cell<bool>,
+    /// Who wants to know when one is over.
+    waker: Cell<Option<Waker>>,
+}
+
+impl Streams {
+    /// Serves one more.
+    pub(super) fn begin(&self, session: Box<Session>, parsed: Parsed) {
+        let idle = IDLE.with_borrow_mut(Vec::pop);
+        let worker = idle.clone().unwrap_or_default();
+        self.0.workers.borrow_mut().push(Rc::clone(&worker));
+        let place = Place { running: Rc::clone(&self.0), worker: Rc::clone(&worker) };
+        worker.generation.set(session.txn.world.generation);
+        worker.job.set(Some(Job { session, parsed, place }));
+        worker.waits.set(false);
+        if idle.is_none() {
+            let task = tokio::task::spawn_local(work(Member(Rc::clone(&worker))));
+            let _ = worker.task.set(task.abort_handle());
+        } else if let Some(waker) = worker.waker.get() {
+            waker.wake_by_ref();
+        }
+    }
+
+    /// None is served.
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.workers.borrow().is_empty()
+    }
+
+    /// One has begun under a configuration before the one with this number.
+    pub(super) fn has_older(&self, than: u64) -> bool {
+        self.0.workers.borrow().iter().any(|worker| worker.generation.get() < than)
+    }
+
+    /// Until one is over. `false`: none is served.
+    pub(super) fn poll_ended(&self, context: &Context<'_>) -> Poll<bool> {
+        let has_ended = self.0.has_ended.take();
+        if has_ended || self.is_empty() {
+            return Poll::Ready(has_ended);
+        }
+        let waker = self.0.waker.take();
+        self.0.waker.set(waker.or_else(|| Some(context.waker().clone())));
+        Poll::Pending
+    }
+}
+
+impl Drop for Streams {
+    fn drop(&mut self) {
+        for worker in self.0.workers.take() {
+            if let Some(task) = worker.task.get() {
+                task.abort();
+            }
+        }
+    }
+}
+
+/// A stream to be served.
+struct Job {
+    session: Box<Session>,
+    parsed: Parsed,
+    place: Place,
+}
+
+/// Of a stream among those of its connection, until it is over or has failed.
+struct Place {
+    running: Rc<Running>,
+    worker: Rc<Worker>,
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        let mut workers = self.running.workers.borrow_mut();
+        if let Some(at) = workers.iter().position(|worker| Rc::ptr_eq(worker, &self.worker)) {
+            workers.swap_remove(at);
+        }
+        if let Some(waker) = self.running.waker.take() {
+            waker.wake();
+        }
+    }
+}
+
+/// A task that serves streams.
+#[derive(Default)]
+struct Worker {
+    job: Cell<Option<Job>>,
+    /// The number of the configuration under which its stream began.
+    generation: Cell<u64>,
+    /// It stands in [`IDLE`].
+    waits: Cell<bool>,
+    task: OnceCell<AbortHandle>,
+    waker: OnceCell<Waker>,
+}
+
+impl Worker {
+    /// Until there is a stream. `None`: enough others wait for one.
+    fn poll_job(self: &Rc<Self>, context: &Context<'_>) -> Poll<Option<Job>> {
+        if let Some(job) = self.job.take() {
+            return Poll::Ready(Some(job));
+        }
+        self.waker.get_or_init(|| context.waker().clone());
+        // The timer may have rung.
+        if !self.waits.get() {
+            let waits = IDLE.with_borrow_mut(|idle| {
+                let waits = idle.len() < SPARE;
+                if waits {
+                    idle.push(Rc::clone(self));
+                }
+                waits
+            });
+            self.waits.set(waits);
+        }
+        if self.waits.get() { Poll::Pending } else { Poll::Ready(None) }
+    }
+}
+
+/// A worker as long as its task lives.
+struct Member(Rc<Worker>);
+
+impl Drop for Member {
+    fn drop(&mut self) {
+        drop(self.0.job.take());
+        if self.0.waits.get() {
+            // A thread that ends has no list any more.
+            let _ = IDLE.try_with(|idle| {
+                idle.borrow_mut().retain(|worker| !Rc::ptr_eq(worker, &self.0));
+            });
+        }
+    }
+}
+
+async fn work(member: Member) {
+    // It rings for this task: a deadline of the stream before makes up for a new one.
+    let mut timer = Timer::default();
+    while let Some(job) = poll_fn(|context| member.0.poll_job(context)).await {
+        let Job { mut session, parsed, place } = job;
+        timer.swap_sessions(&mut session.timer);
+        session.timer = timer;
+        // Only now: streams that came in the same packet have run their rules.
+        session.txn.variables.get_mut().refresh();
+        guarded(session.only(parsed)).await;
+        timer = std::mem::take(&mut session.timer);
+        timer.swap_sessions(&mut session.timer);
+        session.txn.give_back();
+        drop(session);
+        place.running.has_ended.set(true);
+    }
+}

@@ -1,0 +1,108 @@
+//! The last message that was refused on each side of a proxy, for `show errors`.
+
+use std::fmt::Write as _;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::SystemTime;
+
+use http::h1::Malformed;
+use proxy_io::lock::lock;
+
+use super::log::accept_date;
+use super::{Label, ProxyState};
+use crate::txn::Transaction;
+
+/// Of all proxies, since the start.
+static TOTAL: AtomicU64 = AtomicU64::new(0);
+/// More of a message is not kept.
+const MOST: usize = 16384;
+/// Bytes in a line of the dump.
+const WIDTH: usize = 70;
+
+/// The last invalid request and the last invalid response.
+#[derive(Debug, Default)]
+pub struct Errors(Mutex<[Option<Refused>; 2]>);
+
+#[derive(Debug)]
+struct Refused {
+    when: SystemTime,
+    number: u64,
+    client: Option<SocketAddr>,
+    /// The other side's proxy, and the server.
+    other: Option<Arc<Label>>,
+    server: Option<(Arc<str>, u32)>,
+    why: Malformed,
+    bytes: Vec<u8>,
+}
+
+impl Errors {
+    /// Keeps a message. `response`: a server's.
+    pub(crate) fn keep(&self, txn: &Transaction, response: bool, why: Malformed, bytes: &[u8]) {
+        let other = if response { Some(&txn.front) } else { txn.back.as_ref() };
+        let refused = Refused {
+            when: SystemTime::now(),
+            number: TOTAL.fetch_add(1, Ordering::Relaxed),
+            client: txn.client.source,
+            other: other.map(|it| Arc::clone(&it.label)),
+            server: txn.server.as_ref().map(|it| (Arc::clone(&it.config.name), it.config.id)),
+            why,
+            bytes: bytes[..bytes.len().min(MOST)].to_vec(),
+        };
+        lock(&self.0)[usize::from(response)] = Some(refused);
+    }
+}
+
+/// What is kept of these proxies; `side`: only requests (`false`) or only responses.
+pub fn show<'a>(proxies: impl Iterator<Item = &'a Arc<ProxyState>>, side: Option<bool>) -> String {
+    let total = TOTAL.load(Ordering::Relaxed);
+    let mut out =
+        format!("Total events captured on [{}] : {total}\n", accept_date(SystemTime::now()));
+    for proxy in proxies {
+        let kept = lock(&proxy.errors.0);
+        for (refused, response) in kept.iter().zip([false, true]) {
+            if let Some(refused) = refused
+                && side.is_none_or(|side| side == response)
+            {
+                describe(&mut out, proxy, refused, response);
+            }
+        }
+    }
+    out
+}
+
+fn describe(out: &mut String, proxy: &ProxyState, refused: &Refused, response: bool) {
+    let (own, other) = if response { ("backend", "frontend") } else { ("frontend", "backend") };
+    let what = if response { "response" } else { "request" };
+    let named = |name: &str, id: i64| format!("{name} (#{id})");
+    let config = &proxy.config;
+    let there = refused.other.as_ref().map(|it| named(&it.name, it.id.into()));
+    let server = refused.server.as_ref().map(|(name, id)| named(name, (*id).into()));
+    let none = || named("<NONE>", -1);
+    let client = refused
+        .client
+        .map_or_else(|| "unix:1".to_owned(), |it| format!("{}:{}", it.ip(), it.port()));
+    // Writing to a string cannot fail.
+    let _ = write!(
+        out,
+        " \n[{}] {own} {} (#{}): invalid {what}\n  {other} {}, server {}, event #{}, src {client}\n  \
+         len {}, error at position {}: {}\n  \n",
+        accept_date(refused.when),
+        config.name,
+        config.id,
+        there.unwrap_or_else(none),
+        server.unwrap_or_else(none),
+        refused.number,
+        refused.bytes.len(),
+        refused.why.at,
+        refused.why.what,
+    );
+    let mut at = 0;
+    for line in refused.bytes.split_inclusive(|&byte| byte == b'\n') {
+        for (part, piece) in line.chunks(WIDTH).enumerate() {
+            let sign = if part == 0 { ' ' } else { '+' };
+            let _ = writeln!(out, "  {at:05}{sign} {}", piece.escape_ascii());
+            at += piece.len();
+        }
+    }
+}

@@ -1,0 +1,228 @@
+//! What happens to the proxy, for its journal: servers that come and go, backends without any, limits,
+//! certificates, bursts of errors.
+//!
+//! ```text
+//!  checks, sessions, listeners        thread `events`
+//!   Events::tell ── bounded queue ──► keep, which may wait for the disk or the master
+//!                                     every 5 s: `watch` compares counters and dates
+//! ```
+//!
+//! Whoever tells never waits for the journal. Checks begin before there is one: the first events are kept for it.
+
+use std::collections::HashMap;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::mpsc::SyncSender;
+use std::sync::{Mutex, OnceLock};
+use std::time::{Duration, Instant};
+
+use balance::health::{Cause, Change};
+use proxy_io::lock::lock;
+use status::journal::{BACKEND_DOWN, BACKEND_UP};
+use status::{Record, Severity, Timestamp};
+
+use super::{ProxyState, ServerState};
+
+/// Maximum number of queued events. Further ones are lost, and counted.
+pub const QUEUE: usize = 4096;
+/// Maximum number of events that are kept until there is a journal.
+const EARLY: usize = 256;
+/// A limit that is reached again and again is told once in this time.
+const SELDOM: Duration = Duration::from_secs(600);
+/// Maximum number of limits that are remembered.
+const REMEMBERED: usize = 1024;
+
+/// The way to the journal.
+#[derive(Debug, Default)]
+pub struct Events {
+    queue: OnceLock<SyncSender<Record>>,
+    /// What happened before there was a queue.
+    early: Mutex<Vec<Record>>,
+    lost: AtomicU64,
+    /// When a limit was told last, by its kind and whose it is.
+    limits: Mutex<HashMap<(&'static str, String), Instant>>,
+}
+
+impl Events {
+    /// Adds an event.
+    pub fn tell(&self, record: impl FnOnce() -> Record) {
+        let record = record();
+        let mut early = lock(&self.early);
+        let is_kept = match self.queue.get() {
+            Some(queue) => queue.try_send(record).is_ok(),
+            None if early.len() < EARLY => {
+                early.push(record);
+                true
+            }
+            None => false,
+        };
+        if !is_kept {
+            self.lost.fetch_add(1, Relaxed);
+        }
+    }
+
+    /// Adds an event about a limit that was reached, but not each time. `of`: the frontend; empty: the
+    /// process.
+    pub fn tell_limit(&self, kind: &'static str, of: &str, what: impl FnOnce() -> String) {
+        if self.queue.get().is_none() {
+            return;
+        }
+        {
+            let mut limits = lock(&self.limits);
+            let key = (kind, of.to_owned());
+            if limits.get(&key).is_some_and(|told| told.elapsed() < SELDOM) {
+                return;
+            }
+            if limits.len() >= REMEMBERED {
+                limits.clear();
+            }
+            limits.insert(key, Instant::now());
+        }
+        let subject = (!of.is_empty()).then_some(of);
+        self.tell(|| event(Severity::Warning, subject, kind, &what(), None));
+    }
+
+    /// A server changed. `reason`: as the log has it, such as `reason: Layer4 timeout, …`.
+    pub fn tell_server(
+        &self,
+        proxy: &ProxyState,
+        server: &ServerState,
+        change: &Change,
+        reason: Option<&str>,
+    ) {
+        self.tell(|| {
+            let (severity, kind) = match change {
+                Change::Down(_) => (Severity::Warning, "server-down"),
+                Change::Stopping(_) => (Severity::Info, "server-stopping"),
+                Change::Maintained { cause: Cause::Resolution, .. } => {
+                    (Severity::Warning, "server-maintained")
+                }
+                Change::Maintained { .. } => (Severity::Info, "server-maintained"),
+                Change::Released { .. } => (Severity::Info, "server-released"),
+                Change::Drained(_) => (Severity::Info, "server-drained"),
+                Change::Undrained(_) => (Severity::Info, "server-undrained"),
+                _ => (Severity::Info, "server-up"),
+            };
+            let name = format!("{}/{}", proxy.config.name, server.config.name);
+            let reason = reason.map(|it| it.strip_prefix("reason: ").unwrap_or(it).to_owned());
+            let by_hand = || match change {
+                Change::Up(Cause::Operator)
+                | Change::Down(Cause::Operator)
+                | Change::Stopping(Cause::Operator)
+                | Change::Maintained { cause: Cause::Operator, .. }
+                | Change::Released { cause: Cause::Operator, .. }
+                | Change::Drained(Cause::Operator)
+                | Change::Undrained(Cause::Operator) => Some("requested by an operator".to_owned()),
+                _ => None,
+            };
+            let cause = reason.or_else(by_hand);
+            event(severity, Some(&name), kind, &change.to_string(), cause)
+        });
+    }
+
+    /// A backend lost its last server, or has one again.
+    pub(crate) fn tell_backend(&self, proxy: &ProxyState, is_empty: bool) {
+        self.tell(|| backend_event(proxy, is_empty));
+    }
+
+    /// An order has made a frontend take no new connections, or that has ended.
+    pub fn tell_pause(&self, front: &ProxyState, paused: bool) {
+        let (kind, text) = match paused {
+            true => ("frontend-paused", "stopped accepting connections: `disable frontend`"),
+            false => ("frontend-resumed", "accepts connections again"),
+        };
+        self.tell(|| event(Severity::Info, Some(&*front.config.name), kind, text, None));
+    }
+
+    /// An order has closed the sockets of a frontend.
+    pub fn tell_shutdown(&self, front: &ProxyState) {
+        let (name, text) = (&*front.config.name, "closed its sockets: `shutdown frontend`");
+        self.tell(|| event(Severity::Info, Some(name), "frontend-shut-down", text, None));
+    }
+
+    /// The number of events that were dropped since the last call.
+    pub fn take_lost(&self) -> u64 {
+        self.lost.swap(0, Relaxed)
+    }
+
+    /// Sends the events so far, and all later ones, to `queue`, which has room for [`QUEUE`] of them.
+    pub fn open(&self, queue: SyncSender<Record>) {
+        let mut early = lock(&self.early);
+        for record in early.drain(..) {
+            // It has room for them all.
+            let _ = queue.try_send(record);
+        }
+        // Nobody starts a second one.
+        let _ = self.queue.set(queue);
+    }
+}
+
+pub fn backend_event(proxy: &ProxyState, is_empty: bool) -> Record {
+    let name = Some(&*proxy.config.name);
+    match is_empty {
+        true => event(Severity::Error, name, BACKEND_DOWN, "has no server available", None),
+        false => event(Severity::Info, name, BACKEND_UP, "has a server available again", None),
+    }
+}
+
+pub fn now() -> Timestamp {
+    let now = sys::clock::unix_now().as_micros();
+    Timestamp::from_micros(u64::try_from(now).unwrap_or(u64::MAX))
+}
+
+/// An event that happens now. `subject`: a server as `backend/server`, a proxy, a file; the text goes on
+/// after its name.
+pub fn event(
+    severity: Severity,
+    subject: Option<&str>,
+    kind: &str,
+    text: &str,
+    cause: Option<String>,
+) -> Record {
+    Record {
+        seq: 0,
+        time: now(),
+        severity,
+        subject: subject.map(str::to_owned),
+        kind: kind.to_owned(),
+        from: None,
+        to: None,
+        message: subject.map_or_else(|| text.to_owned(), |subject| format!("({subject}) {text}")),
+        cause,
+        hint: what_to_do(kind).map(str::to_owned),
+    }
+}
+
+fn what_to_do(kind: &str) -> Option<&'static str> {
+    Some(match kind {
+        "descriptors-reached" => {
+            "raise the file descriptor limit: LimitNOFILE= in the unit, ulimit-n in `global`"
+        }
+        "maxconn-reached" => {
+            "raise `maxconn` or shorten the timeouts; `standfast top` shows the current usage"
+        }
+        "memory-reached" => "raise the memory limit and restart the proxy, or lower `maxconn`",
+        "certificate-expiring" => {
+            "renew it and reload the proxy: clients refuse it once it expires"
+        }
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::sync_channel;
+
+    use super::*;
+
+    #[test]
+    fn the_journal_gets_what_happened_before_it_began() {
+        let events = Events::default();
+        let (queue, records) = sync_channel(QUEUE);
+        events.tell(|| event(Severity::Error, None, "backend-down", "", None));
+        events.open(queue);
+        events.tell(|| event(Severity::Info, None, "backend-up", "", None));
+        let kinds: Vec<String> = records.try_iter().map(|it| it.kind).collect();
+        assert_eq!(kinds, ["backend-down", "backend-up"]);
+    }
+}

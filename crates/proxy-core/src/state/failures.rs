@@ -1,0 +1,271 @@
+//! How sessions failed lately, for those who ask why users complain (`standfast explain`). Who does not fail
+//! does not come here.
+
+use std::io::ErrorKind;
+use std::sync::Mutex;
+use std::sync::atomic::Ordering::Relaxed;
+
+use proxy_io::clock::{self, Millis};
+use proxy_io::lock::lock;
+use sample::record::Record;
+use status::proxy::{self, Nature};
+
+use super::outage::Outage;
+use super::{Counters, World};
+
+/// After this pause earlier failures are forgotten.
+const PAUSE: Millis = 600_000;
+/// Failures are compared with the traffic of the present period and the one before it.
+pub const PERIOD: Millis = 60_000;
+/// Between two complaints in the log.
+const QUIET: Millis = 1000;
+/// Maximum number of kinds.
+const KINDS: usize = 16;
+
+/// The failures of a frontend, a backend or a server.
+#[derive(Debug, Default)]
+pub struct Failures(Mutex<Known>);
+
+#[derive(Debug, Default)]
+struct Known {
+    kinds: Vec<Kind>,
+    outage: Outage,
+    /// At the start of the period before, and of the present one.
+    marks: [Totals; 2],
+    /// Why the last connection to the server was not made.
+    refusal: String,
+    /// When the log may next be told that a connection could not be begun.
+    next_complaint: Millis,
+}
+
+#[derive(Debug)]
+struct Kind {
+    ended: [u8; 2],
+    reason: String,
+    nature: Nature,
+    count: u64,
+    /// In the period before, and in the present one.
+    recent: [u64; 2],
+    first: Millis,
+    last: Millis,
+}
+
+/// What failures are compared with.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Totals {
+    /// Requests, and sessions in mode tcp, however they ended.
+    requests: u64,
+    /// Handshakes that succeeded.
+    handshakes: u64,
+}
+
+impl Totals {
+    pub fn of(counters: &Counters, is_server: bool) -> Self {
+        let sessions = counters.sessions_total.load(Relaxed);
+        let requests = if is_server {
+            // For a server each try is a session.
+            sessions.saturating_sub(counters.retries.load(Relaxed))
+        } else {
+            sessions.max(counters.requests_total.load(Relaxed))
+        };
+        Self { requests, handshakes: counters.tls[0].load(Relaxed) }
+    }
+}
+
+/// Begins the next [`PERIOD`].
+pub fn next_period(world: &World) {
+    for proxy in &world.proxies {
+        let servers = proxy.servers.iter().map(|server| (&server.counters, true));
+        for (counters, is_server) in servers.chain([(&proxy.front, false), (&proxy.back, false)]) {
+            counters.failures.next_period(Totals::of(counters, is_server));
+        }
+    }
+}
+
+/// What it would mean if this session has failed.
+pub(crate) fn nature(record: &Record, has_backend: bool) -> Nature {
+    let is_tunnel = if record.http { record.status == 101 } else { record.bytes_read > 0 };
+    if !has_backend {
+        Nature::Stray
+    } else if is_tunnel && record.termination.starts_with(b"sD") {
+        Nature::Idle
+    } else {
+        Nature::Fault
+    }
+}
+
+/// A handshake that failed has no letters.
+const HANDSHAKE: [u8; 2] = *b"  ";
+
+impl Failures {
+    /// A session ended with these letters. Those of clients who left, and of rules that did their work, are
+    /// none.
+    pub(crate) fn ended(&self, letters: [u8; 2], nature: Nature) {
+        if matches!(letters[0], b'S' | b's' | b'R' | b'I') || matches!(&letters, b"PC" | b"PH") {
+            self.note(letters, String::new(), nature);
+        }
+    }
+
+    /// Counts a request for which [`crate::state::outage::has_failed`] holds.
+    pub(crate) fn request_failed(&self, record: &Record, totals: Totals) {
+        lock(&self.0).outage.count(record, totals.requests, clock::now());
+    }
+
+    /// Whether most requests fail now.
+    pub fn outage(&self, totals: Totals) -> Option<proxy::Outage> {
+        lock(&self.0).outage.current(totals.requests, clock::now())
+    }
+
+    /// A client's handshake failed. One that has just left is none: health checks of TCP do so all day.
+    pub(crate) fn handshake(&self, error: &std::io::Error) {
+        if !matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) {
+            let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
+            // One side has judged the other. Some clients do not encrypt their alert.
+            let is_judged = matches!(
+                inner,
+                Some(
+                    rustls::Error::AlertReceived(_)
+                        | rustls::Error::InvalidCertificate(_)
+                        | rustls::Error::DecryptError
+                )
+            );
+            let nature = if is_judged { Nature::Fault } else { Nature::Stray };
+            self.note(HANDSHAKE, proxy_transport::tls::complaint(error), nature);
+        }
+    }
+
+    /// A connection to the server was not made. Its session may succeed with another one.
+    pub(crate) fn refused(&self, reason: &std::io::Error) {
+        lock(&self.0).refusal = proxy_transport::tls::objection(reason);
+    }
+
+    /// A connection could not be begun. `true`: the log is to be told, which it is not each time.
+    pub(crate) fn may_complain(&self) -> bool {
+        let (now, known) = (clock::now(), &mut *lock(&self.0));
+        let may = now >= known.next_complaint;
+        if may {
+            known.next_complaint = now + QUIET;
+        }
+        may
+    }
+
+    fn next_period(&self, totals: Totals) {
+        let known = &mut *lock(&self.0);
+        known.marks = [known.marks[1], totals];
+        for kind in &mut known.kinds {
+            kind.recent = [kind.recent[1], 0];
+        }
+    }
+
+    fn note(&self, ended: [u8; 2], reason: String, nature: Nature) {
+        let now = clock::now();
+        let known = &mut *lock(&self.0);
+        known.kinds.retain(|kind| now.saturating_sub(kind.last) < PAUSE);
+        let is_it =
+            |kind: &Kind| (kind.ended, kind.nature, &kind.reason) == (ended, nature, &reason);
+        if let Some(place) = known.kinds.iter().position(is_it) {
+            let kind = &mut known.kinds[place];
+            (kind.count, kind.last) = (kind.count + 1, now);
+            kind.recent[1] += 1;
+        } else {
+            // Clients can make up kinds at will: they must not keep out the one that matters.
+            known.kinds.sort_by_key(|kind| std::cmp::Reverse(kind.last));
+            known.kinds.truncate(KINDS - 1);
+            let kind =
+                Kind { ended, reason, nature, count: 1, recent: [0, 1], first: now, last: now };
+            known.kinds.push(kind);
+        }
+    }
+
+    /// Those that count now, the most frequent first.
+    pub fn now(&self, totals: Totals) -> Vec<proxy::Failures> {
+        let now = clock::now();
+        let ago = |at: Millis| (now.saturating_sub(at) / 1000) as u32;
+        let known = lock(&self.0);
+        // Counters may have been cleared.
+        let since = |total: u64, mark: u64| total.checked_sub(mark).unwrap_or(total);
+        let requests = since(totals.requests, known.marks[0].requests);
+        let handshakes = since(totals.handshakes, known.marks[0].handshakes);
+        let failed = |kind: &Kind| kind.recent[0] + kind.recent[1];
+        let recent = known.kinds.iter().filter(|kind| now.saturating_sub(kind.last) < PAUSE);
+        let mut all: Vec<_> = recent
+            .map(|kind| proxy::Failures {
+                ended: String::from_utf8_lossy(&kind.ended).trim().to_owned(),
+                reason: match kind.ended {
+                    [b'S', b'C'] => known.refusal.clone(),
+                    _ => kind.reason.clone(),
+                },
+                nature: kind.nature,
+                count: kind.count,
+                recent: failed(kind),
+                among: match kind.ended {
+                    HANDSHAKE => handshakes + failed(kind),
+                    // They may have begun earlier.
+                    _ => requests.max(failed(kind)),
+                },
+                first: ago(kind.first),
+                last: ago(kind.last),
+            })
+            .collect();
+        all.sort_by_key(|it| std::cmp::Reverse(it.count));
+        all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_fails_is_counted_by_its_kind_and_what_is_meant_so_is_not() {
+        let failures = Failures::default();
+        for letters in [b"sH", b"SC", b"sH", b"--", b"CD", b"PR", b"LR"] {
+            failures.ended(*letters, Nature::Fault);
+        }
+        failures.handshake(&ErrorKind::UnexpectedEof.into());
+        failures.refused(&std::io::Error::other("its certificate has expired"));
+        let told: Vec<_> = failures
+            .now(Totals::default())
+            .into_iter()
+            .map(|it| (it.ended, it.count, it.reason))
+            .collect();
+        let expired = "its certificate has expired".to_owned();
+        assert_eq!(told, [("sH".into(), 2, String::new()), ("SC".into(), 1, expired)]);
+    }
+
+    #[test]
+    fn earlier_traffic_hides_no_outage() {
+        let failures = Failures::default();
+        let totals = |requests| Totals { requests, handshakes: 0 };
+        let share = |requests| failures.now(totals(requests)).pop().map(|it| (it.recent, it.among));
+        failures.ended(*b"SH", Nature::Fault);
+        failures.next_period(totals(1000));
+        assert_eq!(share(1000), Some((1, 1000)));
+        failures.ended(*b"SH", Nature::Fault);
+        failures.next_period(totals(1001));
+        failures.ended(*b"SH", Nature::Fault);
+        assert_eq!(share(1002), Some((2, 2)));
+    }
+
+    #[test]
+    fn noise_leaves_room_for_a_new_kind() {
+        let failures = Failures::default();
+        for number in 0..=KINDS {
+            failures.handshake(&std::io::Error::other(number.to_string()));
+        }
+        let told = failures.now(Totals::default());
+        assert_eq!(told.len(), KINDS);
+        assert!(told.iter().any(|it| it.reason == KINDS.to_string()));
+    }
+
+    #[test]
+    fn an_idle_tunnel_has_not_failed_unless_its_server_never_answered() {
+        let is_idle = |http, status, bytes_read| {
+            let new = Record::new("web".into(), std::time::UNIX_EPOCH, http);
+            nature(&Record { termination: *b"sD--", status, bytes_read, ..new }, true)
+                == Nature::Idle
+        };
+        assert!(is_idle(true, 101, 80) && is_idle(false, 0, 80));
+        assert!(!is_idle(true, 200, 80) && !is_idle(false, 0, 0));
+    }
+}

@@ -1,0 +1,446 @@
+//! Log lines of traffic and events: rendered where they arise, sent by a thread for each target.
+//!
+//! Whoever logs never waits for a target: lines go into a queue in memory; what does not fit is
+//! dropped and counted (`DroppedLogs` of `show info`).
+
+mod backend;
+mod ends;
+pub mod line;
+pub mod message;
+mod outlet;
+mod stream;
+
+use std::cell::Cell;
+use std::collections::HashMap;
+use std::fmt::Write as _;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::time::{Duration, SystemTime};
+
+use haproxy_cfg::model::log::{LineFormat, Logging, Sink, Target};
+use haproxy_cfg::model::proxy::Mode;
+use haproxy_cfg::model::section::RingServer;
+use haproxy_cfg::model::server::ClientTls;
+use haproxy_cfg::model::{Config, Global, Proxy};
+use sample::inputs::Inputs;
+use sample::record::Record;
+
+use self::line::Identity;
+use self::outlet::{Outlet, Rings};
+
+pub use self::line::accept_date;
+
+/// Levels of syslog.
+pub mod level {
+    /// `emerg`
+    pub const EMERGENCY: u8 = 0;
+    /// `alert`
+    pub const ALERT: u8 = 1;
+    /// `crit`
+    pub const CRITICAL: u8 = 2;
+    /// `err`
+    pub const ERROR: u8 = 3;
+    /// `warning`
+    pub const WARNING: u8 = 4;
+    /// `notice`
+    pub const NOTICE: u8 = 5;
+    /// `info`
+    pub const INFO: u8 = 6;
+    /// `debug`
+    pub const DEBUG: u8 = 7;
+}
+
+/// Takes log lines. Clones are the same logger.
+#[derive(Clone, Debug, Default)]
+pub struct Logger(Arc<Inner>);
+
+#[derive(Debug, Default)]
+struct Inner {
+    /// That of `standfast try` never is.
+    is_configured: AtomicBool,
+    /// Lines that could not be sent.
+    dropped: Arc<AtomicU64>,
+    identity: RwLock<Identity>,
+    outlets: RwLock<Vec<Arc<Outlet>>>,
+    rings: Arc<Rings>,
+    /// Who else gets what goes into a ring.
+    followers: RwLock<HashMap<String, Vec<Arc<Outlet>>>>,
+    /// The servers that each ring had last. Sessions from before a reload may write to one that has left the file.
+    ring_servers: Mutex<HashMap<String, Vec<RingServer>>>,
+    /// Backends of `mode log`, by name.
+    backends: RwLock<HashMap<String, backend::Backend>>,
+    /// How many lines each target with `sample` has seen, by the target's place in memory: a reload
+    /// begins anew.
+    seen: Mutex<HashMap<usize, u32>>,
+    /// The clients of `log-forward`.
+    forwarding: ends::Ends,
+    received: AtomicU64,
+}
+
+thread_local! {
+    /// Memory for a message, its structured data, and the whole line.
+    static BUFFERS: Cell<[Vec<u8>; 3]> = const { Cell::new([Vec::new(), Vec::new(), Vec::new()]) };
+}
+
+impl Logger {
+    /// Records a connection to a `log-forward` section until the result is dropped.
+    pub fn enter_sender(&self, from: std::net::SocketAddr) -> impl Send + use<> {
+        self.0.forwarding.enter(from)
+    }
+
+    /// Whether another process is connected to a `log-forward` section. A soft stop waits for these connections, but not
+    /// for our own, which last until the process ends.
+    pub fn has_foreign_senders(&self) -> bool {
+        !self.0.forwarding.are_among(&stream::OWN)
+    }
+
+    /// Takes over `log-tag`, `log-send-hostname` and the sizes of rings, and opens all targets, which
+    /// may be out of reach after `chroot`. Call it at the start and after each reload.
+    pub fn configure(&self, config: &Config) {
+        self.0.is_configured.store(true, Ordering::Relaxed);
+        let Global { log_tag, log_host, .. } = &config.global;
+        *self.0.identity.write().unwrap_or_else(PoisonError::into_inner) =
+            Identity::new(log_tag.clone(), log_host.clone());
+        for ring in &config.rings {
+            self.0.rings.resize(&ring.name, ring.size);
+            proxy_io::lock::lock(&self.0.ring_servers)
+                .insert(ring.name.clone(), ring.servers.clone());
+        }
+        self.renew_followers(config);
+        let followers = config.rings.iter().map(|ring| {
+            let servers = ring.servers.iter();
+            let outlets = servers.map(|it| self.outlet(&it.sink, it.tls.as_deref()));
+            (ring.name.clone(), outlets.inspect(|it| it.make_room(ring.size)).collect())
+        });
+        *self.0.followers.write().unwrap_or_else(PoisonError::into_inner) = followers.collect();
+        let targets = config.proxies.iter().flat_map(|proxy| &proxy.logs.targets);
+        let others = config.forwards.iter().flat_map(|forward| &forward.targets);
+        let scripts = config.applications.iter().flat_map(|it| &it.logs.targets);
+        let mut wanted = self.outlets_of_backends(config);
+        let all = config.global.logs.iter().chain(targets).chain(others).chain(scripts);
+        for target in all.filter(|target| !matches!(target.sink, Sink::Backend(_))) {
+            wanted.push(self.outlet(&target.sink, None));
+            if let Sink::Ring(name) = &target.sink
+                && config.rings.iter().all(|ring| ring.name != *name)
+            {
+                // New sessions write to it too, and their lines are not for servers that have left the file.
+                proxy_io::lock::lock(&self.0.ring_servers).remove(name);
+            }
+        }
+        {
+            let followers = self.0.followers.read().unwrap_or_else(PoisonError::into_inner);
+            wanted.extend(followers.values().flatten().cloned());
+        }
+        // Sessions of the configuration before open theirs again if they still need them.
+        self.0.outlets.write().unwrap_or_else(PoisonError::into_inner).retain(|outlet| {
+            let stays = wanted.iter().any(|it| Arc::ptr_eq(it, outlet));
+            if !stays {
+                outlet.end();
+            }
+            stays
+        });
+        for name in proxy_io::lock::lock(&self.0.ring_servers).keys() {
+            if config.rings.iter().all(|ring| ring.name != *name) {
+                self.0.rings.remove(name);
+            }
+        }
+        self.0.seen.lock().unwrap_or_else(PoisonError::into_inner).clear();
+    }
+
+    /// A server of a ring keeps its outlet, and so the lines that wait, when its settings of TLS change.
+    fn renew_followers(&self, config: &Config) {
+        let followers = self.0.followers.read().unwrap_or_else(PoisonError::into_inner);
+        let secured = config.rings.iter().flat_map(|ring| {
+            ring.servers.iter().filter_map(|it| Some((&ring.name, &it.sink, it.tls.as_deref()?)))
+        });
+        for (ring, sink, tls) in secured.clone() {
+            for outlet in followers.get(ring).into_iter().flatten() {
+                // Another ring may share it, and still want it as it is.
+                if !secured.clone().any(|(_, sink, tls)| outlet.is(sink, Some(tls))) {
+                    outlet.renew(sink, tls);
+                }
+            }
+        }
+    }
+
+    /// Logs that somebody connects: what a frontend without a log format tells, and all that it tells.
+    pub fn arrival(&self, proxy: &Proxy, record: &Record) {
+        self.event(&proxy.logs, level::INFO, &line::connect(proxy, record));
+    }
+
+    /// Logs a session or a request as its frontend wants it, with `option dontlog-normal` and
+    /// `option log-separate-errors`, at the level that `http-request set-log-level` gave. `malformed`: there was
+    /// no request, and `error-log-format` is used.
+    pub fn traffic(&self, proxy: &Proxy, inputs: &Inputs<'_>, wanted: Option<u8>, malformed: bool) {
+        let special = proxy.logs.error_format.as_ref().filter(|_| malformed);
+        let format = special.or(proxy.logs.format.as_ref());
+        let Some(format) = format.filter(|_| !proxy.logs.targets.is_empty()) else { return };
+        let failed = inputs.record.has_failed();
+        if !failed && proxy.options.dont_log_normal {
+            return;
+        }
+        let usual =
+            if failed && proxy.options.log_errors_apart { level::ERROR } else { level::INFO };
+        self.render(&proxy.logs, wanted.unwrap_or(usual), |message, structured| {
+            format.render(inputs, message);
+            if let Some(format) = &proxy.logs.structured {
+                format.render(inputs, structured);
+            }
+        });
+    }
+
+    /// Logs a connection that ended before a session began: a failed handshake, a wrong PROXY header.
+    pub fn refused(&self, proxy: &Proxy, inputs: &Inputs<'_>, why: &str) {
+        /// What HAProxy calls connections on which nobody said anything, or not in time; 0: a rule refused it before that.
+        const SILENT: [u8; 9] = [0, 11, 12, 13, 18, 19, 20, 24, 26];
+        // Without any format a frontend tells only of sessions that begin.
+        let is_plain = proxy.logs.format.is_none() && proxy.logs.error_format.is_none();
+        if is_plain || proxy.options.dont_log_null && SILENT.contains(&inputs.client.error) {
+            return;
+        }
+        let level = if proxy.options.log_errors_apart { level::ERROR } else { level::INFO };
+        self.render(&proxy.logs, level, |message, structured| {
+            match &proxy.logs.error_format {
+                Some(format) => format.render(inputs, message),
+                None => {
+                    let text = line::refused(inputs.record, inputs.client, why);
+                    message.extend_from_slice(text.as_bytes());
+                }
+            }
+            if let Some(format) = &proxy.logs.structured {
+                format.render(inputs, structured);
+            }
+        });
+    }
+
+    /// Logs an event of a proxy, such as `Server be/s1 is DOWN, reason: …`.
+    pub fn event(&self, logging: &Logging, level: u8, text: &str) {
+        self.render(logging, level, |message, _| message.extend_from_slice(text.as_bytes()));
+    }
+
+    /// Logs an event of the process, to the targets of `global`.
+    pub fn process_event(&self, global: &Global, level: u8, text: &str) {
+        let logging = Logging { targets: global.logs.clone(), ..Logging::default() };
+        self.event(&logging, level, text);
+    }
+
+    /// Writes a line of the converter `debug`. Its header names neither host nor process.
+    pub(crate) fn debug(&self, config: &Config, name: &str, text: &[u8]) {
+        if !self.0.is_configured.load(Ordering::Relaxed) {
+            return;
+        }
+        let sink = match name {
+            "stdout" => Sink::Descriptor(1),
+            "stderr" => Sink::Descriptor(2),
+            _ => Sink::Ring(name.to_owned()),
+        };
+        let ring = config.rings.iter().find(|ring| ring.name == name);
+        let format = ring.and_then(|ring| ring.format).unwrap_or(LineFormat::Raw);
+        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let mut line = message::Message::unparsed(text).write(format, 0, now);
+        line.truncate(ring.map_or(usize::MAX, |ring| ring.length));
+        line.push(b'\n');
+        self.send(&sink, &line);
+    }
+
+    /// Waits until everything is sent, but not for long: for the end of the process.
+    pub fn flush(&self, patience: Duration) {
+        let outlets = self.0.outlets.read().unwrap_or_else(PoisonError::into_inner).clone();
+        for outlet in outlets {
+            outlet.flush(patience);
+        }
+    }
+
+    /// Lines that could not be sent (`DroppedLogs`).
+    pub fn dropped(&self) -> &AtomicU64 {
+        &self.0.dropped
+    }
+
+    /// Lines that `log-forward` has received.
+    pub fn received(&self) -> &AtomicU64 {
+        &self.0.received
+    }
+
+    /// Names of rings (`show events`).
+    pub fn rings(&self) -> Vec<String> {
+        self.0.rings.names()
+    }
+
+    /// What a ring holds from a message on, a line for each, and the number of the next one; `None`: there is no
+    /// such ring.
+    pub fn ring(&self, name: &str, from: usize) -> Option<(Vec<u8>, usize)> {
+        self.0.rings.read(name, from)
+    }
+
+    /// Rings when there are new messages in rings.
+    pub fn ring_news(&self) -> &tokio::sync::Notify {
+        &self.0.rings.news
+    }
+
+    fn render(&self, logging: &Logging, level: u8, write: impl FnOnce(&mut Vec<u8>, &mut Vec<u8>)) {
+        let wanted = |target: &&Target| level <= target.level;
+        if !logging.targets.iter().any(|target| wanted(&target)) {
+            return;
+        }
+        // Taken, not borrowed: a script that the format calls may log, too.
+        let mut buffers = BUFFERS.take();
+        let [message, structured, line] = &mut buffers;
+        message.clear();
+        structured.clear();
+        write(message, structured);
+        // Each line gets one below.
+        while message.pop_if(|last| *last == b'\n').is_some() {}
+        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let identity = self.0.identity.read().unwrap_or_else(PoisonError::into_inner);
+        for target in self.sampled(logging.targets.iter().filter(wanted)) {
+            line.clear();
+            let level = level.max(target.least_level);
+            identity.begin(line, target, level, logging.tag.as_deref(), now, structured);
+            line.extend_from_slice(message);
+            line.truncate(target.length);
+            line.push(b'\n');
+            self.send(&target.sink, line);
+        }
+        BUFFERS.set(buffers);
+    }
+
+    fn send(&self, sink: &Sink, line: &[u8]) {
+        if let Sink::Backend(name) = sink {
+            if self.send_to_backend(name, line).is_none() {
+                crate::state::count(&self.0.dropped);
+            }
+            return;
+        }
+        let push = |outlet: &Arc<Outlet>| {
+            if !outlet.push(line) {
+                crate::state::count(&self.0.dropped);
+            }
+        };
+        push(&self.outlet(sink, None));
+        if let Sink::Ring(name) = sink {
+            let followers = self.0.followers.read().unwrap_or_else(PoisonError::into_inner);
+            if let Some(outlets) = followers.get(name) {
+                for outlet in outlets {
+                    push(outlet);
+                }
+            } else if let Some(servers) = proxy_io::lock::lock(&self.0.ring_servers).get(name) {
+                for server in servers {
+                    push(&self.outlet(&server.sink, server.tls.as_deref()));
+                }
+            }
+        }
+    }
+
+    /// `sample`: those of these targets that get this line. All count it at once: with the line of another thread in
+    /// between, targets that take turns would get one line twice and the other not at all.
+    fn sampled<'a>(
+        &self,
+        targets: impl Iterator<Item = &'a Target> + Clone,
+    ) -> impl Iterator<Item = &'a Target> {
+        let (mut locked, mut turns) = (None, Vec::new());
+        for target in targets.clone() {
+            let Some((ranges, size)) = &target.sample else { continue };
+            let seen = locked.get_or_insert_with(|| proxy_io::lock::lock(&self.0.seen));
+            let number = seen.entry(std::ptr::from_ref(target).addr()).or_insert(0);
+            *number = *number % (*size).max(1) + 1;
+            turns.push(ranges.iter().any(|(first, last)| (*first..=*last).contains(number)));
+        }
+        let mut turns = turns.into_iter();
+        targets.filter(move |target| target.sample.is_none() || turns.next() == Some(true))
+    }
+
+    fn outlet(&self, sink: &Sink, tls: Option<&ClientTls>) -> Arc<Outlet> {
+        let find =
+            |outlets: &[Arc<Outlet>]| outlets.iter().find(|outlet| outlet.is(sink, tls)).cloned();
+        let found = find(&self.0.outlets.read().unwrap_or_else(PoisonError::into_inner));
+        found.unwrap_or_else(|| {
+            let mut outlets = self.0.outlets.write().unwrap_or_else(PoisonError::into_inner);
+            find(&outlets).unwrap_or_else(|| {
+                let outlet = Outlet::open(sink.clone(), tls, &self.0.dropped, &self.0.rings);
+                outlets.push(Arc::clone(&outlet));
+                outlet
+            })
+        })
+    }
+}
+
+/// `HTTP` or `TCP`, as messages name modes.
+fn mode_word(mode: Mode) -> &'static str {
+    match mode {
+        Mode::Http => "HTTP",
+        Mode::Tcp => "TCP",
+        Mode::Udp => "UDP",
+    }
+}
+
+/// An address as messages write it: `192.0.2.1:80`, `2001:db8::1:80`, `unix:1`.
+fn address(out: &mut String, address: Option<std::net::SocketAddr>) {
+    // Writing to a string cannot fail.
+    let _ = match address {
+        Some(address) => write!(out, "{}:{}", address.ip(), address.port()),
+        None => write!(out, "unix:1"),
+    };
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use haproxy_cfg::{Memory, Options};
+
+    use super::*;
+
+    #[test]
+    fn as_much_waits_for_a_server_as_its_ring_holds() {
+        let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = server.local_addr().unwrap();
+        let text = format!("ring r\n size 6000000\n server s {address}\nfrontend f\n bind :80\n");
+        let here = Memory::new().with("/cfg", text);
+        let config =
+            haproxy_cfg::load(&["/cfg".into()], &Options::default(), &here).config.unwrap();
+        let logger = Logger::default();
+        logger.configure(&config);
+        let outlet = logger.outlet(&Sink::Tcp(address, false, None), None);
+        assert!(!outlet.push(&vec![b'x'; 6_000_001]));
+        assert!(outlet.push(&vec![b'x'; 6_000_000]));
+        let all = std::io::Read::take(server.accept().unwrap().0, 6_000_000);
+        assert_eq!(std::io::read_to_string(all).unwrap().len(), 6_000_000);
+    }
+
+    #[test]
+    fn a_ring_that_has_left_the_file_is_forgotten() {
+        let logger = Logger::default();
+        for name in ["old", "new"] {
+            let text = format!("ring {name}\nfrontend f\n bind :80\n log ring@{name} local0\n");
+            let here = Memory::new().with("/cfg", text);
+            let loaded = haproxy_cfg::load(&["/cfg".into()], &Options::default(), &here);
+            logger.configure(&loaded.config.unwrap());
+            assert!(logger.ring(name, 0).is_some());
+        }
+        assert!(logger.ring("old", 0).is_none());
+    }
+
+    #[test]
+    fn targets_that_take_turns_get_each_line_of_several_threads_once() {
+        let text = "ring r\n size 1000000\nfrontend f\n bind :80\n \
+                    log ring@r sample 1:2 local0\n log ring@r sample 2:2 local0\n";
+        let here = Memory::new().with("/cfg", text);
+        let config =
+            haproxy_cfg::load(&["/cfg".into()], &Options::default(), &here).config.unwrap();
+        let (logger, logs) = (&Logger::default(), &config.proxies[0].logs);
+        logger.configure(&config);
+        std::thread::scope(|scope| {
+            for thread in 0..4 {
+                scope.spawn(move || {
+                    for line in 0..10_000 {
+                        logger.event(logs, level::INFO, &format!("{thread} {line}"));
+                    }
+                });
+            }
+        });
+        logger.flush(Duration::from_secs(30));
+        let (lines, count) = logger.ring("r", 0).unwrap();
+        let different: HashSet<_> = lines.split_inclusive(|byte| *byte == b'\n').collect();
+        assert_eq!((count, different.len()), (40_000, 40_000));
+    }
+}

@@ -1,0 +1,180 @@
+//! `log backend@name`: each line goes to one server of a backend of `mode log`.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use balance::health::State;
+use balance::select::{Answer, SelectionCriteria};
+use haproxy_cfg::model::Config;
+use haproxy_cfg::model::log::Sink;
+use proxy_io::lock::lock;
+
+use super::Logger;
+use super::outlet::Outlet;
+use crate::state::{Entrances, ProxyState, ServerState, Servers, World};
+use crate::txn::time;
+
+/// A backend that takes log lines.
+#[derive(Debug)]
+pub(super) struct Backend {
+    proxy: Arc<ProxyState>,
+    turns: Mutex<Turns>,
+    /// Servers that are tunnels of our own. A kept connection to one would go by the old file after a reload.
+    tunnels: Vec<Arc<str>>,
+}
+
+#[derive(Debug, Default)]
+struct Turns {
+    /// Who got the last line.
+    last: Option<Arc<ServerState>>,
+    /// Where each server was when it last got one.
+    places: HashMap<Arc<str>, Sink>,
+}
+
+impl Logger {
+    /// Takes over the backends of a configuration that comes into force. Those that have left the file stay, for the
+    /// sessions from before: a new one cannot name them.
+    pub fn use_backends(&self, world: &World) {
+        let mut all = self.0.backends.write().unwrap_or_else(PoisonError::into_inner);
+        for proxy in world.proxies.iter().filter(|proxy| proxy.config.takes_logs) {
+            let known = all.remove(&*proxy.config.name);
+            let turns = known.map(|it| it.turns).unwrap_or_default();
+            let entrances = Entrances::of(world);
+            let tunnels = proxy.servers.iter().filter(|it| entrances.may_include(it));
+            let tunnels = tunnels.map(|it| Arc::clone(&it.config.name)).collect();
+            let backend = Backend { proxy: Arc::clone(proxy), turns, tunnels };
+            all.insert(proxy.config.name.to_string(), backend);
+        }
+    }
+
+    /// The open outlets of the servers that stay in `config`. That of one which has moved ends with its next line.
+    pub(super) fn outlets_of_backends(&self, config: &Config) -> Vec<Arc<Outlet>> {
+        let backends = self.0.backends.read().unwrap_or_else(PoisonError::into_inner);
+        let mut found = Vec::new();
+        for proxy in config.proxies.iter().filter(|proxy| proxy.takes_logs) {
+            let Some(backend) = backends.get(&*proxy.name) else { continue };
+            let turns = lock(&backend.turns);
+            let outlets = self.0.outlets.read().unwrap_or_else(PoisonError::into_inner);
+            for server in proxy.servers.iter().filter(|it| !backend.tunnels.contains(&it.name)) {
+                let Some(sink) = turns.places.get(&server.name) else { continue };
+                let tls = server.tls.as_deref().filter(|tls| tls.traffic);
+                found.extend(outlets.iter().find(|outlet| outlet.is(sink, tls)).cloned());
+            }
+        }
+        found
+    }
+
+    /// Queues a line for the server whose turn it is. `None`: there is none, or no room.
+    pub(super) fn send_to_backend(&self, name: &str, line: &[u8]) -> Option<()> {
+        let backends = self.0.backends.read().unwrap_or_else(PoisonError::into_inner);
+        let Backend { proxy, turns, .. } = backends.get(name)?;
+        let mut turns = lock(turns);
+        // Who logs what happened to this very backend may hold its lock. The last choice stands then.
+        if let Ok(mut pool) = proxy.pool.try_lock() {
+            let stays = turns.last.take().filter(|_| proxy.config.balance.name == "sticky");
+            turns.last = choose(&mut pool, stays.as_deref());
+        } else if turns.last.is_none() {
+            turns.last = first_usable(proxy);
+        }
+        let server = turns.last.clone()?;
+        let (config, address) = (&server.config, server.address()?);
+        let source = config.source.as_ref().or(proxy.config.source.as_ref());
+        let sink = match config.takes_datagrams {
+            true => Sink::Udp(address),
+            false => Sink::Tcp(address, config.counts_octets, source.cloned().map(Box::new)),
+        };
+        let tls = config.tls.as_deref().filter(|tls| tls.traffic);
+        let before = turns.places.insert(Arc::clone(&config.name), sink.clone());
+        if let Some(before) = before.filter(|before| *before != sink) {
+            let mut outlets = self.0.outlets.write().unwrap_or_else(PoisonError::into_inner);
+            outlets
+                .extract_if(.., |outlet| outlet.is(&before, tls))
+                .for_each(|outlet| outlet.end());
+        }
+        self.outlet(&sink, tls).push(line).then_some(())
+    }
+}
+
+/// A choice that waits for no lock.
+fn first_usable(proxy: &ProxyState) -> Option<Arc<ServerState>> {
+    let usable = proxy.servers.iter().filter(|server| {
+        let health = server.health.try_lock();
+        !health.is_ok_and(|it| it.state() == State::Stopped || it.is_maintained())
+    });
+    usable.min_by_key(|server| server.config.backup).cloned()
+}
+
+/// The next server by `balance`; `stays` as long as it can be used.
+fn choose(pool: &mut Servers, stays: Option<&ServerState>) -> Option<Arc<ServerState>> {
+    let server = stays.and_then(|stays| pool.find(0, |it| it.is(stays)));
+    let server = server.filter(|place| pool.in_use().contains(place));
+    match pool.ask(&SelectionCriteria { server, ..SelectionCriteria::default() }, time()) {
+        Answer::Server(place) => {
+            pool.give_back(place, time());
+            pool.who(place).cloned()
+        }
+        Answer::Wait(ticket) => {
+            pool.withdraw(ticket);
+            None
+        }
+        Answer::Nobody(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::UdpSocket;
+    use std::path::PathBuf;
+    use std::time::Duration;
+
+    use haproxy_cfg::{Memory, Options};
+
+    use super::*;
+    use crate::state::Process;
+
+    #[test]
+    fn the_first_line_finds_a_server_while_the_pool_is_locked() {
+        let server = UdpSocket::bind("127.0.0.1:0").unwrap();
+        server.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+        let address = server.local_addr().unwrap();
+        let text = format!(
+            "backend x\n mode log\n server a udp@127.0.0.1:9 disabled\n server b udp@{address}\n"
+        );
+        let files = Memory::new().with("h.cfg", text.as_str());
+        let loaded = haproxy_cfg::load(&[PathBuf::from("h.cfg")], &Options::default(), &files);
+        let world =
+            World::new(Arc::new(loaded.config.unwrap()), Arc::new(Process::new(None)), None, 1);
+        world.logger().use_backends(&world);
+        let _pool = lock(&world.proxies[0].pool);
+        assert!(world.logger().send_to_backend("x", b"first\n").is_some());
+        assert!(server.recv(&mut [0; 100]).is_ok());
+    }
+
+    /// How many outlets stay at a reload from a server that has got a line to another.
+    fn kept_outlets(before: &str, after: &str) -> usize {
+        let load = |server: &str| {
+            let text = format!("backend x\n mode log\n server {server}\n");
+            let files = Memory::new().with("h.cfg", text.as_str());
+            let loaded = haproxy_cfg::load(&[PathBuf::from("h.cfg")], &Options::default(), &files);
+            Arc::new(loaded.config.unwrap())
+        };
+        let world = World::new(load(before), Arc::new(Process::new(None)), None, 1);
+        let logger = world.logger();
+        logger.use_backends(&world);
+        assert!(logger.send_to_backend("x", b"first\n").is_some());
+        logger.configure(&load(after));
+        logger.0.outlets.read().unwrap().len()
+    }
+
+    #[test]
+    fn a_server_keeps_its_outlet_until_it_leaves_the_file() {
+        assert_eq!(kept_outlets("a 127.0.0.1:9", "a 127.0.0.1:9"), 1);
+        assert_eq!(kept_outlets("a 127.0.0.1:9", "b 127.0.0.2:9"), 0);
+    }
+
+    #[test]
+    fn a_tunnel_of_our_own_is_entered_anew() {
+        let own = "a 127.0.0.1:9\nlisten tunnel\n bind 127.0.0.1:9";
+        assert_eq!(kept_outlets(own, own), 0);
+    }
+}

@@ -1,0 +1,37 @@
+//! Lists of connections that carry log lines, by the address of their client. A process may send lines to its own
+//! `log-forward`: such a connection stands in two lists.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+
+use proxy_io::lock::lock;
+
+/// One list. Clones are the same list.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Ends(Arc<Mutex<Vec<SocketAddr>>>);
+
+/// An address that stands in a list until this is dropped.
+pub(super) struct Entry(Ends, SocketAddr);
+
+impl Ends {
+    pub(super) fn enter(&self, client: SocketAddr) -> Entry {
+        let client = SocketAddr::new(client.ip().to_canonical(), client.port());
+        lock(&self.0).push(client);
+        Entry(self.clone(), client)
+    }
+
+    /// Whether the other list has each of these too.
+    pub(super) fn are_among(&self, others: &Self) -> bool {
+        let (all, others) = (lock(&self.0), lock(&others.0));
+        all.iter().all(|it| others.contains(it))
+    }
+}
+
+impl Drop for Entry {
+    fn drop(&mut self) {
+        let mut all = lock(&self.0.0);
+        if let Some(at) = all.iter().position(|it| *it == self.1) {
+            all.swap_remove(at);
+        }
+    }
+}

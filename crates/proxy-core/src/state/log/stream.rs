@@ -1,0 +1,325 @@
+//! Log lines for a syslog server that takes them by TCP or a unix socket, with or without TLS. They wait until it takes them.
+
+use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::net::SocketAddr;
+use std::os::fd::{AsFd as _, AsRawFd as _};
+use std::path::PathBuf;
+use std::sync::{Arc, LazyLock, Mutex};
+use std::time::{Duration, Instant};
+
+use haproxy_cfg::model::server::{ClientTls, Source};
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use proxy_io::lock::lock;
+use proxy_transport::sockopt::leave_from;
+use proxy_transport::tls;
+use rustls::ClientConnection;
+use rustls::pki_types::ServerName;
+use sample::Expression;
+use socket2::{SockAddr, SockRef, Socket, Type};
+
+use super::ends::{Ends, Entry};
+
+/// So many bytes are written at once, and again if the connection breaks.
+const PIECE: usize = 16 << 10;
+/// An attempt to connect or to write lasts so long.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// A connection that takes nothing for so long is replaced: another one may reach a server that reads.
+const STALLED: Duration = Duration::from_secs(12);
+/// A connection takes nothing while the system has sent a packet again so many times in vain.
+const REPEATS: u8 = 2;
+/// Time between two attempts.
+const AGAIN: Duration = Duration::from_secs(1);
+/// A server that no configuration names any more gets so many further attempts.
+const LAST_ATTEMPTS: u32 = 30;
+/// Reads before each write, at most: a server may talk without end.
+const MOST_READS: usize = 64;
+
+/// Where the connections of this process to servers come from.
+pub(super) static OWN: LazyLock<Ends> = LazyLock::new(Ends::default);
+
+/// How TLS is spoken with a server. Certificates may be replaced while lines wait.
+pub(super) type Renewable = Arc<Mutex<Arc<ClientTls>>>;
+
+/// Where a server is.
+pub(super) enum To {
+    Ip(SocketAddr, Option<Box<Source>>),
+    Unix(PathBuf),
+}
+
+impl std::fmt::Display for To {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Ip(address, _) => address.fmt(formatter),
+            Self::Unix(path) => {
+                let path = path.as_os_str().as_encoded_bytes().to_vec();
+                crate::upstream::spec::To::Unix(path).fmt(formatter)
+            }
+        }
+    }
+}
+
+/// The way to one server.
+pub(super) struct Stream {
+    to: To,
+    /// The length of each line is told, instead of an end of line.
+    counted: bool,
+    tls: Option<Secure>,
+    open: Option<Connection>,
+    /// The log has told that handshakes fail, or that `source` cannot be used.
+    has_complained: bool,
+}
+
+struct Secure {
+    newest: Renewable,
+    /// What the other two were made of.
+    settings: Arc<ClientTls>,
+    connector: Arc<tls::Connector>,
+    name: ServerName<'static>,
+}
+
+struct Connection {
+    socket: Socket,
+    tls: Option<Box<ClientConnection>>,
+    /// `None`: it is a unix socket.
+    own: Option<Entry>,
+}
+
+impl Stream {
+    /// # Errors
+    /// The settings of TLS cannot be used.
+    pub(super) fn new(to: To, counted: bool, tls: Option<&Renewable>) -> Result<Self, String> {
+        let tls = tls.map(Secure::new).transpose()?;
+        Ok(Self { to, counted, tls, open: None, has_complained: false })
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.open.is_some()
+    }
+
+    /// Closes a connection that the server has closed, or whose settings of TLS have been replaced.
+    pub(super) fn close_if_stale(&mut self) {
+        self.open.take_if(|open| open.has_ended() || self.tls.as_ref().is_some_and(Secure::is_old));
+    }
+
+    /// Returns how many lines were sent. `over`: nobody writes there any more.
+    pub(super) fn send<'a>(
+        &mut self,
+        lines: impl Iterator<Item = &'a [u8]>,
+        over: &dyn Fn() -> bool,
+    ) -> u64 {
+        let mut bytes = Vec::new();
+        let mut left = LAST_ATTEMPTS;
+        let (mut sent, mut lines) = (0, (1..).zip(lines).peekable());
+        while let Some((number, line)) = lines.next() {
+            if self.counted {
+                let line = line.strip_suffix(b"\n").unwrap_or(line);
+                // Writing to memory cannot fail.
+                let _ = write!(bytes, "{} ", line.len());
+                bytes.extend_from_slice(line);
+            } else {
+                bytes.extend_from_slice(line);
+            }
+            if bytes.len() < PIECE && lines.peek().is_some() {
+                continue;
+            }
+            self.close_if_stale();
+            let mut rest = &bytes[..];
+            // What was left when it last moved, and when that was.
+            let mut moved = (self.unsent(rest), Instant::now());
+            while let Err(error) = self.write(&mut rest) {
+                left -= u32::from(over());
+                let unsent = self.unsent(rest);
+                if unsent != moved.0 {
+                    moved = (unsent, Instant::now());
+                }
+                // A server that is only slow keeps its connection: it may have got half a line.
+                let is_slow =
+                    matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted);
+                if !is_slow || left == 0 || moved.1.elapsed() >= STALLED {
+                    (self.open, rest) = (None, &bytes[..]);
+                    moved = (rest.len(), Instant::now());
+                }
+                if left == 0 {
+                    return sent;
+                }
+                if self.open.is_none() {
+                    std::thread::sleep(AGAIN);
+                }
+            }
+            bytes.clear();
+            sent = number;
+        }
+        sent
+    }
+
+    /// How many bytes the server has yet to take: the `rest` of a piece, and what the system holds.
+    fn unsent(&self, rest: &[u8]) -> usize {
+        let held = self.open.as_ref().and_then(|it| sys::accept::unacknowledged(&it.socket).ok());
+        rest.len() + held.unwrap_or(0) as usize
+    }
+
+    fn write(&mut self, bytes: &mut &[u8]) -> io::Result<()> {
+        let open = match self.open.take() {
+            Some(open) => open,
+            None => self.connect()?,
+        };
+        self.open.insert(open).write(bytes)
+    }
+
+    fn connect(&mut self) -> io::Result<Connection> {
+        let to = match &self.to {
+            To::Ip(address, _) => SockAddr::from(*address),
+            To::Unix(path) => SockAddr::unix(path)?,
+        };
+        let mut socket = Socket::new(to.domain(), Type::STREAM, None)?;
+        if let To::Ip(address, Some(source)) = &self.to {
+            leave_from(&SockRef::from(&socket), source, *address).inspect_err(|error| {
+                if !std::mem::replace(&mut self.has_complained, true) {
+                    log::warn!(
+                        "log lines for {address} are queued: cannot bind to source address: {error}"
+                    );
+                }
+            })?;
+        }
+        socket.connect_timeout(&to, PATIENCE)?;
+        // A unix socket has no such option.
+        let _ = socket.set_tcp_nodelay(true);
+        let own = socket.local_addr()?.as_socket().map(|from| OWN.enter(from));
+        socket.set_write_timeout(Some(PATIENCE))?;
+        socket.set_read_timeout(Some(PATIENCE))?;
+        if let Some(old) = self.tls.as_mut().filter(|it| it.is_old()) {
+            *old = Secure::new(&old.newest).map_err(io::Error::other)?;
+            self.has_complained = false;
+        }
+        let Some(Secure { connector, name, .. }) = &self.tls else {
+            self.has_complained = false;
+            return Ok(Connection { socket, tls: None, own });
+        };
+        let mut tls =
+            ClientConnection::new(connector.config(), name.clone()).map_err(io::Error::other)?;
+        while tls.is_handshaking() {
+            tls.complete_io(&mut socket).inspect_err(|error| {
+                connector.forget(name);
+                if !std::mem::replace(&mut self.has_complained, true) {
+                    log::warn!("log lines for {} are queued: {}", self.to, tls::objection(error));
+                }
+            })?;
+        }
+        self.has_complained = false;
+        Ok(Connection { socket, tls: Some(Box::new(tls)), own })
+    }
+}
+
+impl Secure {
+    fn new(newest: &Renewable) -> Result<Self, String> {
+        let settings = Arc::clone(&lock(newest));
+        let name = tls::server_name(settings.sni.as_ref().and_then(Expression::constant));
+        let connector = tls::connecting(&settings)?;
+        Ok(Self { newest: Arc::clone(newest), settings, connector, name })
+    }
+
+    fn is_old(&self) -> bool {
+        !Arc::ptr_eq(&self.settings, &lock(&self.newest))
+    }
+}
+
+impl Connection {
+    /// Writes all. After an error `bytes` are those that are left.
+    fn write(&mut self, bytes: &mut &[u8]) -> io::Result<()> {
+        if self.is_unheard() {
+            std::thread::sleep(AGAIN);
+            return Err(ErrorKind::WouldBlock.into());
+        }
+        self.await_room()?;
+        loop {
+            let taken = match &mut self.tls {
+                Some(tls) if tls.wants_write() => tls.write_tls(&mut self.socket).map(|_| 0)?,
+                _ if bytes.is_empty() => return Ok(()),
+                Some(tls) => tls.writer().write(bytes)?,
+                None => self.socket.write(bytes)?,
+            };
+            *bytes = &bytes[taken..];
+        }
+    }
+
+    /// Waits until a third of the system's buffer is free, so that a piece is taken whole. A connection that is replaced
+    /// still delivers what it has taken: of half a piece the server would get lines twice, and one torn. A unix socket
+    /// takes a piece whole or not at all.
+    fn await_room(&self) -> io::Result<()> {
+        if self.own.is_none() {
+            return Ok(());
+        }
+        let patience = self.socket.write_timeout()?.unwrap_or(PATIENCE);
+        let patience = PollTimeout::try_from(patience).unwrap_or(PollTimeout::MAX);
+        match poll(&mut [PollFd::new(self.socket.as_fd(), PollFlags::POLLOUT)], patience)? {
+            0 => Err(ErrorKind::WouldBlock.into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// The way to the server may be gone without a word. The system would take lines for a quarter of an hour, and lose
+    /// them all.
+    fn is_unheard(&self) -> bool {
+        let state = |cookie| sys::accept::tcp_state(self.socket.as_raw_fd(), cookie);
+        let state = sys::accept::cookie(&self.socket).ok().and_then(state);
+        // Probes count what cannot even leave: our address is gone, or our own firewall drops it.
+        state.is_some_and(|it| it.tcpi_retransmits.max(it.tcpi_probes) >= REPEATS)
+    }
+
+    /// The server has closed the connection: what is written now would be lost. What it has said is thrown away:
+    /// unread, it would hide that end, and turn our own into a reset that drops unsent lines.
+    fn has_ended(&mut self) -> bool {
+        let _ = self.socket.set_nonblocking(true);
+        let mut unwanted = [0; 512];
+        let last = std::iter::repeat_with(|| match &mut self.tls {
+            Some(tls) => rustls::Stream::new(&mut **tls, &mut self.socket).read(&mut unwanted),
+            None => self.socket.read(&mut unwanted),
+        })
+        .take(MOST_READS)
+        .find(|heard| !matches!(heard, Ok(1..)));
+        let _ = self.socket.set_nonblocking(false);
+        last.is_some_and(|heard| heard.err().is_none_or(|it| it.kind() != ErrorKind::WouldBlock))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{Ipv4Addr, TcpListener};
+    use std::sync::mpsc;
+
+    use super::*;
+
+    #[test]
+    fn the_end_is_seen_behind_a_greeting() {
+        let (socket, mut server) = Socket::pair(socket2::Domain::UNIX, Type::STREAM, None).unwrap();
+        let mut open = Connection { socket, tls: None, own: None };
+        server.write_all(b"hello").unwrap();
+        assert!(!open.has_ended());
+        server.write_all(b"bye").unwrap();
+        server.shutdown(std::net::Shutdown::Write).unwrap();
+        assert!(open.has_ended());
+    }
+
+    #[test]
+    fn a_server_that_stalls_gets_each_line_once_and_whole() {
+        let server = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let mut stream =
+            Stream::new(To::Ip(server.local_addr().unwrap(), None), false, None).unwrap();
+        let open = stream.connect().unwrap();
+        open.socket.set_write_timeout(Some(Duration::from_millis(10))).unwrap();
+        open.socket.set_send_buffer_size(1 << 16).unwrap();
+        stream.open = Some(open);
+        let lines: Vec<_> = (0..2000).map(|number| format!("{number:999}\n")).collect();
+        let all = lines.concat();
+        let (stalled, stall) = mpsc::channel();
+        let sender = std::thread::spawn(move || {
+            // It asks this after each attempt that has failed.
+            stream.send(lines.iter().map(String::as_bytes), &|| stalled.send(()).is_err())
+        });
+        stall.recv_timeout(Duration::from_secs(30)).unwrap();
+        let mut got = String::new();
+        server.accept().unwrap().0.read_to_string(&mut got).unwrap();
+        assert!(got == all, "{} of {} bytes", got.len(), all.len());
+        assert_eq!(sender.join().unwrap(), 2000);
+    }
+}

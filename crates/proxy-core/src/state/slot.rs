@@ -1,0 +1,331 @@
+//! Slots of servers: a permit to send one request, given back when it is dropped, and then handed to
+//! who waits.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use balance::select::{Algorithm, Answer, SelectionCriteria, Ticket, Unavailable};
+use proxy_io::clock::Millis;
+use proxy_io::lock::lock;
+use proxy_io::timer::Timer;
+use tokio::sync::oneshot;
+
+use super::sessions::Served;
+use super::{Counted, ProxyState, Seat, ServerState, Servers};
+use crate::txn::time;
+use crate::upstream::spec::ConnectSpec;
+
+/// The deadline of who does not wait for a slot at all.
+pub(crate) const AT_ONCE: Millis = 0;
+
+thread_local! {
+    /// Backends where requests of this thread may be waiting, by their addresses.
+    static AWAITED: RefCell<BTreeMap<usize, Weak<ProxyState>>> = const { RefCell::new(BTreeMap::new()) };
+}
+
+/// A permit to use a server.
+#[derive(Debug)]
+pub(crate) struct Slot {
+    back: Arc<ProxyState>,
+    seat: Seat,
+    /// Counts as a session of the server.
+    session: Option<Counted>,
+}
+
+/// Why there is no slot.
+#[derive(Clone, Debug)]
+pub(crate) enum NoSlot {
+    /// No server can be used.
+    Nobody,
+    /// `maxqueue`: as many as may wait for the only server that would do.
+    Full(Option<Arc<ServerState>>),
+    /// `timeout queue`; with the server that was waited for, if it was no other.
+    Timeout(Option<Arc<ServerState>>),
+}
+
+/// Somebody in a queue, as those see it who give slots back.
+#[derive(Debug)]
+pub struct Waiter {
+    turn: oneshot::Sender<Seat>,
+    served: Option<Arc<Served>>,
+}
+
+/// A place in the queue, which is left when this is dropped.
+struct Waiting<'a> {
+    back: &'a Arc<ProxyState>,
+    ticket: Ticket,
+    turn: oneshot::Receiver<Seat>,
+    /// The server that is waited for; `None`: any.
+    at: Option<Seat>,
+    /// [`Servers::dequeued`] when it came.
+    dequeued: u32,
+    /// `%sq` and `%bq`
+    queued: &'a mut [u32; 2],
+}
+
+impl Waiting<'_> {
+    /// Leaves the queue, and notes which turn it had, or would have had next. With priorities that is not the place
+    /// where it entered.
+    fn leave(&mut self) {
+        let mut pool = lock(&self.back.pool);
+        let was_waiting = pool.withdraw(self.ticket);
+        let dequeued = match &self.at {
+            Some((place, server)) => {
+                pool.find(*place, |it| it.is(server)).map(|place| pool.dequeued(Some(place)))
+            }
+            None => Some(pool.dequeued(None)),
+        };
+        let served = dequeued.map_or(0, |now| now.wrapping_sub(self.dequeued));
+        let turn = served.saturating_add(was_waiting.into()).max(1);
+        *self.queued = if self.at.is_some() { [turn, 0] } else { [0, turn] };
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.leave();
+        lock(&self.back.waiters).remove(&self.ticket);
+        // The slot came when nobody looked any more (the client has gone): it is for the next one. Closed
+        // first, or it might come between this look and the end.
+        self.turn.close();
+        if let Ok(seat) = self.turn.try_recv() {
+            self.back.hand_over(self.back.release(&seat));
+        }
+    }
+}
+
+impl Slot {
+    fn new(back: &Arc<ProxyState>, seat: Seat) -> Self {
+        let session = Counted::begin(&seat.1.counters);
+        seat.1.idle.needed(seat.1.counters.sessions.load(Ordering::Relaxed));
+        Self { back: Arc::clone(back), seat, session: Some(session) }
+    }
+
+    /// Gets a slot of a server: at once, or when it is this request's turn. From that moment `served` ends with
+    /// the sessions of that server.
+    ///
+    /// # Errors
+    /// See [`NoSlot`].
+    pub(crate) async fn take(
+        back: &Arc<ProxyState>,
+        wish: &SelectionCriteria,
+        served: Option<&Arc<Served>>,
+        timer: &mut Timer,
+        deadline: Millis,
+        queued: &mut [u32; 2],
+    ) -> Result<Self, NoSlot> {
+        let (mut waiting, server) = {
+            let mut pool = lock(&back.pool);
+            // `del server` may have moved the servers.
+            let server = wish.server.and_then(|place| {
+                let wanted = back.servers.get(place)?;
+                pool.find(place, |it| it.is(wanted))
+            });
+            let wish = &SelectionCriteria { server, ..*wish };
+            match pool.ask(wish, time()) {
+                Answer::Server(place) => {
+                    let seat = back.seat(&pool, place, served);
+                    drop(pool);
+                    return seat.map(|seat| Self::new(back, seat)).ok_or(NoSlot::Nobody);
+                }
+                Answer::Nobody(Unavailable::NoServer) => return Err(NoSlot::Nobody),
+                Answer::Nobody(Unavailable::QueueFull(place)) => {
+                    return Err(NoSlot::Full(pool.who(place).cloned()));
+                }
+                Answer::Wait(ticket) => {
+                    let (sender, turn) = oneshot::channel();
+                    let waiter = Waiter { turn: sender, served: served.cloned() };
+                    lock(&back.waiters).insert(ticket, waiter);
+                    let place = pool.waits_for(ticket);
+                    let server = place.and_then(|place| pool.who(place)).cloned();
+                    let (counters, now) = match (&server, place) {
+                        (Some(server), Some(place)) => (&server.counters, pool.queued_at(place)),
+                        _ => (&back.back, pool.queued()),
+                    };
+                    counters.queued_max.fetch_max(now as u32, Ordering::Relaxed);
+                    let (at, dequeued) = (place.zip(server.clone()), pool.dequeued(place));
+                    (Waiting { back, ticket, turn, at, dequeued, queued }, server)
+                }
+            }
+        };
+        AWAITED.with_borrow_mut(|all| {
+            all.entry(Arc::as_ptr(back).addr()).or_insert_with(|| Arc::downgrade(back));
+        });
+        // With `minconn` there are more slots now that one more asks.
+        back.serve_queue();
+        match timer.within(deadline, &mut waiting.turn).await {
+            Ok(Ok(seat)) => Ok(Self::new(back, seat)),
+            Ok(Err(_)) => Err(NoSlot::Nobody),
+            // It may have come in the last moment.
+            Err(_) => match waiting.turn.try_recv() {
+                Ok(seat) => Ok(Self::new(back, seat)),
+                Err(_) => Err(NoSlot::Timeout(server)),
+            },
+        }
+    }
+
+    /// How long the server took to begin its answer, or that it failed: for `balance leasttime`.
+    pub(crate) fn report(&self, took: Duration, failed: bool) {
+        if self.back.config.balance.algorithm == Algorithm::LeastTime {
+            let mut pool = lock(&self.back.pool);
+            if let Some(place) = pool.find(self.seat.0, |it| it.is(&self.seat.1)) {
+                pool.report(place, took, failed);
+            }
+        }
+    }
+
+    /// Its server has a `maxconn`, and no slot is free.
+    pub(crate) fn is_last(&self) -> bool {
+        if self.server().config.maxconn == 0 {
+            return false;
+        }
+        let pool = lock(&self.back.pool);
+        let place = pool.find(self.seat.0, |it| it.is(&self.seat.1));
+        place.is_some_and(|at| pool.limit(at).is_some_and(|limit| pool.served(at) >= limit))
+    }
+
+    /// Its request gets a new connection: those that wait must not keep the server from taking it.
+    /// `is_shared`: threads take each other's (`tune.idle-pool.shared`).
+    pub(crate) fn make_way(&self, spec: &ConnectSpec, is_shared: bool) {
+        let server = self.server();
+        let ServerState { config, idle, .. } = &**server;
+        idle.make_way(spec);
+        if !config.strict_maxconn && (config.maxconn == 0 || !is_shared) || idle.count() == 0 {
+            return;
+        }
+        let pool = lock(&self.back.pool);
+        let place = pool.find(self.seat.0, |it| it.is(server));
+        let free = place.and_then(|at| Some(pool.limit(at)?.saturating_sub(pool.served(at))));
+        // With the lock: nobody gets a slot meanwhile.
+        let waiting = idle.count();
+        drop(pool);
+        match free {
+            Some(free) if config.strict_maxconn => idle.trim(free),
+            // Only the one that the new one replaces: requests that have just got their slots need the others.
+            Some(free) if waiting > free.max(config.pool_low) => idle.close_one(spec),
+            _ => {}
+        }
+    }
+
+    /// Other servers get the new requests now, and its own gets none.
+    pub(crate) fn is_passed_over(&self) -> bool {
+        let pool = lock(&self.back.pool);
+        let (place, in_use) = (pool.find(self.seat.0, |it| it.is(&self.seat.1)), pool.in_use());
+        !in_use.is_empty() && place.is_none_or(|place| !in_use.contains(&place))
+    }
+
+    /// The server, and where it stands in the backend.
+    pub(crate) fn seat(&self) -> &Seat {
+        &self.seat
+    }
+
+    /// The server.
+    pub(crate) fn server(&self) -> &Arc<ServerState> {
+        &self.seat.1
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        // Before the next one begins on another thread, or `smax` would be above `maxconn`.
+        self.session = None;
+        self.back.hand_over(self.back.release(&self.seat));
+    }
+}
+
+/// Gives a pool the progress of its servers' slow starts.
+pub(crate) fn follow_slow_starts(pool: &mut Servers) {
+    let mut place = 0;
+    while let Some(server) = pool.who(place) {
+        let throttle = lock(&server.health).throttle(time());
+        pool.set_throttle(place, throttle);
+        place += 1;
+    }
+}
+
+/// Slow starts go on for those who wait; to be called each second. The thread of the checks does not see to that in a pool
+/// that a reload has replaced, nor in a process that stops.
+pub fn warm_up_awaited() {
+    AWAITED.with_borrow_mut(|all| {
+        all.retain(|_, back| {
+            let Some(back) = back.upgrade() else { return false };
+            if back.servers.iter().all(|it| it.config.slow_start.is_none()) {
+                return false;
+            }
+            follow_slow_starts(&mut lock(&back.pool));
+            back.serve_queue();
+            lock(&back.pool).queued_anywhere() > 0
+        });
+    });
+}
+
+/// Who is next, and the server that waits for it.
+type Next = Option<(Ticket, Seat)>;
+
+impl ProxyState {
+    /// Gives free slots to those who wait. To be called after each change of servers.
+    pub fn serve_queue(&self) {
+        loop {
+            let next = {
+                let mut pool = lock(&self.pool);
+                let next = pool.next(time());
+                self.seated(&pool, next)
+            };
+            if next.is_none() {
+                return;
+            }
+            self.hand_over(next);
+        }
+    }
+
+    /// Tells waiters that there is no server for them.
+    pub(crate) fn refuse(&self, tickets: &[Ticket]) {
+        for ticket in tickets {
+            lock(&self.waiters).remove(ticket);
+        }
+    }
+
+    /// A slot is free again. Returns who has it now.
+    fn release(&self, (place, server): &Seat) -> Next {
+        let mut pool = lock(&self.pool);
+        let next = match pool.find(*place, |it| it.is(server)) {
+            Some(place) => pool.give_back(place, time()),
+            // The server is gone, and its slots with it.
+            None => pool.next(time()),
+        };
+        self.seated(&pool, next)
+    }
+
+    fn seated(&self, pool: &Servers, next: Option<(Ticket, usize)>) -> Next {
+        let (ticket, place) = next?;
+        let waiters = lock(&self.waiters);
+        let served = waiters.get(&ticket).and_then(|waiter| waiter.served.as_ref());
+        Some((ticket, self.seat(pool, place, served)?))
+    }
+
+    /// The pool has given a slot at this place. That is noted while it is locked: who takes the server out next, and
+    /// ends its sessions, must find this one too, whose task may not have run yet.
+    fn seat(&self, pool: &Servers, place: usize, served: Option<&Arc<Served>>) -> Option<Seat> {
+        let server = pool.who(place)?;
+        if let Some(served) = served {
+            served.goes_to(self, Some(server));
+        }
+        Some((place, Arc::clone(server)))
+    }
+
+    /// Tells a waiter that it has a slot. If it has gone, the next one gets it.
+    fn hand_over(&self, mut next: Next) {
+        while let Some((ticket, seat)) = next {
+            let waiter = lock(&self.waiters).remove(&ticket);
+            let refused = match waiter {
+                Some(waiter) => waiter.turn.send(seat).err(),
+                None => Some(seat),
+            };
+            let Some(seat) = refused else { return };
+            next = self.release(&seat);
+        }
+    }
+}

@@ -1,0 +1,439 @@
+//! Requests as they pass, for those who look on (`standfast tail`). Who serves a request never waits for them:
+//! what does not fit into their queue is counted and dropped. While nobody looks on, a request costs one look
+//! at a number.
+
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use sample::pattern::Net;
+use sample::record::Record;
+use sample::{Compiler, Condition, Holds, Needs, NoFiles};
+use status::Timestamp;
+use status::requests::{Batch, Choice, Passed, Spent};
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::mpsc::{Receiver, Sender, channel};
+
+use super::World;
+use crate::txn::Transaction;
+
+/// Requests that wait for one who looks on.
+const QUEUE: usize = 1024;
+/// The most that look on at once.
+const MOST: usize = 16;
+/// The most requests in a batch.
+const BATCH: usize = 64;
+
+/// Those who look on.
+#[derive(Debug, Default)]
+pub struct Tails {
+    many: AtomicUsize,
+    all: RwLock<Vec<Arc<Tail>>>,
+}
+
+/// One who looks on.
+#[derive(Debug)]
+struct Tail {
+    filter: Filter,
+    queue: Sender<Passed>,
+    missed: AtomicU64,
+}
+
+/// Where one who looks on gets the requests. They end when this is dropped.
+#[derive(Debug)]
+pub struct Reader<'t> {
+    tails: &'t Tails,
+    tail: Arc<Tail>,
+    queue: Receiver<Passed>,
+}
+
+impl Tails {
+    /// From now on somebody looks on.
+    ///
+    /// # Errors
+    /// A filter is not valid, in one sentence.
+    pub fn begin(&self, choice: Choice, world: &World) -> Result<Reader<'_>, String> {
+        let filter = Filter::new(choice, world)?;
+        let mut all = self.all.write().unwrap_or_else(PoisonError::into_inner);
+        if all.len() >= MOST {
+            return Err(format!("the limit of {MOST} concurrent tail sessions is reached"));
+        }
+        let (sender, queue) = channel(QUEUE);
+        let tail = Arc::new(Tail { filter, queue: sender, missed: AtomicU64::new(0) });
+        all.push(Arc::clone(&tail));
+        self.many.store(all.len(), Relaxed);
+        Ok(Reader { tails: self, tail, queue })
+    }
+
+    /// A request has ended.
+    pub(crate) fn tell(&self, txn: &Transaction, spent: Spent) {
+        if self.many.load(Relaxed) == 0 {
+            return;
+        }
+        for tail in &*self.all.read().unwrap_or_else(PoisonError::into_inner) {
+            if tail.filter.wants(txn, spent.total)
+                && let Err(TrySendError::Full(_)) =
+                    tail.queue.try_send(passed(&txn.record, spent, tail.filter.values))
+            {
+                tail.missed.fetch_add(1, Relaxed);
+            }
+        }
+    }
+}
+
+impl Reader<'_> {
+    /// Waits for the next requests.
+    pub async fn next(&mut self) -> Batch {
+        let mut batch = Batch { pid: std::process::id(), ..Batch::default() };
+        self.queue.recv_many(&mut batch.requests, BATCH).await;
+        // Only a full queue loses something, and that is read on: no loss stays untold.
+        batch.missed = self.tail.missed.swap(0, Relaxed);
+        batch
+    }
+}
+
+impl Drop for Reader<'_> {
+    fn drop(&mut self) {
+        let mut all = self.tails.all.write().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|it| !Arc::ptr_eq(it, &self.tail));
+        self.tails.many.store(all.len(), Relaxed);
+    }
+}
+
+/// A [`Choice`] that was read.
+#[derive(Debug, Default)]
+struct Filter {
+    names: [Option<String>; 3],
+    status: Option<RangeInclusive<u16>>,
+    slower_than: Option<u64>,
+    path: Option<String>,
+    client: Option<Net>,
+    condition: Option<Condition>,
+    values: bool,
+}
+
+impl Filter {
+    fn new(choice: Choice, world: &World) -> Result<Self, String> {
+        let Choice { frontend, backend, server, path, values, .. } = choice;
+        let known = |kind: &str, name: &Option<String>, is_known: &dyn Fn(&str) -> bool| match name
+        {
+            Some(name) if !is_known(name) => Err(format!("there is no {kind} {name}")),
+            _ => Ok(()),
+        };
+        known("frontend", &frontend, &|name| world.frontends.contains_key(name))?;
+        known("backend", &backend, &|name| world.backends.contains_key(name))?;
+        known("server", &server, &|name| world.servers().any(|it| *it.config.name == *name))?;
+        let condition = choice.condition.map(|text| condition(&text, world)).transpose()?;
+        Ok(Self {
+            names: [frontend, backend, server],
+            status: choice.status.as_deref().map(statuses).transpose()?,
+            slower_than: choice.slower_than_ms,
+            path,
+            client: choice.client.map(|text| text.parse()).transpose()?,
+            condition,
+            values,
+        })
+    }
+
+    /// The cheap questions come first.
+    fn wants(&self, txn: &Transaction, total: u64) -> bool {
+        let record = &txn.record;
+        let found = [Some(&record.frontend), record.backend.as_ref(), record.server.as_ref()];
+        let mut names = self.names.iter().zip(found);
+        let ip = record.client.map(|client| client.ip());
+        let is_from = |net: &Net| ip.is_some_and(|ip: IpAddr| net.contains(ip));
+        self.slower_than.is_none_or(|least| total > least)
+            && self.status.as_ref().is_none_or(|range| range.contains(&record.status))
+            && names.all(|(wanted, found)| {
+                wanted.as_deref().is_none_or(|it| found.is_some_and(|found| **found == *it))
+            })
+            && self.client.as_ref().is_none_or(is_from)
+            && self.path.as_ref().is_none_or(|begin| {
+                let target = asked(record).map_or(&[][..], |(_, target)| target);
+                http::url::path_and_query(target).starts_with(begin.as_bytes())
+            })
+            && self.condition.as_ref().is_none_or(|it| it.holds(&txn.plain()) == Holds::Yes)
+    }
+}
+
+/// A condition as after `if`.
+fn condition(text: &str, world: &World) -> Result<Condition, String> {
+    let config = &world.config;
+    let mut compiler =
+        Compiler::new(&NoFiles, config.users.clone()).with_lists(config.lists.clone());
+    let words: Vec<&str> = text.split_ascii_whitespace().collect();
+    let condition = compiler.condition(&words).map_err(|error| {
+        let help = error.help.map_or(String::new(), |help| format!(" ({help})"));
+        format!("`{text}`: {}{help}", error.message)
+    })?;
+    if condition.needs().contains(Needs::EFFECT) {
+        return Err(format!("`{text}` has side effects"));
+    }
+    if condition.needs().intersects(Needs::BODY | Needs::PAYLOAD) {
+        return Err(format!("`{text}`: bodies are not kept until the end of a request"));
+    }
+    Ok(condition)
+}
+
+/// `404`, `5xx`, `400-499`.
+fn statuses(text: &str) -> Result<RangeInclusive<u16>, String> {
+    let number = |text: &str| text.parse::<u16>().ok().filter(|it| (100..=999).contains(it));
+    let range = match text.split_once('-') {
+        Some((first, last)) => number(first).zip(number(last)),
+        None => match text.strip_suffix("xx").map(|class| number(&format!("{class}00"))) {
+            Some(first) => first.map(|first| (first, first + 99)),
+            None => number(text).map(|one| (one, one)),
+        },
+    };
+    let (first, last) =
+        range.ok_or_else(|| format!("`{text}` is not a valid status: use 404, 5xx or 400-499"))?;
+    Ok(first..=last)
+}
+
+/// Method and target of a request.
+fn asked(record: &Record) -> Option<(&[u8], &[u8])> {
+    let mut words = record.request_line.as_deref()?.splitn(3, |&byte| byte == b' ');
+    words.next().zip(words.next())
+}
+
+/// Where the time of a request went that has ended.
+pub(crate) fn spent(record: &Record) -> Spent {
+    let (total, client, server) = match record.http {
+        true => (record.active, record.request, record.response),
+        false => (record.total, record.handshake, 0),
+    };
+    let known = [client, record.queue, record.connect, server, record.data];
+    let mut times = known.map(|time| time.max(0) as u64);
+    let total = (total.max(0) as u64).max(times.iter().sum());
+    // What was under way at the end took the rest.
+    times[match record.termination[1] {
+        b'R' => 0,
+        b'Q' | b'T' => 1,
+        b'C' => 2,
+        b'H' => 3,
+        _ => 4,
+    }] += total - times.iter().sum::<u64>();
+    let [client, queue, connect, server, transfer] = times;
+    Spent { client, queue, connect, server, transfer, total }
+}
+
+fn passed(record: &Record, spent: Spent, values: bool) -> Passed {
+    let since = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default();
+    let began = if record.http { record.requested } else { record.accepted };
+    let letters = if record.http { 4 } else { 2 };
+    let asked = asked(record);
+    Passed {
+        time: Timestamp::from_micros(since(began).as_micros() as u64),
+        client: record.client,
+        method: asked.map(|(method, _)| shown(method, true)),
+        path: asked.map(|(_, target)| shown(target, values)),
+        frontend: record.frontend.to_string(),
+        backend: record.backend.as_ref().map(ToString::to_string),
+        server: record.server.as_ref().map(ToString::to_string),
+        status: Some(record.status).filter(|status| *status != 0),
+        termination: String::from_utf8_lossy(&record.termination[..letters]).into_owned(),
+        spent,
+        bytes_in: record.bytes_uploaded,
+        bytes_out: record.bytes_read,
+        retries: record.retries,
+    }
+}
+
+/// A target that can be shown to people. Without `values`: with the names of its parameters only, of those in
+/// the query and of those in the path (`;jsessionid=…`), and without a password before the host.
+fn shown(target: &[u8], values: bool) -> String {
+    let text = String::from_utf8_lossy(target);
+    let text = without_user(&text);
+    let text = if values { text } else { without_values(&text).into() };
+    let mut out = String::with_capacity(text.len());
+    for character in text.chars() {
+        match character.is_control() {
+            true => out.extend(character.escape_default()),
+            false => out.push(character),
+        }
+    }
+    out
+}
+
+/// A target with `…` for the values of its parameters.
+fn without_values(mut rest: &str) -> String {
+    let mut out = String::with_capacity(rest.len());
+    while let Some((at, len, sign)) = signs(rest).find(|(.., sign)| "?#;".contains(*sign)) {
+        let (path, parameters) = rest.split_at(at + len);
+        out.push_str(path);
+        if sign != ';' {
+            for parameter in parameters.split_inclusive(['&', ';']) {
+                let text = parameter.trim_end_matches(['&', ';']);
+                out.push_str(&without_value(text));
+                out.push_str(&parameter[text.len()..]);
+            }
+            return out;
+        }
+        let end = parameters.find(['/', '?', '#', ';']).unwrap_or(parameters.len());
+        out.push_str(&without_value(&parameters[..end]));
+        rest = &parameters[end..];
+    }
+    out + rest
+}
+
+/// `name=…`. What has no name is a value: `?TOKEN`, also with the padding of base64 (`?TOKEN==`).
+fn without_value(parameter: &str) -> String {
+    match parameter.split_once('=') {
+        _ if parameter.is_empty() => String::new(),
+        Some((name, value)) if value.contains(|it| it != '=') && signs(name).next().is_none() => {
+            format!("{name}=…")
+        }
+        _ => "…".to_owned(),
+    }
+}
+
+/// Characters that separate the parts of a target, with place and length: also `%3F`, and `%253F`, which some
+/// write by mistake.
+fn signs(text: &str) -> impl Iterator<Item = (usize, usize, char)> {
+    text.char_indices().filter_map(|(at, character)| match character {
+        '?' | '#' | ';' | '&' | '=' => Some((at, 1, character)),
+        '%' => {
+            let code = text[at + 1..].trim_start_matches("25");
+            let sign = match code.get(..2)? {
+                "3F" | "3f" => '?',
+                "3B" | "3b" => ';',
+                "3D" | "3d" => '=',
+                "23" => '#',
+                "26" => '&',
+                _ => return None,
+            };
+            Some((at, text.len() - at - code.len() + 2, sign))
+        }
+        _ => None,
+    })
+}
+
+/// `http://user:password@host/` without the user.
+fn without_user(target: &str) -> std::borrow::Cow<'_, str> {
+    let Some((scheme, rest)) = target.split_once("://").filter(|_| !target.starts_with('/')) else {
+        return target.into();
+    };
+    let end = rest.find(['/', '?']).unwrap_or(rest.len());
+    match rest[..end].rfind('@') {
+        Some(at) => format!("{scheme}://{}", &rest[at + 1..]).into(),
+        None => target.into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::PathBuf;
+
+    use haproxy_cfg::{Memory, Options};
+
+    use super::*;
+    use crate::state::Process;
+
+    const CONFIG: &str = "defaults\n mode http\n timeout client 1s\n timeout server 1s\n timeout connect 1s\n\
+                          frontend www\n bind :80\n default_backend api\nbackend api\n server a 192.0.2.1:80\n";
+
+    fn world() -> Arc<World> {
+        let path = PathBuf::from("h.cfg");
+        let here = Memory::new().with(&path, CONFIG);
+        let config = haproxy_cfg::load(&[path], &Options::default(), &here).config.unwrap();
+        Arc::new(World::new(Arc::new(config), Arc::new(Process::new(None)), None, 1))
+    }
+
+    fn ended(world: &Arc<World>, line: &str, status: u16) -> Transaction {
+        let front = Arc::clone(&world.proxies[0]);
+        let mut txn = Transaction::new(Arc::clone(world), front, Default::default(), true);
+        txn.request.begin_request(b"GET", b"/api/x?id=5", http::Version::Http11);
+        let record = &mut txn.record;
+        record.client = Some(([198, 51, 100, 7], 4000).into());
+        record.request_line = Some(line.as_bytes().to_vec());
+        (record.status, record.backend) = (status, Some("api".into()));
+        (record.request, record.queue, record.connect, record.active) = (1, 0, 2, 5003);
+        record.termination = *b"sH--";
+        txn
+    }
+
+    #[tokio::test]
+    async fn who_looks_on_gets_what_fits_and_is_told_what_is_missing() {
+        let world = world();
+        let tails = &world.process.tails;
+        let txn = ended(&world, "GET /api/x?id=5 HTTP/1.1", 504);
+        tails.tell(&txn, spent(&txn.record));
+        let fits = Choice {
+            frontend: Some("www".into()),
+            backend: Some("api".into()),
+            status: Some("5xx".into()),
+            slower_than_ms: Some(5000),
+            path: Some("/api".into()),
+            client: Some("198.51.100.0/24".into()),
+            condition: Some("METH_POST || METH_GET !{ path /b }".into()),
+            ..Choice::default()
+        };
+        let mut reader = tails.begin(fits.clone(), &world).unwrap();
+        for other in [
+            Choice { status: Some("200-499".into()), ..fits.clone() },
+            Choice { slower_than_ms: Some(5003), ..fits.clone() },
+            Choice { path: Some("/b".into()), ..fits.clone() },
+            Choice { client: Some("192.0.2.0/24".into()), ..fits.clone() },
+            Choice { server: Some("a".into()), ..fits.clone() },
+            Choice { condition: Some("METH_POST".into()), ..fits.clone() },
+        ] {
+            let filter = Filter::new(other.clone(), &world).unwrap();
+            assert!(!filter.wants(&txn, 5003), "{other:?}");
+        }
+        for _ in 0..QUEUE + 3 {
+            tails.tell(&txn, spent(&txn.record));
+        }
+        let first = reader.next().await;
+        assert_eq!((first.requests.len(), first.missed), (BATCH, 3));
+        let spent = Spent { client: 1, connect: 2, server: 5000, total: 5003, ..Spent::default() };
+        assert_eq!(first.requests[0].spent, spent);
+        assert_eq!(first.requests[0].path.as_deref(), Some("/api/x?id=…"));
+        drop(reader);
+        assert_eq!(tails.many.load(Relaxed), 0);
+    }
+
+    #[test]
+    fn what_is_no_filter_says_so() {
+        let world = world();
+        let refused = |choice: Choice| Filter::new(choice, &world).unwrap_err();
+        for text in ["5x", "99", "xx", "400-", "x-y"] {
+            let told = refused(Choice { status: Some(text.into()), ..Choice::default() });
+            assert!(told.contains("5xx"), "{told}");
+        }
+        for (text, why) in [
+            ("{ path_begg /a }", "unknown fetch method"),
+            ("{ req.body -m found }", "bodies are not kept"),
+            ("{ src,table_inc_gpc0(t) gt 0 }", "has side effects"),
+            ("{ src,table_clr_gpc0(t) gt 0 }", "has side effects"),
+            ("{ str(a),set-var(proc.x) -m found }", "has side effects"),
+        ] {
+            let told = refused(Choice { condition: Some(text.into()), ..Choice::default() });
+            assert!(told.contains(why), "{told}");
+        }
+        let told = refused(Choice { backend: Some("apy".into()), ..Choice::default() });
+        assert_eq!(told, "there is no backend apy");
+    }
+
+    #[test]
+    fn values_are_secrets() {
+        for (target, told) in [
+            ("/a/b=c?user=x&token=y;z=1&flag", "/a/b=c?user=…&token=…;z=…&…"),
+            ("/a;jsessionid=77/b?x", "/a;jsessionid=…/b?…"),
+            ("http://me:secret@example.com/?a=b/c?d", "http://example.com/?a=…"),
+            ("/a?SECRET", "/a?…"),
+            ("/a?x=1&SECRET==&&y=", "/a?x=…&…&&…"),
+            ("/a;SECRET?SECRET", "/a;…?…"),
+            ("/a%3Ftoken=SECRET", "/a%3Ftoken=…"),
+            ("/a%253ftoken%3DSECRET&x=1", "/a%253f…&x=…"),
+            ("/a?SECRET%26x=1&pw=a%26b%3Dc&f%5Ba%5D=1", "/a?…&pw=…&f%5Ba%5D=…"),
+            ("/a%20b#token=SECRET", "/a%20b#token=…"),
+            ("/\u{1b}[2J", "/\\u{1b}[2J"),
+        ] {
+            assert_eq!(shown(target.as_bytes(), false), told);
+        }
+        assert_eq!(shown(b"/a?user=x&b=/;c=", true), "/a?user=x&b=/;c=");
+    }
+}

@@ -1,0 +1,109 @@
+//! Tunnels between two parts of one file. A backend in `mode tcp` may lead to a frontend of ours, as behind a choice by
+//! SNI, and a server may be a frontend of ours in `mode tcp`.
+
+use std::collections::HashSet;
+use std::ffi::OsString;
+use std::net::{IpAddr, SocketAddr};
+
+use haproxy_cfg::model::bind::Endpoint;
+use haproxy_cfg::model::proxy::Mode;
+use haproxy_cfg::model::server::{Host, Port};
+
+use super::view::is_local;
+use super::{ServerState, World};
+use crate::txn::Transaction;
+
+/// Where a tunnel ends.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum TunnelEnd {
+    /// An address and a port. `None`: it depends on what the client asked.
+    Ip(Option<IpAddr>, Option<u16>),
+    /// A unix socket without its folder: with `chroot`, `server` and `bind` have different paths to it.
+    File(OsString),
+    /// A name in the abstract space.
+    Abstract(Vec<u8>),
+}
+
+impl TunnelEnd {
+    fn of(server: &ServerState) -> Option<Self> {
+        let (line, now) = (&server.config.address, server.address());
+        let ip = match (&line.host, now) {
+            (Host::Unix(path), _) => return Some(Self::File(path.file_name()?.to_owned())),
+            (Host::Abstract(name), _) => return Some(Self::Abstract(name.clone())),
+            (_, Some(now)) => Some(now.ip()),
+            (Host::Ip(ip), None) => Some(*ip),
+            (Host::AsAsked, None) => None,
+            (Host::Name(..), None) => return None,
+        };
+        let port = match line.port {
+            Port::Fixed(port) => Some(now.map_or(port, |now| now.port())),
+            Port::Offset(_) => None,
+        };
+        Some(Self::Ip(ip.filter(|ip| !ip.is_unspecified()), port))
+    }
+
+    fn all(world: &World) -> HashSet<Self> {
+        let proxies = world.proxies.iter().filter(|proxy| proxy.config.mode == Mode::Tcp);
+        proxies.flat_map(|proxy| &proxy.servers).filter_map(|server| Self::of(server)).collect()
+    }
+
+    /// All that may stand for this address.
+    fn at(address: SocketAddr) -> [Self; 3] {
+        let (ip, port) = (Some(address.ip().to_canonical()), Some(address.port()));
+        [Self::Ip(ip, port), Self::Ip(None, port), Self::Ip(ip, None)]
+    }
+}
+
+/// Where frontends in `mode tcp` listen. A port without an address is at all those of this machine.
+pub(crate) struct Entrances(HashSet<TunnelEnd>);
+
+impl Entrances {
+    pub(crate) fn of(world: &World) -> Self {
+        let proxies = world.proxies.iter().filter(|proxy| proxy.config.mode == Mode::Tcp);
+        let ends = proxies.flat_map(|proxy| &proxy.listening).filter_map(|it| match &it.endpoint {
+            Endpoint::Ip(address) => {
+                let ip = Some(address.ip()).filter(|ip| !ip.is_unspecified());
+                Some(TunnelEnd::Ip(ip, Some(address.port())))
+            }
+            Endpoint::Abstract(name) => Some(TunnelEnd::Abstract(name.clone())),
+            Endpoint::Unix(path) => Some(TunnelEnd::File(path.file_name()?.to_owned())),
+            Endpoint::Descriptor(_) | Endpoint::Datagram(_) => None,
+        });
+        Self(ends.collect())
+    }
+
+    /// Whether connections to this server may be tunnels of our own, which go by their old file as long as they are kept.
+    pub(crate) fn may_include(&self, server: &ServerState) -> bool {
+        match TunnelEnd::of(server) {
+            Some(TunnelEnd::Ip(Some(ip), port)) => {
+                let listens = |ip| self.0.contains(&TunnelEnd::Ip(ip, port));
+                listens(Some(ip)) || listens(None) && is_local(SocketAddr::new(ip, 0))
+            }
+            Some(TunnelEnd::Ip(None, port)) => {
+                self.0.iter().any(|it| matches!(it, TunnelEnd::Ip(_, own) if *own == port))
+            }
+            Some(end) => self.0.contains(&end),
+            None => false,
+        }
+    }
+}
+
+impl Transaction {
+    /// Whether this client may have come through a tunnel of our own. That goes by its old file for as long as the
+    /// connection is kept: new bans and routes would not count, and `hard-stop-after` would cut it amid a request.
+    pub(crate) fn is_behind_own_tunnel(&self) -> bool {
+        let ends = self.world.tunnel_ends.get_or_init(|| TunnelEnd::all(&self.world));
+        let socket = self.front.listening.iter().find(|it| it.id == self.client.listener);
+        match socket.map(|it| &it.endpoint) {
+            Some(Endpoint::Unix(path)) => {
+                path.file_name().is_some_and(|it| ends.contains(&TunnelEnd::File(it.to_owned())))
+            }
+            Some(Endpoint::Abstract(name)) => ends.contains(&TunnelEnd::Abstract(name.clone())),
+            Some(Endpoint::Ip(_) | Endpoint::Descriptor(_)) => {
+                let (_, asked) = self.client.ends();
+                asked.into_iter().flat_map(TunnelEnd::at).any(|end| ends.contains(&end))
+            }
+            Some(Endpoint::Datagram(_)) | None => false,
+        }
+    }
+}

@@ -1,0 +1,332 @@
+//! The state of the process as expressions see it.
+
+use std::cell::RefCell;
+use std::net::{Ipv6Addr, SocketAddr, UdpSocket};
+use std::os::fd::AsRawFd as _;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use balance::select::Usable;
+use balance::stick::Table;
+use findings::source::Span;
+use haproxy_cfg::model::action::Set;
+use proxy_io::clock;
+use proxy_io::lock::lock;
+use sample::inputs::{
+    self, Bytes, Call, Capacity, Connection, Overrides, ProcessStatus, ProxyStatus, ServerStatus,
+    SocketId, TcpState, Transport,
+};
+use sample::record::Record;
+use sample::variables::{Conditions, Name, Room, Variables};
+use sample::{Needs, Value};
+
+use super::{ProxyState, World};
+use crate::body::compress::CompressionLimits;
+
+/// Whether this machine has the address.
+pub(crate) fn is_local(mut address: SocketAddr) -> bool {
+    address.set_ip(address.ip().to_canonical());
+    address.set_port(0);
+    match address {
+        // With `ip_nonlocal_bind` any address can be bound, but no route starts at a foreign one.
+        SocketAddr::V4(_) => UdpSocket::bind(address).and_then(|it| it.connect(address)).is_ok(),
+        // In IPv6 one does. There the system reaches an address of its own from that address.
+        SocketAddr::V6(_) => {
+            let socket = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0));
+            socket.is_ok_and(|it| is_reached_from_itself(&it, address))
+        }
+    }
+}
+
+/// Connects a new socket to the address, and tells whether it gets that one for its own.
+pub(crate) fn is_reached_from_itself(socket: &UdpSocket, address: SocketAddr) -> bool {
+    let from = socket.connect(address).and_then(|()| socket.local_addr());
+    from.is_ok_and(|from| from.ip() == address.ip())
+}
+
+impl World {
+    /// What expressions can look at where there is no client.
+    pub(crate) fn without_connection<T>(
+        &self,
+        variables: &RefCell<Variables>,
+        look: impl FnOnce(&inputs::Inputs<'_>) -> T,
+    ) -> T {
+        look(&inputs::Inputs {
+            world: self,
+            client: &Connection::default(),
+            server: None,
+            frontend: "",
+            backend: None,
+            server_name: None,
+            request: None,
+            target: None,
+            request_follows: false,
+            body_follows: false,
+            response: None,
+            body: Bytes::default(),
+            payload: Bytes::default(),
+            variables,
+            tracked: &[],
+            record: &Record::new("".into(), SystemTime::now(), false),
+            captured_request: &[],
+            captured_response: &[],
+            first_request: true,
+            overrides: &Overrides::default(),
+            private: &RefCell::default(),
+            looks: None,
+        })
+    }
+
+    /// `set-var` and `set-var-fmt` of `global`.
+    pub fn set_variables(&self, variables: &[(Name, Set, Conditions)]) {
+        for (name, set, when) in variables {
+            let value = self.without_connection(&RefCell::default(), |inputs| match set {
+                Set::Expression(expression) => {
+                    expression.eval(inputs).value().map(Value::into_owned)
+                }
+                Set::Format(format) => {
+                    let mut text = Vec::new();
+                    format.render(inputs, &mut text);
+                    Some(Value::Text(text.into()))
+                }
+            });
+            let mut all = lock(&self.variables);
+            if let Some(value) = value.filter(|new| when.admit(&mut all, name, new)) {
+                all.set(name, value);
+            }
+        }
+    }
+
+    /// By what expressions ask the system about a connection; `None`: none of them does.
+    pub fn socket_id(&self, socket: &socket2::Socket) -> Option<Box<Transport>> {
+        let is_wanted = self.config.needs.contains(Needs::SOCKET);
+        let cookie = is_wanted.then(|| sys::accept::cookie(socket))?.ok()?;
+        Some(Box::new(Transport::Socket(SocketId { descriptor: socket.as_raw_fd(), cookie })))
+    }
+
+    /// The process stops, and this client is to go at the next opportunity: all of them, or with
+    /// `close-spread-time` some now and some later.
+    pub(crate) fn sends_away(&self) -> bool {
+        if !self.process.stopping.load(Relaxed) {
+            return false;
+        }
+        let Some(window) = self.config.global.close_spread else { return true };
+        let window = window.as_millis() as u64;
+        let age = self.process.stopped.get().map_or(0, |since| clock::now().saturating_sub(*since));
+        age >= window || fastrand::u64(0..window) < age
+    }
+
+    /// Sets the rate limits of `global`.
+    pub fn set_limits(&self) {
+        let global = &self.config.global;
+        let rates = [global.max_connection_rate, global.max_session_rate, global.max_tls_rate];
+        for (limit, most) in self.process.rate_limits.iter().zip(rates) {
+            limit.store(most.unwrap_or(0), Relaxed);
+        }
+        self.process
+            .extension::<CompressionLimits>()
+            .most
+            .store(global.max_compression.unwrap_or(0), Relaxed);
+    }
+
+    /// What `global` says of the process counts from now on.
+    pub fn configure_process(&self) {
+        let global = &self.config.global;
+        self.set_limits();
+        proxy_transport::tls::sessions::configure(global);
+        crate::filters::script::configure(self);
+        proxy_io::profile::measure(global.profile_tasks);
+        self.set_variables(&global.variables);
+        // The line of a chunk must not take the place of data that rules wait for.
+        proxy_io::buffer::make_room(global.tune.buffer + http::h1::LONGEST_CHUNK_LINE);
+        http::h1::allow_trailers(global.tune.buffer);
+    }
+
+    /// A proxy by its name: the one with servers first.
+    pub fn proxy(&self, name: &str) -> Option<&Arc<ProxyState>> {
+        let place = self.backends.get(name).or_else(|| self.frontends.get(name))?;
+        self.proxies.get(*place)
+    }
+}
+
+/// The name of this machine as it was when somebody asked first: `hostname` and `%H`.
+fn host() -> &'static str {
+    static NAME: OnceLock<String> = OnceLock::new();
+    NAME.get_or_init(sys::users::host_name)
+}
+
+impl inputs::ProcessView for World {
+    fn proxy(&self, name: &str) -> Option<ProxyStatus> {
+        let proxy = Self::proxy(self, name)?;
+        // A frontend and a backend may have the same name.
+        let front = self.frontends.get(name).and_then(|place| self.proxies.get(*place));
+        let front = front.unwrap_or(proxy);
+        let pool = lock(&proxy.pool);
+        Some(ProxyStatus {
+            frontend_id: front.config.id,
+            backend_id: proxy.config.id,
+            frontend_sessions: front.front.sessions.load(Relaxed),
+            backend_sessions: proxy.back.sessions.load(Relaxed),
+            frontend_session_rate: front.front.session_rate.read(),
+            frontend_request_rate: front.front.request_rate.read(),
+            backend_session_rate: proxy.back.session_rate.read(),
+            usable_servers: pool.in_use().len() as u32,
+            queued: pool.queued_anywhere() as u32,
+            total_weight: pool.total_weight(),
+            timeouts: {
+                let times = &proxy.config.timeouts;
+                [front.config.timeouts.client, times.server, times.tunnel]
+                    .map(|time| time.map_or(0, |time| time.as_millis() as u64))
+            },
+        })
+    }
+
+    fn has_frontend(&self, name: &str) -> bool {
+        self.frontends.contains_key(name)
+    }
+
+    fn capacity(&self, backend: &str) -> Option<Capacity> {
+        let pool = lock(&Self::proxy(self, backend)?.pool);
+        let slots = |place: usize| Some(pool.limit(place)?.saturating_sub(pool.served(place)));
+        // Backups and drained servers count too, and `maxconn` as it is written.
+        let members = (0..).map_while(|place| Some((place, pool.member(place)?)));
+        let places = members.filter(|(_, it)| it.usable != Usable::No).map(|(place, it)| {
+            let taken = pool.served(place) + pool.queued_at(place) as u32;
+            (it.maxconn > 0 && it.maxqueue > 0)
+                .then(|| (it.maxconn + it.maxqueue).saturating_sub(taken))
+        });
+        let free_slots = pool.in_use().iter().map(|&place| slots(place)).sum();
+        Some(Capacity { free_slots, free_places: places.sum() })
+    }
+
+    fn server(&self, backend: &str, server: &str) -> Option<ServerStatus> {
+        let proxy = self.backend(backend)?;
+        let place = proxy.server_named(server)?;
+        let state = &proxy.servers[place];
+        let pool = lock(&proxy.pool);
+        // A request that outlasts `del server` shares the pool, in which servers have moved.
+        let place = pool.find(place, |it| it.is(state)).unwrap_or(usize::MAX);
+        Some(ServerStatus {
+            id: state.config.id,
+            up: pool.member(place).is_some_and(|member| member.usable != Usable::No),
+            sessions: state.counters.sessions.load(Relaxed),
+            queued: pool.queued_at(place) as u32,
+            session_rate: state.counters.session_rate.read(),
+            weight: pool.weight(place),
+            user_weight: pool.member(place).map_or(state.config.weight, |member| member.weight),
+            initial_weight: state.config.weight,
+            idle: state.idle.count(),
+            free: pool.limit(place).map(|limit| limit.saturating_sub(pool.served(place))),
+        })
+    }
+
+    fn table(&self, name: &str) -> Option<Arc<Table>> {
+        self.tables.get(name).cloned()
+    }
+
+    fn process_variables(&self) -> &Mutex<Variables> {
+        &self.variables
+    }
+
+    fn body_length(&self, head: &http::Head, came: usize) -> usize {
+        let room = crate::filters::spoe::body_room(self, head);
+        let is_cut = came > room && crate::filters::spoe::has_agents(self);
+        if is_cut { room } else { came }
+    }
+
+    fn room(&self) -> Room {
+        self.config.global.tune.variables
+    }
+
+    fn is_written_for(&self, major: u32, minor: u32) -> bool {
+        self.config.global.written_for.is_at_least(major, minor)
+    }
+
+    fn table_time(&self) -> balance::Time {
+        crate::txn::time()
+    }
+
+    fn process(&self) -> ProcessStatus {
+        ProcessStatus {
+            stopping: self.process.told_to_stop.load(Relaxed),
+            threads: self.process.threads,
+            thread: proxy_io::thread::here(),
+            host: host().into(),
+            connections: self.process.connections.load(Relaxed),
+            quic: cfg!(feature = "http3") && !self.config.global.tune.quic.off,
+            uptime: clock::start().elapsed(),
+        }
+    }
+
+    fn work(&self) -> (u64, u64) {
+        proxy_io::profile::now()
+    }
+
+    fn waited(&self) -> u64 {
+        proxy_io::profile::waited()
+    }
+
+    fn tcp(&self, socket: SocketId) -> Option<TcpState> {
+        let state = sys::accept::tcp_state(socket.descriptor, socket.cookie)?;
+        Some(TcpState {
+            round_trip: (state.tcpi_rtt, state.tcpi_rttvar),
+            unacknowledged: state.tcpi_unacked,
+            selective: state.tcpi_sacked,
+            sent_again: state.tcpi_retrans,
+            forward: state.tcpi_fackets,
+            lost: state.tcpi_lost,
+            reordering: state.tcpi_reordering,
+        })
+    }
+
+    fn is_local(&self, address: SocketAddr) -> bool {
+        is_local(address)
+    }
+
+    fn now(&self) -> SystemTime {
+        SystemTime::now()
+    }
+
+    fn line(&self, place: Span) -> Option<(String, u32)> {
+        let sources = &self.config.sources;
+        let (_, file) = sources.files().find(|(id, _)| *id == place.file)?;
+        Some((file.path().display().to_string(), file.location(place.start).line))
+    }
+
+    fn application(&self, proxy: &str) -> Option<[Arc<str>; 2]> {
+        let application = Self::proxy(self, proxy)?.config.application.as_ref()?;
+        let index = application.index.as_deref().unwrap_or_default();
+        Some([application.root.as_str().into(), index.into()])
+    }
+
+    fn slot(&self, frontend: &str, of_response: bool, slot: usize) -> Option<usize> {
+        let front = &self.proxies.get(*self.frontends.get(frontend)?)?.config;
+        let slots = if of_response { &front.captured_response } else { &front.captured_request };
+        slots.get(slot).map(|slot| slot.length)
+    }
+
+    fn line_number(&self, frontend: &str, counts: bool) -> u64 {
+        let front = self.frontends.get(frontend).and_then(|place| self.proxies.get(*place));
+        front.map_or(0, |front| front.front.numbered_lines.fetch_add(counts.into(), Relaxed))
+    }
+
+    fn default_backend(&self, frontend: &str) -> Option<Arc<str>> {
+        let front = self.proxies.get(*self.frontends.get(frontend)?)?;
+        let back = self.proxies.get(front.config.default_backend?)?;
+        Some(Arc::clone(&back.config.name))
+    }
+
+    fn script(&self, call: Call<'_>, inputs: &inputs::Inputs<'_>) -> Option<Value<'static>> {
+        crate::filters::script::look(self, call, inputs)
+    }
+
+    fn debug(&self, sink: &str, line: &[u8]) {
+        self.logger().debug(&self.config, sink, line);
+    }
+
+    fn utc_offset(&self, at: SystemTime) -> i32 {
+        let seconds = at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        sys::logging::Local::of(seconds).offset * 60
+    }
+}

@@ -1,0 +1,727 @@
+//! What is known of a session and of its request: what expressions look at, rules change, and logs
+//! tell.
+
+pub(crate) mod checkcache;
+mod forwarded;
+pub(crate) mod headers;
+pub(crate) mod local_response;
+pub(crate) mod pages;
+pub(crate) mod trace;
+
+use std::any::Any;
+use std::cell::RefCell;
+use std::net::SocketAddr;
+use std::ops::Deref;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use balance::stick::Table;
+use haproxy_cfg::model::{Config, Proxy};
+use http::Head;
+use http::h2::Role;
+use proxy_io::buffer::Text;
+use proxy_io::clock::{self, Millis};
+use sample::Needs;
+use sample::inputs::{Bytes, Connection, Inputs, Overrides, Tracked};
+use sample::record::{Record, UniqueId};
+use sample::variables::{Scope, Variables};
+
+use self::trace::Trace;
+use crate::body::bandwidth::Brake;
+use crate::filters::cache::Visit;
+use crate::filters::reports::Reporting;
+use crate::filters::script::filter;
+use crate::filters::script::service::Service;
+use crate::filters::spoe::EngineRun;
+use crate::rules::{counted_in, sets_early, would_expect, would_reject, would_track};
+use crate::state::{Counters, ProxyState, ServerState, World, count};
+
+/// Whether a connection that began `before` has what it would get `now`: its settings of HTTP/2, and what is noted
+/// only where an expression asks for it.
+fn sets_up_alike(before: &Config, now: &Config) -> bool {
+    let settings =
+        |config: &Config| proxy_transport::mux::settings(&config.global.tune, Role::Server);
+    before.global.tune.buffer == now.global.tune.buffer
+        && settings(before) == settings(now)
+        && before.needs.contains(now.needs & (Needs::SOCKET | Needs::KEYS))
+}
+
+/// A request with its response, or a session of TCP, and the connection that it belongs to.
+#[derive(Debug)]
+pub struct Transaction {
+    /// The configuration that counts for this request.
+    pub world: Arc<World>,
+    /// The frontend.
+    pub front: Arc<ProxyState>,
+    /// The backend, once it is chosen.
+    pub back: Option<Arc<ProxyState>>,
+    /// The server, once it is chosen.
+    pub server: Option<Arc<ServerState>>,
+    /// The client's connection.
+    pub client: Connection,
+    /// Whose addresses rules change now.
+    pub stage: Stage,
+    /// The session's addresses, if a rule gave this request others.
+    session_ends: Option<(Option<SocketAddr>, Option<SocketAddr>)>,
+    /// The connection to the server.
+    pub outgoing: Option<Arc<Connection>>,
+    /// The request; without a method there is none.
+    pub request: Head,
+    /// The response; with status 0 there is none.
+    pub response: Head,
+    /// Variables of the session and of this request.
+    pub variables: RefCell<Variables>,
+    /// What `track-sc` follows: from the session's rules first, then from this request's.
+    pub tracked: TrackedEntries,
+    /// For the log.
+    pub record: Record,
+    /// Captured headers of the request.
+    pub captured_request: Vec<Option<Vec<u8>>>,
+    /// Captured headers of the response.
+    pub captured_response: Vec<Option<Vec<u8>>>,
+    /// It is the first request of its connection.
+    pub first: bool,
+    /// What came was no request: `error-log-format` is for that.
+    pub malformed: bool,
+    /// When the connection was accepted; for a later request, when the one before it ended.
+    pub accepted: Millis,
+    /// Its place in the list of those who are served; `None`: it is only being tried.
+    pub served: Option<Arc<crate::state::sessions::Served>>,
+    /// The number of the client's connection, if this is one of its streams.
+    carrier: Option<u64>,
+    /// What rules ask for this request.
+    pub overrides: Overrides,
+    /// `set-tos` and `set-mark`, until the client's connection has them.
+    pub marks: (Option<u8>, Option<u32>),
+    /// Bytes from and to the client that are counted already (`option contstats`).
+    pub counted: (u64, u64),
+    /// `set-bandwidth-limit`, for what comes from the client and what it gets.
+    pub(crate) brakes: [Option<Box<Brake>>; 2],
+    /// `early-hint`: what the client is told next.
+    pub hints: Head,
+    /// `auth-request … give`: fields for the response, whoever makes it.
+    pub(crate) given: Option<Box<Head>>,
+    /// `auth-request … take`: servers believe some fields, which the client must not bring behind the body.
+    pub(crate) drops_trailers: bool,
+    /// It is the question of an `auth-request`: its `Host` is that of the guarded site, not of the service.
+    pub(crate) is_question: bool,
+    /// `auth-request`: a digest of the questions so far, each with the status of its answer.
+    pub(crate) verdicts: u64,
+    /// What `cache-use` found out.
+    pub(crate) visit: Option<Box<Visit>>,
+    /// What `filter spoe` did for this request.
+    pub(crate) engine_runs: Vec<EngineRun>,
+    /// The first bytes of a stream, for everything that looks at them after the inspection.
+    pub payload: Vec<u8>,
+    /// The body of the request as far as it had come when rules looked at it, for everything that is decided
+    /// after them.
+    pub body: Vec<u8>,
+    /// What scripts keep with the request.
+    pub private: RefCell<Option<Box<dyn Any>>>,
+    /// Of the request, and of the response.
+    pub rewriting: [Rewriting; 2],
+    /// `use-service lua.name`: who answers in a server's place.
+    pub(crate) service: Option<Box<Service>>,
+    /// The statistics or metrics that answer in a server's place.
+    pub(crate) reporting: Option<Rc<Reporting>>,
+    /// `filter lua.name`
+    pub(crate) filters: Option<filter::Shared>,
+    /// What scripts have said to the server before there was one.
+    pub ahead: Vec<u8>,
+    /// An action in Lua has said something to the client of a stream.
+    pub(crate) script_answered: bool,
+    /// What is known of a request at the beginning of a stream.
+    pub opening: Opening,
+    /// The connection became HTTP while it was inspected: its first request is not inspected again.
+    pub inspected: bool,
+    /// Who wants to know what rules do; traffic has none.
+    pub trace: Option<Rc<Trace>>,
+}
+
+/// What outlives a request: all that there is while a client says nothing.
+#[derive(Debug)]
+pub struct SessionState {
+    pub(crate) world: Arc<World>,
+    pub(crate) front: Arc<ProxyState>,
+    pub(crate) client: Connection,
+    pub(crate) served: Option<Arc<crate::state::sessions::Served>>,
+    pub(crate) added: Option<Box<Added>>,
+}
+
+/// What rules have given to a session; most have nothing of it.
+#[derive(Debug, Default)]
+pub(crate) struct Added {
+    variables: Variables,
+    tracked: TrackedEntries,
+    marks: (Option<u8>, Option<u32>),
+}
+
+/// Entries of stick tables that `track-sc` follows, until this is dropped.
+#[derive(Debug, Default)]
+pub struct TrackedEntries {
+    /// As long as it must be.
+    all: Vec<Option<Tracked>>,
+    /// Which of them (as bits) belong to the session and not to the request.
+    of_session: u128,
+    /// What belongs to the session is the connection's, and ends with that.
+    shares: bool,
+}
+
+impl Deref for TrackedEntries {
+    type Target = [Option<Tracked>];
+
+    fn deref(&self) -> &Self::Target {
+        &self.all
+    }
+}
+
+impl TrackedEntries {
+    /// Follows one more.
+    pub fn follow(&mut self, counter: usize, entry: Tracked, of_session: bool) {
+        if self.all.len() <= counter {
+            self.all.resize(counter + 1, None);
+        }
+        self.all[counter] = Some(entry);
+        self.of_session |= u128::from(of_session) << counter;
+    }
+
+    /// The counters that follow an entry, as bits.
+    pub fn following(&self) -> u128 {
+        (0..).zip(&self.all).fold(0, |bits, (index, it)| bits | u128::from(it.is_some()) << index)
+    }
+
+    /// Counts the request in the entries of all counters but these.
+    pub fn count_request_without(&self, counters: u128) {
+        for (_, entry) in (0..).zip(&self.all).filter(|(index, _)| counters >> index & 1 == 0) {
+            if let Some(Tracked { table, key }) = entry {
+                table.add(key, balance::stick::Data::RequestCount, 0, 1, time());
+            }
+        }
+    }
+
+    /// The same for a stream of this connection.
+    fn share(&self) -> Self {
+        Self { all: self.all.clone(), of_session: self.of_session, shares: true }
+    }
+
+    /// The same for a copy of the transaction, with which none of them ends.
+    pub(crate) fn lend(&self) -> Self {
+        Self { all: self.all.clone(), of_session: u128::MAX, shares: true }
+    }
+
+    /// Follows the same keys in the tables that have replaced these, as a new connection would.
+    fn move_to(&mut self, before: &World, world: &World) {
+        for slot in &mut self.all {
+            let Some(Tracked { table, key }) = slot else { continue };
+            let name = before.tables.iter().find(|(_, it)| Arc::ptr_eq(it, table));
+            let next = name.and_then(|(name, _)| world.tables.get(name));
+            let Some(next) = next.filter(|next| !Arc::ptr_eq(next, table)) else { continue };
+            let old = std::mem::replace(table, Arc::clone(next));
+            if !self.shares {
+                old.untrack(key, time());
+                if next.settings().kind != old.settings().kind || !next.track(key, time()) {
+                    *slot = None;
+                }
+            }
+        }
+    }
+
+    /// Ends what belongs to the request.
+    fn end_request(&mut self) {
+        self.end(!self.of_session);
+    }
+
+    fn end(&mut self, which: u128) {
+        for (index, tracked) in self.all.iter_mut().enumerate() {
+            if which & (1 << index) != 0
+                && let Some(tracked) = tracked.take()
+            {
+                tracked.table.untrack(&tracked.key, time());
+            }
+        }
+    }
+}
+
+impl Drop for TrackedEntries {
+    fn drop(&mut self) {
+        self.end(if self.shares { !self.of_session } else { u128::MAX });
+    }
+}
+
+/// What rules do to a message.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Rewriting {
+    /// What its head took of HAProxy's buffer before them; 0 for an answer of our own.
+    pub came: usize,
+    /// Bytes that they have added, whatever they have removed.
+    pub added: usize,
+    /// `strict-mode off`: what does not fit is left out.
+    pub lenient: bool,
+}
+
+impl Rewriting {
+    /// How much of HAProxy's buffer a head of this [`size`] takes.
+    pub(crate) fn taken(head: &Head, size: u64) -> usize {
+        /// What HAProxy keeps of each field beside its text.
+        const FIELD: usize = 8;
+        size as usize + head.len() * FIELD
+    }
+}
+
+/// Whether a stream that is inspected begins with a request: rules of `mode tcp` may ask for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Opening {
+    /// It is there, or there will be none.
+    Settled,
+    /// Nobody has looked since the last bytes came.
+    Unread,
+    /// Its head is not complete.
+    Partial,
+    /// Only its body has not been waited for.
+    Headed,
+    /// All of it is there, and `wait_end` waits for the end of `inspect-delay` all the same: since HAProxy 2.8.
+    Whole,
+    /// The head of its response is there, and more of that body may be waited for.
+    Answered,
+}
+
+/// Whose addresses `set-src` and its siblings change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    /// Those of the connection itself: `tcp-request connection`.
+    Connection,
+    /// Those of all requests that come over it: the PROXY header, `tcp-request session`.
+    Session,
+    /// Those of one request.
+    Request,
+}
+
+impl Transaction {
+    /// The frontend counts something, and so does the socket with `option socket-stats`.
+    pub(crate) fn count_front(&self, of: fn(&Counters) -> &AtomicU64) {
+        count(of(&self.front.front));
+        if let Some(socket) = self.served.as_ref().and_then(|served| served.socket.as_ref()) {
+            count(of(socket));
+        }
+    }
+
+    /// The stick table of this name; that of the frontend first.
+    pub(crate) fn table(&self, name: &str) -> Option<Arc<Table>> {
+        // A backend of the same name may have it.
+        let own = self.front.table.as_ref().filter(|_| *self.front.config.name == *name);
+        own.or_else(|| self.world.tables.get(name)).cloned()
+    }
+
+    /// Counts it among those of the process, which gives it its number (`%rt`).
+    pub(crate) fn take_number(&mut self) {
+        self.record.number = self.world.process.requests.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Notes for the log how long everything took until now.
+    pub(crate) fn take_times(&mut self) {
+        let total = (clock::now() - self.accepted) as i64;
+        let record = &mut self.record;
+        record.total = total;
+        let before = match record.http {
+            true => [record.request, record.queue, record.connect, record.response],
+            false => [record.handshake, record.queue, record.connect, 0],
+        };
+        if before.iter().all(|time| *time >= 0) {
+            let whole = if record.http { record.active } else { record.total };
+            record.data = (whole - before.iter().sum::<i64>()).max(0);
+        }
+    }
+
+    /// Notes for the log how many connections there are: of the process, frontend, backend and server.
+    pub(crate) fn see_connections(&mut self) {
+        let sessions = |counters: &Counters| counters.sessions.load(Ordering::Relaxed);
+        self.record.connections = [
+            self.world.process.connections.load(Ordering::Relaxed),
+            sessions(&self.front.front),
+            self.back.as_ref().map_or(0, |back| sessions(&back.back)),
+            self.server.as_ref().map_or(0, |server| sessions(&server.counters)),
+        ];
+    }
+
+    /// `capture cookie`. Unlike fields it is taken behind the rules, which may have masked it.
+    pub(crate) fn capture_cookie(&mut self) {
+        if let Some((name, begins, length)) = &self.front.config.captured_cookie {
+            self.record.request_cookie =
+                crate::txn::headers::cookie(&self.request, b"cookie", name, *begins, *length);
+        }
+    }
+
+    /// How long the client may be silent during this request.
+    pub(crate) fn client_timeout(&self) -> Millis {
+        let usual = || clock::span(self.front.config.timeouts.client);
+        self.overrides.client_timeout.unwrap_or_else(usual)
+    }
+
+    /// How long a `tarpit` rule of this proxy holds the request.
+    pub(crate) fn tarpit_timeout(&self, proxy: &Proxy) -> Millis {
+        // A frontend has no `timeout connect`, whatever its defaults say. Without any time nobody waits.
+        let connect = proxy.timeouts.connect.filter(|_| proxy.kind.is_backend());
+        let usual = proxy.timeouts.tarpit.or(connect).unwrap_or_default();
+        // Who only tries a configuration is not made to wait.
+        let own = self.overrides.tarpit_timeout.filter(|_| self.trace.is_none());
+        own.unwrap_or(usual.as_millis() as Millis)
+    }
+
+    /// Whether a client that closes its connection ends that wait, and so frees its place of `maxconn`.
+    pub(crate) fn may_leave_tarpit(&self, proxy: &Proxy) -> bool {
+        proxy.options.abort_on_close
+            || self.request.version() == http::Version::Http2
+            || self.world.config.global.written_for.is_at_least(3, 2)
+    }
+
+    /// A rule denied the response: everybody counts that.
+    pub(crate) fn denied_response(&self) {
+        self.count_front(|counters| &counters.denied_responses);
+        let back = self.back.as_ref().map(|back| &back.back);
+        let server = self.server.as_ref().map(|server| &server.counters);
+        for counters in [back, server].into_iter().flatten() {
+            count(&counters.denied_responses);
+        }
+    }
+
+    /// A connection that was just accepted.
+    pub fn new(world: Arc<World>, front: Arc<ProxyState>, client: Connection, http: bool) -> Self {
+        let state = SessionState { world, front, client, served: None, added: None };
+        Self { stage: Stage::Connection, first: true, ..state.next(http, clock::tick()) }
+    }
+
+    /// The same connection, for one of its streams. `ready`: since when it could come.
+    pub fn of_stream(&self, ready: Millis) -> Self {
+        let mut txn = self.stream_state().next(true, ready);
+        txn.inherit(self);
+        txn
+    }
+
+    /// The same connection, for a question about this request. What the request tracks does not end with that.
+    pub(crate) fn of_question(&self) -> Self {
+        let mut txn = self.of_stream(clock::now());
+        txn.is_question = true;
+        txn.tracked.of_session = u128::MAX;
+        txn
+    }
+
+    /// What a stream of this connection begins with, before it [inherits](Self::inherit) the rest.
+    pub(crate) fn stream_state(&self) -> SessionState {
+        SessionState {
+            world: Arc::clone(&self.world),
+            front: Arc::clone(&self.front),
+            client: self.client.clone(),
+            served: None,
+            added: None,
+        }
+    }
+
+    /// Takes over what a stream shares with its connection.
+    pub(crate) fn inherit(&mut self, connection: &Self) {
+        self.carrier = Some(connection.connection());
+        self.variables = RefCell::new(connection.variables.borrow().detached());
+        self.tracked = connection.tracked.share();
+        self.record.tls = connection.record.tls;
+        self.record.handshake = if connection.first { connection.record.handshake } else { 0 };
+    }
+
+    /// The number of the client's connection; 0: it is only being tried.
+    pub(crate) fn connection(&self) -> u64 {
+        let own = || self.served.as_ref().map_or(0, |served| served.number);
+        self.carrier.unwrap_or_else(own)
+    }
+
+    /// Goes over to the configuration that is in force now, for the next request of a connection that
+    /// stands. `false`: that request is the last one, as the frontend is gone, has lost our socket, would not let
+    /// this client in, would count it in other tables, or asks more or less in a handshake than it did of this one.
+    pub fn renew(&mut self) -> bool {
+        let Some(world) = self.world.process.newer(&self.world) else { return true };
+        self.variables.get_mut().refresh();
+        let Some(front) = self.front_in(&world) else { return false };
+        self.client.listener = self.socket_in(&front).unwrap_or(self.client.listener);
+        if let Some(socket) = front.listening.iter().find(|it| it.id == self.client.listener) {
+            self.client.listener_name.clone_from(&socket.name);
+        }
+        self.captured_request = vec![None; front.config.captured_request.len()];
+        self.captured_response = vec![None; front.config.captured_response.len()];
+        if !matches!(self.record.unique_id.get_mut(), UniqueId::Made(_)) {
+            self.record.unique_id = unique_id(&front);
+        }
+        if let Some(served) = &self.served {
+            served.goes_by(world.generation);
+        }
+        if world.loaded != self.world.loaded {
+            // What streams under way set by the old rules is not for the new ones.
+            self.variables.replace_with(|it| it.detached());
+            self.tracked.move_to(&self.world, &world);
+        }
+        self.front = front;
+        self.world = world;
+        true
+    }
+
+    /// Our frontend in a newer configuration, if this connection can [go over](Self::renew) to it.
+    pub(crate) fn front_in(&mut self, world: &World) -> Option<Arc<ProxyState>> {
+        let place = world.frontends.get(&self.front.config.name);
+        let front = place.map(|place| Arc::clone(&world.proxies[*place]));
+        let plain = self.client.tls.is_none();
+        front.filter(|front| {
+            front.config.mode == self.front.config.mode
+                && self.leads_to(front)
+                && sets_up_alike(&self.world.config, &world.config)
+                && (world.loaded == self.world.loaded || !self.is_behind_own_tunnel())
+                && (world.loaded == self.world.loaded || !self.would_begin_otherwise(&front.config))
+                && counted_in(front, world).eq(counted_in(&self.front, &self.world))
+                && (plain || Arc::ptr_eq(&front.demands, &self.front.demands))
+        })
+    }
+
+    /// The number of our socket in a newer frontend. Sockets are numbered by their place, which may be another one.
+    fn socket_in(&self, front: &ProxyState) -> Option<u32> {
+        let old = self.front.listening.iter().find(|it| it.id == self.client.listener)?;
+        let same = front.listening.iter().filter(|it| it.is_like(old));
+        same.min_by_key(|it| (it.name != old.name, it.id != old.id)).map(|it| it.id)
+    }
+
+    /// Whether new clients of our socket come to this frontend. If not, a connection that is kept would go on with other
+    /// rules than theirs for as long as it likes.
+    fn leads_to(&self, front: &ProxyState) -> bool {
+        let has_socket = self.front.listening.iter().any(|it| it.id == self.client.listener);
+        (!has_socket || self.socket_in(front).is_some()) && !front.config.disabled
+    }
+
+    /// Whether the frontend has changed, and rejects this client now, expects another header, tracks it otherwise or
+    /// might give it other variables or addresses: who is banned by a reload must not go on over a connection that it
+    /// keeps, and rules must not miss what they count on.
+    fn would_begin_otherwise(&mut self, front: &Arc<Proxy>) -> bool {
+        let before = Arc::clone(&self.front.config);
+        if Arc::ptr_eq(front, &before) {
+            return false;
+        }
+        // First: a condition that counts or bans must not be evaluated for the same connection again.
+        if sets_early(front) || sets_early(&before) {
+            return true;
+        }
+        let differ = |new, old, txn: &Self| {
+            would_reject(new, txn)
+                || would_expect(new, txn) != would_expect(old, txn)
+                || would_track(new, txn).ne(would_track(old, txn))
+        };
+        // Rules of the connection come before a PROXY header: they judge who has sent it, not whom it names.
+        let named = (self.client.source, self.client.destination);
+        (self.client.source, self.client.destination) = self.client.ends();
+        let for_sender = differ(&front.connection_rules, &before.connection_rules, self);
+        // Those of the session come before a request's `set-src`.
+        (self.client.source, self.client.destination) = self.session_ends.unwrap_or(named);
+        let for_client = differ(&front.session_rules, &before.session_rules, self);
+        (self.client.source, self.client.destination) = named;
+        for_sender
+            || for_client
+            // The old rules have made them: a login, or the name of a backend.
+            || self.variables.get_mut().iter().any(|(name, _)| name.scope == Scope::Session)
+    }
+
+    /// What an expression can look at now. `payload`: bytes under inspection, `body`: those of the
+    /// message's body.
+    pub fn inputs<'a>(&'a self, mut payload: Bytes<'a>, mut body: Bytes<'a>) -> Inputs<'a> {
+        // A response has its own.
+        if body.data.is_empty() && !self.body.is_empty() && self.response.status() == 0 {
+            body = Bytes { data: &self.body, complete: true };
+        }
+        if payload.data.is_empty() && !self.payload.is_empty() {
+            payload = Bytes { data: &self.payload, complete: true };
+        }
+        Inputs {
+            world: &*self.world,
+            client: &self.client,
+            server: self.outgoing.as_deref(),
+            frontend: &self.front.config.name,
+            backend: self.back.as_ref().map(|back| &*back.config.name),
+            server_name: self.server.as_ref().map(|server| &*server.config.name),
+            request: Some(&self.request).filter(|request| !request.method().is_empty()),
+            target: None,
+            request_follows: self.opening == Opening::Partial,
+            body_follows: matches!(
+                self.opening,
+                Opening::Headed | Opening::Whole | Opening::Answered
+            ),
+            response: Some(&self.response).filter(|response| response.status() != 0),
+            body,
+            payload,
+            variables: &self.variables,
+            tracked: &self.tracked,
+            record: &self.record,
+            captured_request: &self.captured_request,
+            captured_response: &self.captured_response,
+            first_request: self.first,
+            looks: self.trace.as_ref().map(|trace| trace.looks()),
+            overrides: &self.overrides,
+            private: &self.private,
+        }
+    }
+
+    /// The same, where no bytes are looked at.
+    pub fn plain(&self) -> Inputs<'_> {
+        self.inputs(Bytes::default(), Bytes::default())
+    }
+
+    /// Gives the client other addresses, for as long as the stage says.
+    pub fn set_ends(&mut self, [source, destination]: [Option<SocketAddr>; 2]) {
+        let client = &mut self.client;
+        if self.stage != Stage::Connection {
+            client.keep_origin();
+        }
+        if self.stage == Stage::Request {
+            self.session_ends.get_or_insert((client.source, client.destination));
+        }
+        (client.source, client.destination) = (source, destination);
+        (self.record.client, self.record.frontend_address) = (source, destination);
+    }
+
+    /// Forgets everything that belongs to the request that has ended.
+    pub fn rest(mut self) -> SessionState {
+        let added = self.leave();
+        let Self { world, front, client, served, .. } = self;
+        SessionState { world, front, client, served, added }
+    }
+
+    /// Ends the request, and takes out what rules have given to its session.
+    pub(crate) fn leave(&mut self) -> Option<Box<Added>> {
+        proxy_io::profile::next_request();
+        self.end_request();
+        self.give_back();
+        let (variables, tracked, marks) = (self.variables.get_mut(), &mut self.tracked, self.marks);
+        let nothing = variables.is_empty() && tracked.is_empty() && marks == (None, None);
+        (!nothing).then(|| {
+            Box::new(Added {
+                variables: std::mem::take(variables),
+                tracked: std::mem::take(tracked),
+                marks,
+            })
+        })
+    }
+
+    /// What the thread lent for the request goes back.
+    pub fn give_back(&mut self) {
+        std::mem::take(&mut self.request).give_back();
+        std::mem::take(&mut self.response).give_back();
+        drop(self.record.request_line.take().map(Text::from));
+    }
+
+    /// The turn of the response has come: variables of scope `req` end.
+    pub fn turn_to_response(&mut self) {
+        self.variables.get_mut().end(Scope::Request);
+    }
+
+    /// What the request tracked and set ends with it.
+    pub fn end_request(&mut self) {
+        for scope in [Scope::Transaction, Scope::Request, Scope::Response] {
+            self.variables.get_mut().end(scope);
+        }
+        self.tracked.end_request();
+        if let Some(ends) = self.session_ends.take() {
+            (self.client.source, self.client.destination) = ends;
+        }
+    }
+
+    /// Counts in all tables that this session follows.
+    pub fn count(&self, data: balance::stick::Data, amount: u64) {
+        if amount > 0 {
+            for tracked in self.tracked.iter().flatten() {
+                tracked.table.add(&tracked.key, data, 0, amount, time());
+            }
+        }
+    }
+}
+
+impl SessionState {
+    /// The frontend.
+    pub fn front(&self) -> &Arc<ProxyState> {
+        &self.front
+    }
+
+    /// The process ends.
+    pub fn is_stopping(&self) -> bool {
+        self.world.sends_away()
+    }
+
+    /// Its place in the list of those who are served.
+    pub fn served(&self) -> Option<&crate::state::sessions::Served> {
+        self.served.as_deref()
+    }
+
+    /// The next request of this connection: nothing of it has happened yet. Its times count from `accepted`.
+    #[inline]
+    pub fn next(self, http: bool, accepted: Millis) -> Transaction {
+        let Self { world, front, client, served, added } = self;
+        let Added { variables, tracked, marks } = added.map(|added| *added).unwrap_or_default();
+        let mut record = Record::new(Arc::clone(&front.config.name), clock::date(accepted), http);
+        (record.client, record.frontend_address) = (client.source, client.destination);
+        record.unique_id = unique_id(&front);
+        record.tls = client.tls.is_some();
+        Transaction {
+            world,
+            back: None,
+            server: None,
+            stage: Stage::Request,
+            session_ends: None,
+            outgoing: None,
+            request: Head::default(),
+            response: Head::default(),
+            variables: RefCell::new(variables),
+            tracked,
+            record,
+            captured_request: vec![None; front.config.captured_request.len()],
+            captured_response: vec![None; front.config.captured_response.len()],
+            first: false,
+            malformed: false,
+            served,
+            overrides: Overrides::default(),
+            marks,
+            counted: (0, 0),
+            brakes: [None, None],
+            hints: Head::default(),
+            given: None,
+            drops_trailers: false,
+            is_question: false,
+            verdicts: 0,
+            visit: None,
+            engine_runs: Vec::new(),
+            payload: Vec::new(),
+            body: Vec::new(),
+            private: RefCell::default(),
+            service: None,
+            reporting: None,
+            filters: None,
+            ahead: Vec::new(),
+            script_answered: false,
+            rewriting: Default::default(),
+            carrier: None,
+            inspected: false,
+            opening: Opening::Settled,
+            trace: None,
+            accepted,
+            client,
+            front,
+        }
+    }
+}
+
+/// `unique-id-format`: nothing is made of it yet.
+fn unique_id(front: &ProxyState) -> RefCell<UniqueId> {
+    RefCell::new(match &front.config.unique_id {
+        Some((format, _)) => UniqueId::From(Arc::clone(format)),
+        None => UniqueId::None,
+    })
+}
+
+/// The time as `balance` wants it.
+pub fn time() -> balance::Time {
+    balance::Time::from_millis(clock::now())
+}
+
+/// How large a head is as HAProxy counts it (`%B`, `%U`, `bytes_in_cnt`).
+pub fn size(head: &Head) -> u64 {
+    head.size() as u64
+}

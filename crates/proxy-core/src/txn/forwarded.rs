@@ -1,0 +1,73 @@
+//! `option forwarded`: tells a server of the client in one field (RFC 7239).
+
+use haproxy_cfg::model::proxy::{Forwarded, ForwardedValue};
+use http::forwarded::{Name, Port, is_hidden, is_valid};
+use sample::Value;
+
+use super::Transaction;
+
+/// Adds what is to be told, to what others have told if that can be believed to be whole.
+pub(crate) fn tell(told: &Forwarded, txn: &mut Transaction) {
+    let mut parts = Vec::new();
+    if told.scheme {
+        parts.push(format!("proto={}", if txn.client.tls.is_some() { "https" } else { "http" }));
+    }
+    let text = |told: &ForwardedValue, own: Option<Vec<u8>>| match told {
+        ForwardedValue::No => None,
+        ForwardedValue::Yes => own,
+        ForwardedValue::As(expression) => {
+            expression.eval(&txn.plain()).value().map(|value| match value {
+                // An address in brackets is one of IPv6 wherever it stands.
+                Value::Address(ip) if ip.is_ipv6() => format!("[{ip}]").into_bytes(),
+                value => value.into_bytes().into_owned(),
+            })
+        }
+    };
+    if !matches!(told.host, ForwardedValue::No) {
+        let host = text(&told.host, txn.request.get(b"host").map(<[u8]>::to_vec));
+        let host = host.filter(|host| http::forwarded::is_host(host)).unwrap_or_default();
+        parts.push(format!("host=\"{}\"", String::from_utf8_lossy(&host)));
+    }
+    let client = &txn.client;
+    let ends = [("by", &told.by, client.destination), ("for", &told.client, client.source)];
+    for (which, (name, port), end) in ends {
+        if matches!(name, ForwardedValue::No) {
+            continue;
+        }
+        let address = end.map(|end| match end.ip() {
+            std::net::IpAddr::V4(ip) => ip.to_string().into_bytes(),
+            std::net::IpAddr::V6(ip) => format!("[{ip}]").into_bytes(),
+        });
+        let mut node = word(text(name, address), |text| Name::parse(text).is_some())
+            .unwrap_or_else(|| "unknown".to_owned());
+        let with_port = !matches!(port, ForwardedValue::No);
+        let quoted = with_port || node.starts_with('[');
+        let number = end.map(|end| end.port().to_string().into_bytes());
+        if let Some(port) = word(text(port, number), |text| Port::parse(text).is_some()) {
+            node = format!("{node}:{port}");
+        }
+        parts.push(if quoted { format!("{which}=\"{node}\"") } else { format!("{which}={node}") });
+    }
+    let told = parts.join(";");
+    let request = &mut txn.request;
+    let last = request.fields().rposition(|(name, _)| name == b"forwarded");
+    match last {
+        Some(last) if request.all(b"forwarded").all(is_valid) => {
+            let before = request.fields().nth(last).map_or(&b""[..], |(_, value)| value);
+            let value = [before, b",", told.as_bytes()].concat();
+            request.replace(last, &value);
+        }
+        _ => request.add(b"forwarded", told.as_bytes()),
+    }
+}
+
+/// What may stand in the field as it is, or else as a hidden name.
+fn word(text: Option<Vec<u8>>, is_valid: impl Fn(&[u8]) -> bool) -> Option<String> {
+    let text = text?;
+    let word = String::from_utf8(text).ok()?;
+    match word.as_bytes() {
+        text if is_valid(text) => Some(word),
+        text if is_hidden(text) => Some(format!("_{word}")),
+        _ => None,
+    }
+}

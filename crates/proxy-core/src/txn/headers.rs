@@ -1,0 +1,234 @@
+//! What the proxy does to the fields of heads that pass it: connection headers, `x-forwarded-for`,
+//! captures; and what of a body came already.
+
+use haproxy_cfg::model::Proxy;
+use haproxy_cfg::model::proxy::{Capture, ForwardedFor};
+use http::h1::Framing;
+use http::{Head, Version, list};
+use proxy_io::buffer::Text;
+use proxy_transport::framing::is_number;
+use proxy_transport::mux::websocket;
+use sample::pattern::Net;
+
+use super::Transaction;
+
+/// A rule wants the connection to end after this message: reading took away what came with it.
+pub(crate) fn closes(head: &Head) -> bool {
+    head.all(b"connection").any(|value| list::has(value, b"close"))
+}
+
+/// A rule makes an exception from `option httpclose` or `http-server-close`, as for a login by NTLM.
+pub(crate) fn keeps_alive(head: &Head) -> bool {
+    head.all(b"connection").any(|value| list::has(value, b"keep-alive"))
+}
+
+/// Takes `close` and `keep-alive` out of `Connection`; its other words stay where they are.
+fn clean_connection(head: &mut Head) {
+    // What the other side said about its connection went when the head was read.
+    if !head.fields().any(|(name, _)| name == b"connection") {
+        return;
+    }
+    for index in 0..head.len() {
+        let Some((name, value)) = head.fields().nth(index) else { break };
+        if name == b"connection" && (list::has(value, b"close") || list::has(value, b"keep-alive"))
+        {
+            let rest = list::without(value, &[b"close", b"keep-alive"]);
+            head.replace(index, &rest);
+        }
+    }
+    head.retain(|name, value| name != b"connection" || !value.is_empty());
+}
+
+/// Says to a server whether its connection stays open.
+pub(crate) fn to_server(head: &mut Head, keep_alive: bool, upgrade: bool) {
+    clean_connection(head);
+    match (keep_alive, head.version()) {
+        (true, Version::Http10) => head.add(b"connection", b"keep-alive"),
+        (false, Version::Http11 | Version::Http2 | Version::Http3) if !upgrade => {
+            head.add(b"connection", b"close");
+        }
+        _ => {}
+    }
+}
+
+/// Says to a client whether its connection stays open. `asked`: the version of its request.
+pub(crate) fn to_client(head: &mut Head, keep_alive: bool, asked: Version, upgraded: bool) {
+    clean_connection(head);
+    let old = asked == Version::Http10 || head.version() == Version::Http10;
+    match keep_alive {
+        _ if upgraded => {}
+        true if old => head.add(b"connection", b"keep-alive"),
+        false if head.version() != Version::Http10 => head.add(b"connection", b"close"),
+        _ => {}
+    }
+}
+
+/// A server of HTTP/1 that agrees to WebSocket without an answer to the client's key does not speak it. Clients judge
+/// the answer themselves, but not those of HTTP/2.
+pub(crate) fn lacks_key(request: &Head, response: &Head) -> bool {
+    let websocket = |value: &[u8]| value.eq_ignore_ascii_case(b"websocket");
+    response.status() == 101
+        && response.version() < Version::Http2
+        && request.get(b"upgrade").is_some_and(websocket)
+        && match (response.get(b"sec-websocket-accept"), request.get(b"sec-websocket-key")) {
+            (Some(answer), Some(key)) if request.version() >= Version::Http2 => {
+                answer != websocket::answer(key)
+            }
+            (answer, _) => answer.is_none(),
+        }
+}
+
+/// `option forwardfor` and `option originalto` of both sides: the backend's header counts first, exceptions of
+/// both count, and `if-none` only where both say it.
+pub(crate) fn forwarded(front: &Proxy, back: &Proxy, txn: &mut Transaction) {
+    let Transaction { request, client, .. } = txn;
+    let is_mapped = client.mapped.zip(client.source).is_some_and(|(own, now)| now.ip() == own);
+    let mut add = |both: [&Option<ForwardedFor>; 2], address: Option<std::net::SocketAddr>| {
+        let both = both.into_iter().flatten();
+        let (Some(settings), Some(address)) = (both.clone().next(), address) else { return };
+        let name = settings.header.as_bytes();
+        // Unlike in ACLs, a network covers only its own family: the server believes what an excepted client says.
+        let mut excepted = both.clone().flat_map(|it| &it.except).filter(|net| match net {
+            Net::V4 { .. } => address.is_ipv4(),
+            Net::V6 { .. } => address.is_ipv6() || is_mapped,
+        });
+        let left_out = excepted.any(|net| net.contains(address.ip()));
+        if !(left_out || both.clone().all(|it| it.if_none) && request.has(name)) {
+            let mut text = Text::default();
+            sample::ip(address.ip(), &mut text);
+            request.add(name, &text);
+        }
+    };
+    let (ours, theirs) = (&front.options, &back.options);
+    add([&theirs.forwarded_for, &ours.forwarded_for], client.source);
+    add([&theirs.original_to, &ours.original_to], client.destination);
+    if let Some(told) = &theirs.forwarded {
+        crate::txn::forwarded::tell(told, txn);
+    }
+}
+
+/// `capture request header` and `capture response header`: the last field of each name.
+pub(crate) fn capture(wanted: &[Capture], head: &Head, slots: &mut [Option<Vec<u8>>]) {
+    for (capture, slot) in wanted.iter().zip(slots) {
+        if !capture.header.is_empty()
+            && let Some(value) = head.all(capture.header.as_bytes()).next_back()
+        {
+            *slot = Some(value[..value.len().min(capture.length)].to_vec());
+        }
+    }
+}
+
+/// `capture cookie`: name and value.
+pub(crate) fn cookie(
+    head: &Head,
+    field: &[u8],
+    name: &str,
+    begins: bool,
+    length: usize,
+) -> Option<Vec<u8>> {
+    let name = &*sample::raw::show(name.as_bytes());
+    let fits = |found: &[u8]| match begins {
+        true => found.starts_with(name),
+        false => found == name,
+    };
+    let found = head.all(field).find_map(|line| match head.status() {
+        0 => http::cookie::all(line).find(|cookie| fits(cookie.name)),
+        _ => http::cookie::set_cookie(line).filter(|cookie| fits(cookie.name)),
+    })?;
+    let mut pair = [found.name, b"=", found.value].concat();
+    pair.truncate(length);
+    Some(pair)
+}
+
+/// Whether responses with this status have no body, whatever their fields say.
+pub(crate) fn is_bodiless(status: u16) -> bool {
+    matches!(status, 100..=199 | 204 | 304)
+}
+
+/// Lets a head say where its body ends, and only that: rules may have taken the field away, or written
+/// another one, and what is left of the body would be taken for the next message.
+pub(crate) fn frame(head: &mut Head, framing: Framing) {
+    let (mut right, mut wrong) = (0, 0);
+    for (name, value) in head.fields() {
+        match (name, framing) {
+            (b"content-length", Framing::Length(length)) if is_number(value, length) => right += 1,
+            (b"transfer-encoding", Framing::Chunked) if value == b"chunked" => right += 1,
+            // A request may say so, a 204 may not.
+            (b"content-length", Framing::None) if head.status() == 0 && is_number(value, 0) => {}
+            (b"content-length" | b"transfer-encoding", _) => wrong += 1,
+            _ => {}
+        }
+    }
+    let wanted = usize::from(matches!(framing, Framing::Length(_) | Framing::Chunked));
+    if (right, wrong) == (wanted, 0) {
+        return;
+    }
+    head.retain(|name, _| !matches!(name, b"content-length" | b"transfer-encoding"));
+    match framing {
+        Framing::Length(length) => head.add(b"content-length", length.to_string().as_bytes()),
+        Framing::Chunked => head.add(b"transfer-encoding", b"chunked"),
+        Framing::None | Framing::UntilClose => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connection_headers_are_those_that_haproxy_sends() {
+        let request = |version, connection: &str| {
+            let mut head = Head::request(b"GET", b"/", version);
+            head.add(b"connection", connection.as_bytes());
+            head
+        };
+        let sent = |mut head: Head, keep| {
+            to_server(&mut head, keep, false);
+            head.get(b"connection").map(|value| String::from_utf8_lossy(value).into_owned())
+        };
+        assert_eq!(
+            sent(request(Version::Http11, "keep-alive, x-foo"), true).as_deref(),
+            Some("x-foo")
+        );
+        assert_eq!(sent(request(Version::Http11, "close"), true), None);
+        assert_eq!(sent(request(Version::Http11, "keep-alive"), false).as_deref(), Some("close"));
+        let answer = |version, asked, keep| {
+            let mut head = Head::response(200, b"OK", version);
+            to_client(&mut head, keep, asked, false);
+            head.get(b"connection").map(|value| String::from_utf8_lossy(value).into_owned())
+        };
+        use Version::{Http10, Http11};
+        assert_eq!(answer(Http11, Http11, true), None);
+        assert_eq!(answer(Http11, Http10, true).as_deref(), Some("keep-alive"));
+        assert_eq!(answer(Http11, Http11, false).as_deref(), Some("close"));
+        assert_eq!(answer(Http10, Http11, false), None);
+    }
+
+    #[test]
+    fn a_head_says_where_its_body_ends() {
+        let framed = |fields: &[(&str, &str)], framing| {
+            let mut head = Head::request(b"POST", b"/", Version::Http11);
+            fields.iter().for_each(|(name, value)| head.add(name.as_bytes(), value.as_bytes()));
+            frame(&mut head, framing);
+            let fields = head.fields().map(|(name, value)| [name, b":", value].concat());
+            String::from_utf8(fields.collect::<Vec<_>>().join(&b' ')).unwrap()
+        };
+        let (length, chunked) = (("content-length", "03"), ("transfer-encoding", "chunked"));
+        assert_eq!(framed(&[length, ("a", "b")], Framing::Length(3)), "content-length:03 a:b");
+        assert_eq!(
+            framed(&[chunked, ("a", "b")], Framing::Chunked),
+            "transfer-encoding:chunked a:b"
+        );
+        for fields in [&[][..], &[length, length], &[chunked], &[length, chunked]] {
+            assert_eq!(framed(fields, Framing::Length(3)), "content-length:3");
+        }
+        for fields in [&[][..], &[length], &[length, chunked], &[("transfer-encoding", "x")]] {
+            assert_eq!(framed(fields, Framing::Chunked), "transfer-encoding:chunked");
+        }
+        assert_eq!(framed(&[("content-length", "0")], Framing::None), "content-length:0");
+        for framing in [Framing::None, Framing::UntilClose] {
+            assert_eq!(framed(&[length, chunked, ("a", "b")], framing), "a:b");
+        }
+        assert_eq!(framed(&[("content-length", "+3")], Framing::Length(3)), "content-length:3");
+    }
+}

@@ -1,0 +1,214 @@
+//! Answers of our own: pages, redirects, what `return` and `deny` say.
+
+use std::borrow::Cow;
+
+use haproxy_cfg::model::action::{Content, Redirect, RedirectTo, Reply};
+use http::{Head, Version, h1};
+use sample::{Format, raw};
+
+use super::{Transaction, pages};
+use crate::rules::{self, Received};
+
+/// An answer: its head stands in [`Transaction::response`].
+pub(crate) type Body = Vec<u8>;
+
+/// The answer for a status: as `errorfile` and the like of the backend or the frontend say, or built in.
+/// `None`: the connection closes without a word.
+pub(crate) fn error(txn: &mut Transaction, status: u16) -> Option<Body> {
+    let own = |errors: &[(u16, Reply)]| {
+        let (_, reply) = errors.iter().rev().find(|(of, _)| *of == status)?;
+        (!matches!(reply.content, Content::Default)).then(|| reply.clone())
+    };
+    let back = txn.back.as_ref().and_then(|back| own(&back.config.errors));
+    match back.or_else(|| own(&txn.front.config.errors)) {
+        None => Some(page(&mut txn.response, status)),
+        Some(custom) => {
+            // The log tells what happened, and not where the client was sent.
+            txn.record.status = status;
+            reply(txn, &custom)
+        }
+    }
+}
+
+/// A built-in page.
+pub(crate) fn page(head: &mut Head, status: u16) -> Body {
+    if pages::page(status).is_none() {
+        head.begin_response(status, http::reason(status).as_bytes(), Version::Http11);
+        head.add(b"content-length", b"0");
+        return Body::new();
+    }
+    let body = pages::body(status).into_bytes();
+    let reason = pages::page(status).map_or("", |(reason, _)| reason);
+    head.begin_response(status, reason.as_bytes(), Version::Http11);
+    head.add(b"content-length", body.len().to_string().as_bytes());
+    head.add(b"cache-control", b"no-cache");
+    head.add(b"content-type", b"text/html");
+    // The client is lost, or does not speak HTTP.
+    if matches!(status, 400 | 408) {
+        head.add(b"connection", b"close");
+    }
+    body
+}
+
+/// What `return`, `deny` or `http-error` say. `None`: nothing at all.
+pub(crate) fn reply(txn: &mut Transaction, reply: &Reply) -> Option<Body> {
+    let fields = |txn: &mut Transaction| -> Vec<_> {
+        reply.headers.iter().map(|(name, format)| (name, text(txn, format, reply.status))).collect()
+    };
+    let body: Cow<'_, [u8]> = match &reply.content {
+        Content::Default => return error(txn, reply.status),
+        Content::Raw(raw) => {
+            // The log tells what the rule says, whatever status the file has.
+            txn.record.status = reply.status;
+            // `/dev/null`: the connection closes without a word.
+            return (!raw.is_empty()).then(|| file(&mut txn.response, reply.status, raw));
+        }
+        Content::Elsewhere(place) => {
+            let fields = fields(txn);
+            let head = &mut txn.response;
+            head.begin_response(
+                reply.status,
+                pages::moved(reply.status).as_bytes(),
+                Version::Http11,
+            );
+            head.add(b"cache-control", b"no-cache");
+            head.add(b"content-length", b"0");
+            head.add(b"location", &raw::show(place.as_bytes()));
+            for (name, value) in fields {
+                head.add(name.as_bytes(), &value);
+            }
+            return Some(Body::new());
+        }
+        Content::Body(body) => Cow::Borrowed(body),
+        Content::Format(format) => Cow::Owned(text(txn, format, reply.status)),
+        Content::Empty => Cow::Borrowed(b""),
+    };
+    let fields = fields(txn);
+    let head = &mut txn.response;
+    head.begin_response(reply.status, http::reason(reply.status).as_bytes(), Version::Http11);
+    for (name, value) in fields.iter().filter(|(_, value)| !value.is_empty()) {
+        head.add(name.as_bytes(), value);
+    }
+    if !matches!(reply.status, 100..=199 | 204 | 304) {
+        head.add(b"content-length", body.len().to_string().as_bytes());
+    }
+    if let Some(kind) = reply.content_type.as_ref().filter(|_| !body.is_empty()) {
+        head.add(b"content-type", &raw::show(kind.as_bytes()));
+    }
+    Some(body.into_owned())
+}
+
+/// A part of an answer whose head is not there yet: `%ST` is the status that it will have.
+fn text(txn: &mut Transaction, format: &Format, status: u16) -> Vec<u8> {
+    let logged = std::mem::replace(&mut txn.record.status, status);
+    let mut text = Vec::new();
+    format.render(&txn.plain(), &mut text);
+    txn.record.status = logged;
+    text
+}
+
+/// A whole answer that was read from a file.
+fn file(head: &mut Head, status: u16, raw: &[u8]) -> Body {
+    let limits = h1::Limits { head: raw.len(), fields: 1000 };
+    let Ok(Some(parsed)) = h1::parse_response(raw, head, b"GET", &limits, true) else {
+        return page(head, status);
+    };
+    let (told, body) = raw.split_at(parsed.length);
+    let body = body.to_vec();
+    // Reading took it away.
+    let closes = |line: &[u8]| line.trim_ascii().eq_ignore_ascii_case(b"connection: close");
+    if told.split(|&byte| byte == b'\n').any(closes) {
+        head.add(b"connection", b"close");
+    }
+    if !head.has(b"content-length") {
+        head.remove(b"transfer-encoding");
+        head.add(b"content-length", body.len().to_string().as_bytes());
+    }
+    body
+}
+
+/// Asks for a name and a password: 401, or 407 from a client that takes us for its proxy.
+pub(crate) fn authenticate(txn: &mut Transaction, realm: &str) -> Option<Body> {
+    let (status, name): (_, &[u8]) = match txn.record.to_proxy {
+        true => (407, b"proxy-authenticate"),
+        false => (401, b"www-authenticate"),
+    };
+    let body = error(txn, status)?;
+    txn.response.set(name, &raw::show(format!("Basic realm=\"{realm}\"").as_bytes()));
+    Some(body)
+}
+
+/// `redir` of a server: the client is to go there itself.
+pub(crate) fn elsewhere(txn: &mut Transaction, prefix: &str) -> Body {
+    // `//a` would name a host.
+    let prefix = if prefix == "/" { "" } else { prefix };
+    let place = [&*raw::show(prefix.as_bytes()), txn.request.path_and_query()].concat();
+    let head = &mut txn.response;
+    head.begin_response(302, pages::moved(302).as_bytes(), Version::Http11);
+    head.add(b"cache-control", b"no-cache");
+    head.add(b"content-length", b"0");
+    head.add(b"location", &place);
+    head.add(b"connection", b"close");
+    Body::new()
+}
+
+/// `redirect`. `None`: there is nowhere to go to, and `ignore-empty` says to go on.
+pub(crate) fn redirect(
+    txn: &mut Transaction,
+    rule: &Redirect,
+    received: Received<'_>,
+) -> Option<Body> {
+    let mut place = Vec::new();
+    let request = &txn.request;
+    match &rule.to {
+        RedirectTo::Location(format) => {
+            format.render(&received.inputs(txn), &mut place);
+            if place.is_empty() && rule.ignore_empty {
+                return None;
+            }
+            if let Some(query) = request.query().filter(|it| rule.keep_query && !it.is_empty()) {
+                place.push(if place.contains(&b'?') { b'&' } else { b'?' });
+                place.extend_from_slice(query);
+            }
+        }
+        RedirectTo::Prefix(format) => {
+            format.render(&received.inputs(txn), &mut place);
+            if place == b"/" {
+                place.clear();
+            }
+        }
+        RedirectTo::Scheme(format) => {
+            format.render(&received.inputs(txn), &mut place);
+            place.extend_from_slice(b"://");
+            place.extend_from_slice(request.get(b"host").unwrap_or_default());
+        }
+    }
+    if !matches!(rule.to, RedirectTo::Location(_)) {
+        let path = Some(request.path()).filter(|path| !path.is_empty()).unwrap_or(b"/");
+        place.extend_from_slice(path);
+        if rule.append_slash && path.last() != Some(&b'/') {
+            place.push(b'/');
+        }
+        if let Some(query) = request.query().filter(|_| !rule.drop_query) {
+            place.push(b'?');
+            place.extend_from_slice(query);
+        }
+    }
+    let text = |format| rules::text(format, txn, received);
+    let cookie = rule.cookie.as_ref().map(text);
+    let fields: Vec<_> = rule.fields.iter().map(|(name, value)| (name, text(value))).collect();
+    let head = &mut txn.response;
+    head.begin_response(rule.code, pages::moved(rule.code).as_bytes(), Version::Http11);
+    head.add(b"content-length", b"0");
+    head.add(b"location", &place);
+    for (name, value) in fields {
+        head.add(name.as_bytes(), &value);
+    }
+    if matches!(rule.code, 302 | 303 | 307) {
+        head.add(b"cache-control", b"no-cache");
+    }
+    if let Some(cookie) = cookie {
+        head.add(b"set-cookie", &cookie);
+    }
+    Some(Body::new())
+}

@@ -1,0 +1,207 @@
+//! What rules looked at, decided and changed: for `standfast try`. Traffic has no trace, and pays one
+//! comparison for each rule.
+
+use std::cell::{Cell, RefCell};
+
+use findings::source::Span;
+use http::Head;
+use sample::Holds;
+use sample::inputs::AclTrace;
+
+use super::Transaction;
+
+/// What was heard of one attempt.
+#[derive(Debug, Default)]
+pub struct Trace {
+    steps: RefCell<Vec<Step>>,
+    looks: RefCell<Vec<AclTrace>>,
+    known: RefCell<Vec<Fact>>,
+    is_partial: Cell<bool>,
+}
+
+/// A line that was judged.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Step {
+    /// Where it stands.
+    pub place: Span,
+    /// Whether its condition held; `NotYet`: it never came to that.
+    pub holds: Holds,
+    /// What its condition looked at.
+    pub looks: Vec<AclTrace>,
+    /// What is different since then.
+    pub changes: Vec<Change>,
+    /// It answered or ended the request, or chose where it goes.
+    pub decides: bool,
+}
+
+/// Something that a rule changed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Change {
+    /// What, as in `header x-forwarded-proto` or `txn.user`.
+    pub what: String,
+    /// What it was; `None`: it was not there.
+    pub before: Option<String>,
+    /// What it is; `None`: it is not there.
+    pub after: Option<String>,
+}
+
+/// Something that rules can change, and its value.
+pub type Fact = (String, String);
+
+impl Trace {
+    /// Where conditions tell what they look at.
+    pub(crate) fn looks(&self) -> &RefCell<Vec<AclTrace>> {
+        &self.looks
+    }
+
+    /// Whether something was left out: see [`Transaction::leaves_out`].
+    pub(crate) fn is_partial(&self) -> bool {
+        self.is_partial.get()
+    }
+
+    /// A line was judged.
+    pub(crate) fn judged(&self, place: Span, holds: Holds) {
+        let looks = self.looks.take();
+        let mut steps = self.steps.borrow_mut();
+        let decides = false;
+        // What had to wait for more bytes is judged again.
+        steps.pop_if(|last| last.place == place && last.holds == Holds::NotYet);
+        steps.push(Step { place, holds, looks, changes: Vec::new(), decides });
+    }
+
+    /// The last line has done its work, and perhaps decided what becomes of the request.
+    pub(crate) fn acted(&self, txn: &Transaction, decides: bool) {
+        let now = facts_of(txn);
+        let before = self.known.replace(now.clone());
+        if let Some(step) = self.steps.borrow_mut().last_mut() {
+            step.changes = changes(before, now);
+            step.decides = decides;
+        }
+    }
+
+    /// A line that does nothing but decide: `use_backend`, `redirect`, `use-server`, …
+    pub(crate) fn chose(&self, place: Span, holds: bool) {
+        self.judged(place, if holds { Holds::Yes } else { Holds::No });
+        if let Some(step) = self.steps.borrow_mut().last_mut() {
+            step.decides = holds;
+        }
+    }
+
+    /// What has changed since the last line, by no line of its own.
+    pub(crate) fn rest(&self, txn: &Transaction) -> Vec<Change> {
+        let now = facts_of(txn);
+        changes(self.known.replace(now.clone()), now)
+    }
+
+    /// Everything that rules can change, as it is now.
+    pub(crate) fn facts(&self) -> Vec<Fact> {
+        self.known.borrow().clone()
+    }
+
+    /// The line that decided last, if nothing was judged after it.
+    pub(crate) fn decisive(&self) -> Option<Span> {
+        self.steps.borrow().last().filter(|step| step.decides).map(|step| step.place)
+    }
+
+    /// All lines that were judged, in that order.
+    pub(crate) fn steps(&self) -> Vec<Step> {
+        self.steps.borrow().clone()
+    }
+}
+
+impl Transaction {
+    /// Whether the request is only tried, so that nobody may be asked or waited for. The report tells that.
+    pub(crate) fn leaves_out(&self) -> bool {
+        self.trace.as_ref().inspect(|trace| trace.is_partial.set(true)).is_some()
+    }
+}
+
+/// Everything that rules can change.
+fn facts_of(txn: &Transaction) -> Vec<Fact> {
+    let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
+    let mut all = Vec::new();
+    let fields = |head: &Head, of: &str| -> Vec<Fact> {
+        head.fields().map(|(name, value)| (format!("{of} {}", text(name)), text(value))).collect()
+    };
+    let request = &txn.request;
+    if txn.record.http && !request.method().is_empty() {
+        all.push(("method".to_owned(), text(request.method())));
+        all.push(("uri".to_owned(), text(request.target())));
+        all.extend(fields(request, "header"));
+    }
+    let mut add = |what: &str, value: Option<String>| {
+        all.extend(value.map(|value| (what.to_owned(), value)));
+    };
+    let client = &txn.client;
+    add("source", client.source.map(|it| it.ip().to_string()));
+    add("source-port", client.source.map(|it| it.port().to_string()));
+    add("destination", client.destination.map(|it| it.ip().to_string()));
+    add("destination-port", client.destination.map(|it| it.port().to_string()));
+    for (name, value) in txn.variables.borrow().iter() {
+        add(&name.to_string(), Some(text(&value.bytes())));
+    }
+    for (number, tracked) in txn.tracked.iter().enumerate() {
+        add(&format!("sc{number}"), tracked.as_ref().map(|it| it.key.to_string()));
+    }
+    for (number, value) in txn.captured_request.iter().enumerate() {
+        add(&format!("capture {number}"), value.as_deref().map(text));
+    }
+    let overrides = &txn.overrides;
+    let set = |number: i32| Some(number).filter(|it| *it != 0).map(|it| it.to_string());
+    add("priority-class", set(overrides.priority.0));
+    add("priority-offset", set(overrides.priority.1));
+    add("timeout client", overrides.client_timeout.map(|it| format!("{it}ms")));
+    add("timeout connect", overrides.connect_timeout.map(|it| format!("{it}ms")));
+    add("timeout queue", overrides.queue_timeout.map(|it| format!("{it}ms")));
+    add("timeout tarpit", overrides.tarpit_timeout.map(|it| format!("{it}ms")));
+    add("timeout server", overrides.timeouts.0.map(|it| format!("{it}ms")));
+    add("timeout tunnel", overrides.timeouts.1.map(|it| format!("{it}ms")));
+    add(
+        "log-level",
+        txn.overrides.log_level.map(|it| it.map_or("silent".to_owned(), |it| it.to_string())),
+    );
+    all
+}
+
+/// The difference between two states.
+fn changes(mut before: Vec<Fact>, now: Vec<Fact>) -> Vec<Change> {
+    let mut new = Vec::new();
+    for fact in now {
+        match before.iter().position(|old| *old == fact) {
+            Some(place) => drop(before.remove(place)),
+            None => new.push(fact),
+        }
+    }
+    let mut changes: Vec<Change> = Vec::new();
+    for (what, after) in new {
+        let old = before.iter().position(|(name, _)| *name == what);
+        let before = old.map(|place| before.remove(place).1);
+        changes.push(Change { what, before, after: Some(after) });
+    }
+    let gone = before.into_iter();
+    changes.extend(gone.map(|(what, before)| Change { what, before: Some(before), after: None }));
+    changes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changes_are_what_came_what_went_and_what_is_different() {
+        let fact = |what: &str, value: &str| (what.to_owned(), value.to_owned());
+        let before = vec![fact("uri", "/a"), fact("header a", "1"), fact("header b", "2")];
+        let now = vec![fact("uri", "/b"), fact("header b", "2"), fact("header b", "3")];
+        let told: Vec<_> = changes(before, now)
+            .into_iter()
+            .map(|it| (it.what, it.before.unwrap_or_default(), it.after.unwrap_or_default()))
+            .collect();
+        let change = |what: &str, before: &str, after: &str| {
+            (what.to_owned(), before.to_owned(), after.to_owned())
+        };
+        assert_eq!(
+            told,
+            [change("uri", "/a", "/b"), change("header b", "", "3"), change("header a", "1", "")]
+        );
+    }
+}

@@ -1,0 +1,11 @@
+//! Gets a request a connection to a server: selection, queue, retries, connecting and reuse.
+
+pub(crate) mod connect;
+pub(crate) mod cookie;
+pub mod fcgi;
+pub mod fetch;
+pub mod multiplexed;
+pub mod private;
+pub(crate) mod select;
+pub mod spec;
+mod stick;

@@ -1,0 +1,629 @@
+//! Connections to servers: made for a request, kept for the next ones.
+
+mod coalesce;
+
+use std::cell::Cell;
+use std::ffi::OsStr;
+use std::future::poll_fn;
+use std::io;
+use std::net::SocketAddr;
+use std::os::fd::AsRawFd as _;
+use std::os::unix::ffi::OsStrExt as _;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use haproxy_cfg::model::proxy::{Mode, Reuse};
+use nix::sys::socket::setsockopt;
+use nix::sys::socket::sockopt::IpBindAddressNoPort;
+use proxy_io::clock::{self, Millis};
+use proxy_io::outbox::Tcp;
+use proxy_io::socket::Socket;
+use proxy_io::thread::here;
+use proxy_io::timer::Timer;
+use proxy_io::udp::Outlet;
+use proxy_transport::mux::{Codec, Greeting};
+use proxy_transport::side::Side;
+use proxy_transport::sockopt::{self, PortTries, bind, bind_device};
+use proxy_transport::transport::Stream;
+use proxy_transport::{socks, tls};
+use sample::inputs::{Connection, Tls};
+use socket2::{Domain, SockRef, Type};
+use sys::accept::Choice;
+use tokio::sync::Semaphore;
+
+use super::multiplexed::{self, Ending, Visitor, Waits};
+use super::private;
+use super::spec::{ConnectSpec, Protocol, To};
+use crate::filters::spoe::frame::Agreed;
+use crate::state::log::level;
+use crate::state::sessions::Listed;
+use crate::state::slot::Slot;
+use crate::state::{Awaited, ProxyState, ServerState, World, count, health};
+use crate::txn::Transaction;
+
+pub(crate) use self::coalesce::connect_or_join;
+
+/// Room for the streams of [`let_end`]: each takes memory, and a descriptor may carry any number.
+static LATE: Semaphore = Semaphore::const_new(1 << 17);
+
+/// A connection that goes from hand to hand, without its bytes being moved.
+pub(crate) type Held = Box<Link>;
+
+/// A connection to a server.
+#[derive(Debug)]
+pub(crate) struct Link {
+    /// The connection.
+    pub side: Side,
+    /// What expressions see of it.
+    pub connection: Arc<Connection>,
+    /// What it was made with.
+    pub spec: ConnectSpec,
+    /// It carried requests before this one.
+    pub reused: bool,
+    /// The client has authenticated itself with the connection (NTLM): nobody else may use it.
+    pub private: bool,
+    /// How many requests it carried.
+    pub uses: u32,
+    /// When it is closed if nobody has used it again.
+    pub kept_until: Millis,
+    /// What an agent said in its hello (`filter spoe`).
+    pub agreed: Agreed,
+    /// How long it may wait; `None`: as the server's settings say.
+    pub patience: Option<Millis>,
+    /// Its last exchange has carried data to the server, and ended well. The server may still be reading them.
+    pub has_uploaded: bool,
+    /// While it waits for one client only: the pool of its server, with which it is closed.
+    pub pool: Option<std::sync::Weak<crate::pool::idle::Idle>>,
+}
+
+/// Why there is no connection.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum NoLink {
+    /// The other side refused, or cannot be reached.
+    Refused,
+    /// TLS found something wrong: the numbers of `bc_err` and `ssl_bc_err`.
+    Handshake(u8, u32),
+    /// `timeout connect`
+    Timeout,
+    /// No port, memory or descriptor is left.
+    Exhausted,
+}
+
+/// A try that has brought no connection.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Failure {
+    pub why: NoLink,
+    /// It was the connection of another request too, which holds it against the server: that has failed only once.
+    pub is_shared: bool,
+}
+
+impl From<NoLink> for Failure {
+    fn from(why: NoLink) -> Self {
+        Self { why, is_shared: false }
+    }
+}
+
+impl From<io::Error> for NoLink {
+    fn from(error: io::Error) -> Self {
+        use io::ErrorKind as Kind;
+        match error.kind() {
+            Kind::AddrNotAvailable | Kind::AddrInUse | Kind::OutOfMemory => Self::Exhausted,
+            _ if proxy_io::reserve::is_exhausted(&error) => Self::Exhausted,
+            _ => Self::Refused,
+        }
+    }
+}
+
+/// Who asks for a connection of HTTP/2 to a server, and which ones it may join.
+pub(crate) fn visitor(txn: &Transaction, back: &ProxyState) -> Visitor {
+    // A server that is a proxy itself ties a login to our connection. FastCGI has no such logins.
+    let logs_in = back.config.application.is_none() && private::logs_in(&txn.request);
+    let reuse = if logs_in { Reuse::Never } else { back.config.reuse };
+    let most_own = txn.front.config.own_connections;
+    Visitor { client: txn.connection(), reuse, first: txn.first, most_own }
+}
+
+/// A connection that waits, if the request may use one.
+pub(crate) fn waiting(
+    txn: &Transaction,
+    server: &ServerState,
+    back: &ProxyState,
+    spec: &ConnectSpec,
+) -> Option<Held> {
+    if spec.protocol != Protocol::Plain
+        && let Some(found) = multiplexed::join(spec, &visitor(txn, back))
+    {
+        return Some(joined(spec, found));
+    }
+    let least = match back.config.reuse {
+        Reuse::Never => return None,
+        Reuse::Safe if txn.first => return None,
+        Reuse::Aggressive if txn.first => 2,
+        _ => 0,
+    };
+    let shared = txn.world.config.global.tune.shared_idle;
+    server.idle.take(spec, least, shared.then_some(server.config.pool_low))
+}
+
+/// A stream of a connection that takes another request.
+fn joined(
+    spec: &ConnectSpec,
+    (stream, connection): (proxy_transport::mux::Stream, Arc<Connection>),
+) -> Held {
+    let side = Side::new(Stream::Http2(Box::new(stream)));
+    Box::new(Link::new(side, connection, spec.clone()))
+}
+
+/// Keeps a connection for later requests, if the server's settings allow it.
+pub(crate) fn keep(mut link: Held, server: &ServerState) {
+    let config = &server.config;
+    let most = config.pool_max;
+    let used_up = config.max_reuse >= 0 && link.uses > config.max_reuse as u32;
+    let full = most >= 0 && server.idle.count() >= most as u32;
+    if !(used_up || full) {
+        let requests = server.counters.sessions.load(Ordering::Relaxed);
+        let patience = link.patience.unwrap_or(config.pool_purge.as_millis() as Millis);
+        link.kept_until = clock::now().saturating_add(patience);
+        server.idle.keep(link, requests, config.pool_low);
+    }
+}
+
+/// Lets go of a stream whose answer is whole. Its server may end it only when its work is done: a reset would break
+/// that work off, and servers close connections that bring many. Nobody waits for that end, which may take `patience`.
+/// Until then it keeps its `slot`, and is a session: it ends with the others of its server, and a soft stop waits for it.
+pub(crate) fn let_end(
+    link: Held,
+    slot: Option<Slot>,
+    txn: &Transaction,
+    back: &ProxyState,
+    patience: Millis,
+) {
+    let place = match &link.side.stream {
+        Stream::Http2(stream) if stream.is_unended() => stream.linger(&back.back.lingering),
+        _ => return,
+    };
+    let Some(place) = place.zip(LATE.try_acquire().ok()) else { return };
+    let World { process, generation, .. } = &*txn.world;
+    let served = process.clients.enter(*generation, &txn.front, None, txn.client.source, here());
+    served.goes_to(back, slot.as_ref().map(|slot| &**slot.server()));
+    let mut timer = Timer::for_session(Some(Arc::clone(&served)));
+    let listed = Listed::new(Arc::clone(process), served);
+    let awaited = Awaited::begin(process);
+    tokio::task::spawn_local(async move {
+        let Stream::Http2(stream) = &link.side.stream else { return };
+        let ended = poll_fn(|context| stream.poll_ended(context));
+        let _ = timer.within(clock::now().saturating_add(patience), ended).await;
+        drop((link, slot, place, listed, awaited));
+    });
+}
+
+impl Drop for Link {
+    /// Whoever closes a connection first keeps its port for a minute: under load there would be none left to this
+    /// server. A reset frees it at once, but throws away what has not arrived yet: the rest of an upload
+    /// that the server has answered early.
+    fn drop(&mut self) {
+        let is_sending = || self.has_uploaded && self.side.backlog().is_some_and(|it| it.has_data);
+        if !self.side.stream.is_closed_there() && !is_sending() {
+            // Not in `mode tcp`, where a stream that was cut would look whole.
+            if self.uses > 0 {
+                self.side.stream.notify_server();
+            }
+            self.side.stream.reset_on_drop();
+        }
+    }
+}
+
+impl Link {
+    /// One that has just begun.
+    fn new(side: Side, connection: Arc<Connection>, spec: ConnectSpec) -> Self {
+        Self {
+            side,
+            connection,
+            spec,
+            reused: false,
+            private: false,
+            uses: 0,
+            kept_until: 0,
+            agreed: Agreed::default(),
+            patience: None,
+            has_uploaded: false,
+            pool: None,
+        }
+    }
+
+    /// A connection to a service or a cache within the process.
+    pub(crate) fn inside(side: Side) -> Held {
+        let mut link = Self::new(side, Arc::default(), ConnectSpec::default());
+        link.private = true;
+        Box::new(link)
+    }
+
+    /// It carries this request: expressions and logs see it.
+    pub(crate) fn show(&self, txn: &mut Transaction) {
+        txn.record.backend_address = self.connection.source;
+        txn.record.server_address = self.connection.destination;
+        txn.record.reused = self.reused;
+        txn.outgoing = Some(Arc::clone(&self.connection));
+    }
+
+    /// Nobody but this client may use it any more.
+    pub(crate) fn keep_private(&mut self) {
+        self.private = true;
+        if let Stream::Http2(stream) = &self.side.stream {
+            stream.keep_private();
+        }
+    }
+
+    /// The server has neither closed it nor said anything unasked.
+    pub(crate) fn is_alive(&mut self) -> bool {
+        let silent = self.side.input.is_empty()
+            && self.side.input.fill_now(&mut self.side.stream).is_pending();
+        if !silent {
+            self.side.input.clear();
+        }
+        silent
+    }
+}
+
+/// Connects to a server, or without one to where `dispatch` leads.
+///
+/// # Errors
+/// See [`NoLink`].
+pub(crate) async fn connect(
+    spec: ConnectSpec,
+    world: &World,
+    back: &ProxyState,
+    server: Option<&ServerState>,
+    visitor: Option<Visitor>,
+    timer: &mut Timer,
+) -> Result<Held, NoLink> {
+    // On the heap: every session would hold the room for it as long as it lives.
+    Box::pin(make(spec, world, back, server, visitor, timer)).await
+}
+
+/// Waits until a server of HTTP/2 or FastCGI has told what it takes. As in HAProxy the connection is not made before
+/// that: no request has gone yet, so any may be tried again. The last try has more patience: the server may just be busy.
+///
+/// # Errors
+/// It takes nothing, or has said nothing in time.
+pub(crate) async fn greeted(
+    link: &Link,
+    back: &ProxyState,
+    is_last: bool,
+    timer: &mut Timer,
+) -> Result<(), Failure> {
+    let Stream::Http2(stream) = &link.side.stream else { return Ok(()) };
+    let times = &back.config.timeouts;
+    let connect = link.spec.timeout.or(times.connect);
+    let limit = if is_last { times.server } else { connect.or(times.server) };
+    let deadline = clock::now().saturating_add(clock::span(limit));
+    let waited = timer.within(deadline, poll_fn(|context| stream.poll_greeted(context))).await;
+    // A request that was given up has not shown that anything is wrong with the connection.
+    let judges = !link.reused && timer.cut().is_none();
+    match stream.greeting() {
+        Greeting::Welcome => return Ok(()),
+        _ if judges => stream.give_up_connection(),
+        // Who has joined and has no try left is repeated with a new connection if this one takes nothing.
+        Greeting::WithoutRoom if is_last => return Ok(()),
+        // Giving it up is left to who has made it, who may wait longer.
+        _ => {}
+    }
+    let why = if waited.is_ok() { NoLink::Refused } else { NoLink::Timeout };
+    Err(Failure { why, is_shared: link.reused })
+}
+
+async fn make(
+    spec: ConnectSpec,
+    world: &World,
+    back: &ProxyState,
+    server: Option<&ServerState>,
+    visitor: Option<Visitor>,
+    timer: &mut Timer,
+) -> Result<Held, NoLink> {
+    if let Some(server) = server {
+        count(&server.counters.connects);
+        count(&back.back.connects);
+    }
+    let limit = spec.timeout.or(back.config.timeouts.connect);
+    let deadline = clock::now().saturating_add(clock::span(limit));
+    let making = async {
+        let (socket, source) = open(&spec, world, back, server).await?;
+        let mut stream = Stream::Plain(socket);
+        stream.send(&spec.header).await?;
+        Ok::<_, io::Error>(match (stream, &spec.tls) {
+            (Stream::Plain(mut socket), Some(tls)) => {
+                if spec.watched {
+                    socket.listen_in();
+                }
+                // Handshakes that fail or are given up must not use up the ports to this server.
+                if let Some(options) = socket.options() {
+                    sys::closing::by_reset(&*options);
+                }
+                let made = Stream::connect_tls(tls, spec.name.as_deref(), socket).await;
+                if let Some(server) = server
+                    && casts_doubt(server, made.as_ref().ok().map(|(_, session)| &**session))
+                {
+                    health::doubt_sessions(world, server);
+                }
+                let of_server = server.map(|server| &server.counters);
+                for counters in [Some(&back.back), of_server].into_iter().flatten() {
+                    match &made {
+                        Ok((_, session)) => {
+                            count(&counters.tls[0]);
+                            counters.tls[1].fetch_add(session.resumed.into(), Ordering::Relaxed);
+                        }
+                        Err(_) => count(&counters.tls[2]),
+                    }
+                }
+                let (stream, session) = made?;
+                if let Some(options) = stream.options() {
+                    sys::closing::in_order(&*options);
+                }
+                (stream, source, Some(session))
+            }
+            (stream, _) => (stream, source, None),
+        })
+    };
+    let (stream, source, session) = match timer.within(deadline, making).await {
+        Err(_) => return Err(NoLink::Timeout),
+        Ok(Ok(made)) => made,
+        Ok(Err(error)) => {
+            if let Some(server) = server {
+                server.counters.failures.refused(&error);
+            }
+            return Err(match tls::server_failure(&error, spec.name.is_some()) {
+                Some((error, tls_error)) => NoLink::Handshake(error, tls_error),
+                None => error.into(),
+            });
+        }
+    };
+    let agreed = session.as_ref().and_then(|tls| tls.alpn.as_deref()) == Some(b"h2");
+    if let (Protocol::Agreed(_), Some(server)) = (spec.protocol, server) {
+        server.idle.note_agreement(agreed);
+    }
+    let connection = Arc::new(Connection {
+        source,
+        destination: match spec.to {
+            To::Ip(to) => Some(to),
+            To::Unix(_) => None,
+        },
+        tls: session,
+        transport: stream.options().and_then(|socket| world.socket_id(&socket)),
+        ..Connection::default()
+    });
+    let mut side = Side::new(stream);
+    let codec = match spec.protocol {
+        Protocol::Http2(settings) => Some(Codec::http2(settings)),
+        Protocol::Agreed(settings) if agreed => Some(Codec::http2(settings)),
+        Protocol::FastCgi(settings) => {
+            // FastCGI has no windows: all that is read at once may have to wait for a client.
+            side.input.keep_small(true);
+            Some(Codec::FastCgi(
+                http::fcgi::Connection::new(settings),
+                spec.listener.clone().map(|it| Arc::new(it) as _),
+            ))
+        }
+        _ => None,
+    };
+    if let Some(codec) = codec {
+        let waits = server
+            .filter(|server| server.config.pool_max != 0 && server.config.max_reuse != 0)
+            .filter(|_| !codec.is_exclusive())
+            .zip(visitor)
+            .map(|(server, visitor)| Waits {
+                spec: spec.clone(),
+                connection: Arc::clone(&connection),
+                idle: Arc::clone(&server.idle),
+                low: server.config.pool_low,
+                high: u32::try_from(server.config.pool_max).unwrap_or(u32::MAX),
+                most_own: visitor.most_own,
+                delay: server.config.pool_purge.as_millis() as Millis,
+                client: Cell::new(visitor.client),
+                reuse: visitor.reuse,
+                left: Cell::new(false),
+                uses: Cell::new(1),
+                most: u32::try_from(server.config.max_reuse).map_or(u32::MAX, |most| most + 1),
+            });
+        let patience = clock::span(back.config.timeouts.server);
+        let stream = multiplexed::begin(side, codec, waits, Ending { patience, in_order: false });
+        side = Side::new(Stream::Http2(Box::new(stream)));
+    }
+    side.listens = back.config.options.independent_streams;
+    Ok(Box::new(Link::new(side, connection, spec)))
+}
+
+/// Whether the server may have refused a handshake that its check is spared. Without a `session` it has, with or without an
+/// alert. In TLS 1.3 it judges our certificate when the handshake is over for us.
+fn casts_doubt(server: &ServerState, session: Option<&Tls>) -> bool {
+    let has_certificate = server.config.tls.as_ref().is_some_and(|tls| tls.certificate.is_some());
+    session.is_none_or(|it| has_certificate && !it.resumed && it.version == "TLSv1.3")
+}
+
+/// Sets what streams and datagrams have in common.
+pub(crate) fn prepare(socket: &SockRef<'_>, spec: &ConnectSpec, to: SocketAddr) -> io::Result<()> {
+    if let Some(size) = spec.buffers.0 {
+        socket.set_recv_buffer_size(size as usize)?;
+    }
+    if let Some(size) = spec.buffers.1 {
+        socket.set_send_buffer_size(size as usize)?;
+    }
+    bind_device(socket, spec.interface.as_deref());
+    sockopt::mark(socket, spec.marks);
+    if spec.transparent {
+        match to {
+            SocketAddr::V4(_) => socket.set_ip_transparent_v4(true)?,
+            SocketAddr::V6(_) => socket.set_ip_transparent_v6(true)?,
+        }
+    }
+    Ok(())
+}
+
+/// Opens the socket; with its own address.
+async fn open(
+    spec: &ConnectSpec,
+    world: &World,
+    back: &ProxyState,
+    server: Option<&ServerState>,
+) -> io::Result<(Socket, Option<SocketAddr>)> {
+    let to = match &spec.to {
+        To::Ip(to) => *to,
+        To::Unix(path) => {
+            return Ok((Socket::connect_unix(OsStr::from_bytes(path)).await?, None));
+        }
+    };
+    if back.config.mode == Mode::Udp {
+        let open = || udp_socket(spec, to);
+        let socket = sys::netns::within(spec.namespace.as_deref(), open)?;
+        let local = socket.local_addr().ok();
+        return Ok((Outlet::new(socket)?.into(), local));
+    }
+    let next = spec.via.unwrap_or(to);
+    let mut tries = PortTries::new(spec.from, spec.last_port);
+    let stream = loop {
+        match Tcp::connect(tcp_socket(spec, world, back, server, to)?, next).await {
+            // Servers share a range, so that only this tells that a port leads to this one already.
+            Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable && tries.again() => {}
+            Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {
+                if back.back.failures.may_complain() {
+                    let name = &back.config.name;
+                    let text = format!("Connect() failed for backend {name}: no free ports.");
+                    world.logger().event(&back.config.logs, level::ERROR, &text);
+                }
+                return Err(error);
+            }
+            made => break made?,
+        }
+    };
+    let local = stream.socket().local_addr().ok().and_then(|it| it.as_socket());
+    let mut stream = Socket::from(stream);
+    if next != to {
+        socks::ask(&mut stream, to).await?;
+    }
+    Ok((stream, local))
+}
+
+/// A socket that is ready to connect.
+fn tcp_socket(
+    spec: &ConnectSpec,
+    world: &World,
+    back: &ProxyState,
+    server: Option<&ServerState>,
+    to: SocketAddr,
+) -> io::Result<socket2::Socket> {
+    let next = spec.via.unwrap_or(to);
+    let new = || socket2::Socket::new(Domain::for_address(next), Type::STREAM.nonblocking(), None);
+    let socket = sys::netns::within(spec.namespace.as_deref(), new)?;
+    world.process.reserve.taken(socket.as_raw_fd(), world);
+    socket.set_tcp_nodelay(true)?;
+    let raw = SockRef::from(&socket);
+    prepare(&raw, spec, to)?;
+    if let Some(from) = spec.from {
+        socket.set_reuse_address(true)?;
+        // A port that is chosen only when the server is known can lead to each server once.
+        let _ = setsockopt(&socket, IpBindAddressNoPort, &true);
+        bind(|from| socket.bind(&from.into()), from, spec.last_port).inspect_err(|error| {
+            if back.back.failures.may_complain() {
+                let name = &back.config.name;
+                let text =
+                    format!("Cannot bind to source address before connect() for backend {name}.");
+                log::error!("{text} {}: {error}", from.ip());
+                world.logger().event(&back.config.logs, level::EMERGENCY, &text);
+            }
+        })?;
+    }
+    if spec.user_timeout.is_some() {
+        raw.set_tcp_user_timeout(spec.user_timeout)?;
+    }
+    if let Some(probes) = &spec.probes {
+        // As in HAProxy, a value that the system refuses keeps nobody from the server.
+        let _ = sockopt::probe(&raw, probes);
+    }
+    // With `tfo` nothing leaves before the first write, and only the first read tells whether anybody is there.
+    let retry = &back.config.retry_on;
+    let may_defer =
+        spec.tls.is_some() || back.config.mode == Mode::Http && retry.empty && retry.timeout;
+    if server.is_some_and(|server| server.config.fast_open) && may_defer {
+        // The system may not allow it.
+        let _ = sys::accept::set(&socket, Choice::FastConnect);
+    }
+    Ok(socket)
+}
+
+/// Opens a socket for datagrams to a server.
+///
+/// # Errors
+/// The system has no such socket or address.
+fn udp_socket(spec: &ConnectSpec, to: SocketAddr) -> io::Result<std::net::UdpSocket> {
+    let socket =
+        socket2::Socket::new(Domain::for_address(to), Type::DGRAM, Some(socket2::Protocol::UDP))?;
+    prepare(&SockRef::from(&socket), spec, to)?;
+    // Any error of this socket ends its session, and a small MTU is no reason for that.
+    let _ = sys::accept::allow_fragments(&socket, to.is_ipv6());
+    if let Some(from) = spec.from {
+        bind(|from| socket.bind(&from.into()), from, spec.last_port)?;
+    }
+    socket.connect(&to.into())?;
+    socket.set_nonblocking(true)?;
+    Ok(socket.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+
+    use super::*;
+
+    /// Drops a link whose server has read nothing yet. What the server reads then, and what was written.
+    fn read_late(has_uploaded: bool) -> (std::io::Result<u64>, u64) {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut ours = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (mut server, _) = listener.accept().unwrap();
+        server.set_read_timeout(Some(std::time::Duration::from_secs(30))).unwrap();
+        ours.set_nonblocking(true).unwrap();
+        let written: usize = (0..4096).map_while(|_| ours.write(&[0; 65536]).ok()).sum();
+        let mut link = Link::inside(Side::new(Stream::Plain(ours.into())));
+        link.has_uploaded = has_uploaded;
+        drop(link);
+        (std::io::copy(&mut server, &mut std::io::sink()), written as u64)
+    }
+
+    #[test]
+    fn a_server_that_has_answered_early_gets_the_rest_of_the_upload() {
+        let (read, written) = read_late(true);
+        assert_eq!(read.unwrap(), written);
+    }
+
+    #[test]
+    fn a_packet_of_that_rest_that_is_lost_is_sent_again() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut ours = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (mut server, _) = listener.accept().unwrap();
+        server.set_read_timeout(Some(std::time::Duration::from_secs(30))).unwrap();
+        ours.set_nonblocking(true).unwrap();
+        let take_nothing = socket2::SockFilter::new(nix::libc::BPF_RET as u16, 0, 0, 0);
+        SockRef::from(&server).attach_filter(&[take_nothing]).unwrap();
+        ours.write_all(b"rest").unwrap();
+        let mut link = Link::inside(Side::new(Stream::Plain(ours.into())));
+        link.has_uploaded = true;
+        drop(link);
+        SockRef::from(&server).detach_filter().unwrap();
+        assert_eq!(std::io::copy(&mut server, &mut std::io::sink()).unwrap(), 4);
+    }
+
+    #[tokio::test]
+    async fn a_closed_connection_is_noticed_after_any_number_of_reads_in_one_turn() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let ours = sys::blocking::connect([listener.local_addr().unwrap()]).await.unwrap();
+        drop(listener.accept().unwrap());
+        let mut side = Side::new(Stream::Plain(ours.into()));
+        assert_eq!(side.input.fill(&mut side.stream).await.unwrap(), 0);
+        let mut link = Link::inside(side);
+        assert_eq!((0..1000).position(|_| link.is_alive()), None);
+    }
+
+    #[test]
+    fn an_upload_that_was_broken_off_ends_with_a_reset() {
+        let (read, _) = read_late(false);
+        assert_eq!(read.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
+    }
+}

@@ -1,0 +1,249 @@
+//! Servers that are applications of FastCGI: what they are told of a request (`fcgi-app`), and what their
+//! scripts write for the log. Everything else goes the way of HTTP/2, see [`proxy_transport::mux`].
+
+use std::cell::Cell;
+use std::fmt;
+use std::net::SocketAddr;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::UNIX_EPOCH;
+
+use haproxy_cfg::model::fcgi::Application;
+use haproxy_cfg::model::global::Tune;
+use http::Head;
+use http::fcgi::{CgiContext, Login, Refused, Script, Settings};
+use http::h1::{Framing, Limits};
+use proxy_io::clock;
+use proxy_transport::framing;
+use proxy_transport::mux::Stderr;
+
+use crate::rules::{self, Received};
+use crate::session::connection::{End, Session};
+use crate::state::World;
+use crate::state::log::{Logger, level};
+use crate::txn::Transaction;
+
+/// Fields that applications do not see without `pass-header`: those about a connection, those that tell a
+/// password, and one that programs would take for a setting of their own.
+const HIDDEN: [&str; 9] = [
+    "connection",
+    "keep-alive",
+    "authorization",
+    "proxy",
+    "proxy-authorization",
+    "proxy-authenticate",
+    "te",
+    "transfer-encoding",
+    "upgrade",
+];
+
+/// Hears what the scripts of an application write for the log.
+#[derive(Clone)]
+pub struct Listener {
+    application: Arc<Application>,
+    logger: Logger,
+}
+
+impl fmt::Debug for Listener {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Listener").field(&self.application.name).finish()
+    }
+}
+
+impl Listener {
+    /// `None`: nobody wants to know.
+    pub(crate) fn new(application: &Arc<Application>, world: &World) -> Option<Self> {
+        let wanted = !application.logs.targets.is_empty();
+        wanted
+            .then(|| Self { application: Arc::clone(application), logger: world.logger().clone() })
+    }
+}
+
+impl Stderr for Listener {
+    fn log(&self, errors: &[u8]) {
+        let lines = errors.split(|byte| matches!(byte, b'\n' | b'\r' | 0));
+        for line in lines.filter(|line| !line.is_empty()) {
+            let line = String::from_utf8_lossy(line);
+            self.logger.event(&self.application.logs, level::ERROR, &line);
+        }
+    }
+}
+
+/// How an application is spoken to.
+pub(crate) fn settings(application: &Application, tune: &Tune) -> Settings {
+    Settings {
+        keep: application.keep,
+        ask: application.ask,
+        multiplexes: application.multiplexes,
+        requests: application.requests,
+        head: limits(tune),
+    }
+}
+
+/// How large the head of an answer may be.
+pub fn limits(tune: &Tune) -> Limits {
+    Limits { head: tune.buffer.saturating_sub(tune.rewrite), fields: tune.header_fields }
+}
+
+/// Finds the script in a path, by the groups of `path-info`.
+fn split(groups: &[Option<Range<usize>>]) -> Option<Script> {
+    let name = groups.get(1)?.clone()?;
+    let rest = groups.get(2).cloned().flatten().filter(|rest| !rest.is_empty());
+    Some(Script { name, rest })
+}
+
+/// Who has sent a request, by its `Authorization`.
+fn login(request: &Head) -> Option<Login> {
+    let value = http::list::values(request.get(b"authorization")?).next()?;
+    let space = value.iter().position(|&byte| byte == b' ')?;
+    let (scheme, rest) = (&value[..space], value[space..].trim_ascii());
+    if scheme.eq_ignore_ascii_case(b"bearer") {
+        return Some(Login { scheme: "Bearer", user: Vec::new() });
+    }
+    let mut user = sample::base64(rest).filter(|_| scheme.eq_ignore_ascii_case(b"basic"))?;
+    user.truncate(user.iter().position(|&byte| byte == b':')?);
+    Some(Login { scheme: "Basic", user })
+}
+
+/// The software that applications are told of.
+fn software() -> String {
+    format!("HAProxy {}", haproxy_cfg::VERSION)
+}
+
+/// The parameters of a request whose body has so many bytes.
+fn parameters(
+    txn: &Transaction,
+    application: &Application,
+    length: u64,
+) -> Result<Vec<u8>, Refused> {
+    let holds = |condition: &Option<_>| rules::holds(condition.as_ref(), txn, Received::default());
+    let passes = |name: &str| {
+        application.passed.iter().any(|(passed, condition)| passed == name && holds(condition))
+    };
+    let hidden: Vec<&str> = HIDDEN.into_iter().filter(|name| !passes(name)).collect();
+    let mut own: Vec<(String, Vec<u8>)> = Vec::new();
+    for (name, format, condition) in &application.parameters {
+        if holds(condition) {
+            own.retain(|(other, _)| other != name);
+            own.push((name.clone(), rules::text(format, txn, Received::default())));
+        }
+    }
+    // As if they were not written.
+    own.retain(|(_, value)| !value.is_empty());
+    let told = CgiContext {
+        root: &application.root,
+        index: application.index.as_deref(),
+        client: txn.client.source,
+        server: txn.client.destination,
+        secure: txn.client.tls.is_some(),
+        login: login(&txn.request),
+        software: &software(),
+        hidden: &hidden,
+        length,
+        own,
+    };
+    write(&told, application, &txn.request)
+}
+
+fn write(
+    told: &CgiContext<'_>,
+    application: &Application,
+    request: &Head,
+) -> Result<Vec<u8>, Refused> {
+    // What hides a line end matches as if it ended there.
+    let strange = application.path_info.is_some()
+        && request.path().windows(3).any(|escape| escape.eq_ignore_ascii_case(b"%0a"));
+    if strange {
+        return Err(Refused::Path);
+    }
+    let gave_up = Cell::new(false);
+    let written = told.write(request, |path| {
+        let groups = application.path_info.as_ref()?.groups(path);
+        split(&groups.inspect_err(|_| gave_up.set(true)).ok()??)
+    });
+    if gave_up.get() { Err(Refused::Path) } else { written }
+}
+
+/// The parameters of a health check, which no rule sees.
+pub fn of_check(
+    application: &Application,
+    server: Option<SocketAddr>,
+    request: &Head,
+    length: u64,
+) -> Option<Vec<u8>> {
+    let told = CgiContext {
+        server,
+        root: &application.root,
+        index: application.index.as_deref(),
+        software: &software(),
+        length,
+        ..CgiContext::default()
+    };
+    write(&told, application, request).ok()
+}
+
+/// Gives an answer the date that scripts leave out.
+pub(crate) fn complete(response: &mut Head) {
+    if !response.has(b"date") {
+        let now = clock::date(clock::now()).duration_since(UNIX_EPOCH).unwrap_or_default();
+        response.add(b"date", &http::date::text(now.as_secs()));
+    }
+}
+
+/// How long a body is. One in chunks must be there as a whole.
+pub(crate) fn length(input: &[u8], framing: Framing) -> Option<u64> {
+    match framing {
+        Framing::None => Some(0),
+        Framing::Length(length) => Some(length),
+        _ if framing::is_complete(input, framing) => {
+            Some(framing::payload(input, framing).len() as u64)
+        }
+        _ => None,
+    }
+}
+
+impl Session {
+    /// What the application is told of the request.
+    ///
+    /// # Errors
+    /// No application can be asked this.
+    pub(crate) fn parameters(
+        &mut self,
+        application: &Application,
+        length: Option<u64>,
+    ) -> Result<Vec<u8>, End> {
+        let Some(length) = length else {
+            self.letters(b"PH");
+            return Err(self.error(400));
+        };
+        let parameters = parameters(&self.txn, application, length);
+        self.unless_rule_failed()?;
+        parameters.map_err(|_| {
+            self.letters(b"IH");
+            self.error(500)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_has_sent_a_request() {
+        let of = |value: &str| {
+            let mut head = Head::request(b"GET", b"/", http::Version::Http11);
+            head.add(b"authorization", value.as_bytes());
+            login(&head)
+                .map(|login| (login.scheme, String::from_utf8_lossy(&login.user).into_owned()))
+        };
+        let is = |scheme, user: &str| Some((scheme, user.to_owned()));
+        assert_eq!(of("Basic dXNlcjpwYXNzOndvcmQ="), is("Basic", "user"));
+        assert_eq!(of("basic  dXNlcjpwYXNz"), is("Basic", "user"));
+        assert_eq!(of("Basic OnA="), is("Basic", ""));
+        assert_eq!(of("Bearer abc"), is("Bearer", ""));
+        for none in ["Basic dXNlcg==", "Basic ***", "Basic", "Digest a=b", ""] {
+            assert_eq!(of(none), None, "{none}");
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Reads a whole response into memory, for requests that the proxy makes itself.
+
+use std::io;
+use std::time::Duration;
+
+use http::Head;
+use http::h1::{self, Body, Framing, Limits};
+use proxy_transport::side::Side;
+
+/// Reads once, and waits no longer than `silence` for it.
+async fn more(side: &mut Side, silence: Option<Duration>) -> io::Result<usize> {
+    let reading = side.input.fill(&mut side.stream);
+    match silence {
+        Some(time) => tokio::time::timeout(time, reading).await?,
+        None => reading.await,
+    }
+}
+
+/// The body of an answer, whole.
+///
+/// # Errors
+/// It ended too early, cannot be understood, is longer than `most` bytes, or has stalled for `silence`.
+pub(crate) async fn body(
+    side: &mut Side,
+    framing: Framing,
+    most: usize,
+    silence: Option<Duration>,
+) -> io::Result<Vec<u8>> {
+    let (mut body, mut data) = (Body::new(framing), Vec::new());
+    while !body.is_done() {
+        if side.input.is_empty() && more(side, silence).await? == 0 {
+            if body.may_close() {
+                break;
+            }
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        let bytes = side.input.bytes();
+        let piece = body.advance(bytes).map_err(|_| io::ErrorKind::InvalidData)?;
+        data.extend_from_slice(&bytes[piece.data.clone()]);
+        side.input.consume(piece.consumed);
+        if data.len() > most {
+            return Err(io::ErrorKind::OutOfMemory.into());
+        }
+    }
+    Ok(data)
+}
+
+/// The final answer to a request with this method, whole.
+///
+/// # Errors
+/// See [`body`].
+pub async fn answer(
+    side: &mut Side,
+    method: &[u8],
+    most: usize,
+    silence: Option<Duration>,
+) -> io::Result<(Head, Vec<u8>)> {
+    let broken = |_| io::Error::from(io::ErrorKind::InvalidData);
+    let mut head = Head::default();
+    let framing = loop {
+        // What has room in the buffer, which follows `tune.bufsize`.
+        let limits = Limits { head: usize::MAX, fields: usize::MAX };
+        let parsed = h1::parse_response(side.input.bytes(), &mut head, method, &limits, true);
+        if let Some(parsed) = parsed.map_err(broken)? {
+            side.input.consume(parsed.length);
+            if !matches!(head.status(), 100..=199) {
+                break parsed.framing;
+            }
+        } else if more(side, silence).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+    };
+    let data = body(side, framing, most, silence).await?;
+    Ok((head, data))
+}

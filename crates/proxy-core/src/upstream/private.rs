@@ -1,0 +1,118 @@
+//! Connections to servers that only one client may use: after a login with the connection itself (NTLM), and with
+//! `http-reuse never`. They belong to the client's connection, so all its streams see the same ones.
+
+use std::cell::RefCell;
+use std::rc::{Rc, Weak};
+
+use http::Head;
+use proxy_transport::transport::Stream;
+
+use super::connect::{Held, Link};
+use super::spec::ConnectSpec;
+
+thread_local! {
+    /// The clients of this thread for which something may wait.
+    static OCCUPIED: RefCell<Vec<Weak<RefCell<Kept>>>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Closes this thread's connections that their servers closed, or that a reload has not kept: a client may stay for hours,
+/// and never ask for them again. To be called once a second.
+pub fn purge() {
+    OCCUPIED.with_borrow_mut(|clients| {
+        clients.retain(|kept| kept.upgrade().is_some_and(|kept| kept.borrow_mut().purge()));
+    });
+}
+
+/// See the module. Most clients of HTTP/1 have none, and need no memory for that.
+#[derive(Debug, Default)]
+pub(crate) struct OwnLinks(Option<Rc<RefCell<Kept>>>);
+
+/// Those that wait for a request.
+#[derive(Debug, Default)]
+struct Kept {
+    /// The oldest first.
+    links: Vec<Held>,
+    /// It is in [`OCCUPIED`].
+    is_listed: bool,
+}
+
+impl Kept {
+    /// [`purge`] for this client. `true`: some still wait.
+    fn purge(&mut self) -> bool {
+        let is_closed = |link: &Held| {
+            link.pool.as_ref().is_some_and(|pool| pool.upgrade().is_none_or(|it| it.is_closed()))
+        };
+        self.links.retain_mut(|link| link.is_alive() && (link.private || !is_closed(link)));
+        self.is_listed = !self.links.is_empty();
+        self.is_listed
+    }
+}
+
+impl OwnLinks {
+    /// The same ones, for a stream.
+    pub(crate) fn share(&mut self) -> Self {
+        Self(Some(Rc::clone(self.0.get_or_insert_default())))
+    }
+
+    /// None waits.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.as_ref().is_none_or(|kept| kept.borrow().links.is_empty())
+    }
+
+    /// The first result of `look`, which begins with the one that was used last.
+    pub(crate) fn find_latest<T>(&self, look: impl FnMut(&Held) -> Option<T>) -> Option<T> {
+        self.0.as_ref()?.borrow().links.iter().rev().find_map(look)
+    }
+
+    /// The one that was used last of those that were made in this way.
+    pub(crate) fn take(&self, spec: &ConnectSpec) -> Option<Held> {
+        let mut kept = self.0.as_ref()?.borrow_mut();
+        let at = kept.links.iter().rposition(|link| link.spec == *spec)?;
+        Some(kept.links.remove(at))
+    }
+
+    /// Keeps one, and no more than `most` in all.
+    pub(crate) fn keep(&mut self, link: Held, most: usize) {
+        let kept = &*self.0.get_or_insert_default();
+        let Kept { links, is_listed } = &mut *kept.borrow_mut();
+        if !std::mem::replace(is_listed, true) {
+            OCCUPIED.with_borrow_mut(|clients| clients.push(Rc::downgrade(kept)));
+        }
+        links.push(link);
+        let more = links.len().saturating_sub(most);
+        links.drain(..more);
+    }
+}
+
+/// After this request and its answer the server may take all that comes over the connection for this client's.
+pub(crate) fn is_login(link: &Link, request: &Head, response: &Head) -> bool {
+    // Streams stay balanced. `link::visitor` has kept such a request from the connections of HTTP/2 that others use.
+    !matches!(link.side.stream, Stream::Http2(_)) && logs_in(request)
+        || matches!(response.status(), 401 | 407) && is_for_the_connection(response)
+}
+
+/// A client that answers this authenticates its connection, not its requests.
+fn is_for_the_connection(response: &Head) -> bool {
+    let name = if response.status() == 401 { "www-authenticate" } else { "proxy-authenticate" };
+    response.all(name.as_bytes()).flat_map(http::list::values).any(is_scheme_of_connections)
+}
+
+/// It may authenticate its connection. With Kerberos one request is enough for that, and no server needs to have asked.
+pub(crate) fn logs_in(request: &Head) -> bool {
+    request.fields().any(|(name, value)| {
+        matches!(name, b"authorization" | b"proxy-authorization") && is_scheme_of_connections(value)
+    })
+}
+
+/// It has the first token of a login, such as a ticket of Kerberos: any server can take that, on any connection.
+pub(crate) fn begins_login(request: &Head) -> bool {
+    // Such a token begins with the byte 0x60 (RFC 2743, section 3.1), which is `Y` in Base64.
+    let mut values = request.all(b"authorization").chain(request.all(b"proxy-authorization"));
+    values.any(|value| value.starts_with(b"Negotiate Y"))
+}
+
+fn is_scheme_of_connections(value: &[u8]) -> bool {
+    // `Negotiate` or `Nego2`
+    let begin = value.get(..4).unwrap_or_default();
+    begin.eq_ignore_ascii_case(b"NTLM") || begin.eq_ignore_ascii_case(b"Nego")
+}

@@ -1,0 +1,487 @@
+//! What a connection to a server is made with. One that waits may serve a request only if it was made
+//! with all that the request asks for.
+
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::unix::ffi::OsStrExt as _;
+use std::sync::Arc;
+use std::time::Duration;
+
+use haproxy_cfg::model::bind::Verify;
+use haproxy_cfg::model::proxy::{Dispatch, Mode, TcpProbes};
+use haproxy_cfg::model::server::{
+    Address, Host, Port, ProxyProtocol, Server, UseSource, WebSocket,
+};
+use http::h2::{Role, Settings};
+use proxy_transport::mux;
+use proxy_transport::proxy_protocol::{self, ClientInfo, TlsInfo};
+use proxy_transport::tls::Connector;
+use sample::{Found, Needs};
+use x509::Certificate;
+
+use super::fcgi::{self, Listener};
+use crate::state::{ProxyState, ServerState};
+use crate::txn::Transaction;
+
+/// What is spoken over a connection.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Protocol {
+    /// HTTP/1, or nothing that concerns us.
+    #[default]
+    Plain,
+    /// HTTP/2
+    Http2(Settings),
+    /// FastCGI
+    FastCgi(http::fcgi::Settings),
+    /// What is agreed on in TLS.
+    Agreed(Settings),
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct ConnectSpec {
+    /// Whose connection it is: a server's ([`owner`]) or, without one, a backend's.
+    owner: usize,
+    /// Where it leads.
+    pub to: To,
+    /// `socks4`: who passes it on.
+    pub via: Option<SocketAddr>,
+    /// `source`: where it comes from.
+    pub from: Option<SocketAddr>,
+    /// `tune.rcvbuf.server` and `tune.sndbuf.server`
+    pub buffers: (Option<u32>, Option<u32>),
+    /// `set-timeout connect`; `None`: as the backend says.
+    pub timeout: Option<Duration>,
+    /// `tcp-ut`
+    pub user_timeout: Option<Duration>,
+    /// `option srvtcpka`
+    pub probes: Option<TcpProbes>,
+    /// Its port may also be any one up to this.
+    pub last_port: Option<u16>,
+    /// `usesrc`: that address is not ours.
+    pub transparent: bool,
+    /// `interface`
+    pub interface: Option<String>,
+    /// In which network namespace it begins.
+    pub namespace: Option<String>,
+    /// How TLS is spoken.
+    pub tls: Option<Arc<Connector>>,
+    /// The name that the server is called by in TLS.
+    pub name: Option<String>,
+    /// `pool-conn-name`
+    pool_name: Option<Vec<u8>>,
+    /// `set-bc-tos` and `set-bc-mark`
+    pub marks: (Option<u8>, Option<u32>),
+    /// `send-proxy…`: what is said before anything else.
+    pub header: Vec<u8>,
+    /// What an agent of SPOE is told first, within TLS if there is any.
+    pub hello: Option<Vec<u8>>,
+    /// What is spoken then.
+    pub protocol: Protocol,
+    /// Who hears what scripts write for the log.
+    pub listener: Option<Listener>,
+    /// An expression asks how its TLS session began.
+    pub watched: bool,
+    /// The number of the configuration that has asked for it.
+    pub generation: u64,
+}
+
+/// Where a connection leads.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum To {
+    /// An address.
+    Ip(SocketAddr),
+    /// A unix socket; in the abstract space if it begins with a NUL.
+    Unix(Vec<u8>),
+}
+
+impl To {
+    /// The socket of this machine that a host stands for, if it does.
+    pub fn unix(host: &Host) -> Option<Self> {
+        match host {
+            Host::Unix(path) => Some(Self::Unix(path.as_os_str().as_bytes().to_vec())),
+            Host::Abstract(name) => Some(Self::Unix([b"\0", &name[..]].concat())),
+            _ => None,
+        }
+    }
+
+    /// The address, if it is one of IP.
+    pub fn ip(&self) -> Option<SocketAddr> {
+        match self {
+            Self::Ip(address) => Some(*address),
+            Self::Unix(_) => None,
+        }
+    }
+}
+
+impl std::fmt::Display for To {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Ip(address) => address.fmt(f),
+            Self::Unix(path) => match path.strip_prefix(b"\0") {
+                Some(name) => {
+                    write!(f, "abns@{}", String::from_utf8_lossy(name).trim_end_matches('\0'))
+                }
+                None => String::from_utf8_lossy(path).fmt(f),
+            },
+        }
+    }
+}
+
+impl Default for To {
+    fn default() -> Self {
+        Self::Unix(Vec::new())
+    }
+}
+
+impl PartialEq for ConnectSpec {
+    fn eq(&self, other: &Self) -> bool {
+        // All fields are named, so that a new one needs a decision.
+        let Self {
+            owner,
+            to,
+            via,
+            from,
+            buffers,
+            user_timeout,
+            probes,
+            last_port,
+            transparent,
+            interface,
+            namespace,
+            tls,
+            name,
+            pool_name,
+            marks,
+            header,
+            hello,
+            protocol,
+            watched,
+            // A server of FastCGI is another `owner` after each reload.
+            listener: _,
+            // The others tell whether it is still good for a later one.
+            generation: _,
+            // It counts only while the connection is made.
+            timeout: _,
+        } = self;
+        // `memcmp` with AVX-512 is very slow for empty vectors, whose pointers lead to no page.
+        let no_header = header.is_empty() && other.header.is_empty();
+        tls.as_ref().map(Arc::as_ptr) == other.tls.as_ref().map(Arc::as_ptr)
+            && *owner == other.owner
+            && *to == other.to
+            && *via == other.via
+            && *from == other.from
+            && *buffers == other.buffers
+            && *user_timeout == other.user_timeout
+            && *probes == other.probes
+            && *last_port == other.last_port
+            && *transparent == other.transparent
+            && *interface == other.interface
+            && *namespace == other.namespace
+            && *name == other.name
+            && *pool_name == other.pool_name
+            && *marks == other.marks
+            && (no_header || *header == other.header)
+            && *hello == other.hello
+            && *protocol == other.protocol
+            && *watched == other.watched
+    }
+}
+
+impl ConnectSpec {
+    /// What this request asks for. Without a server it leads to where `dispatch` says, or to the
+    /// address that the client asked.
+    ///
+    /// # Errors
+    /// Nobody knows yet where the server is, or TLS cannot be spoken with it.
+    pub(crate) fn new(
+        txn: &Transaction,
+        back: &ProxyState,
+        server: Option<&ServerState>,
+    ) -> io::Result<Self> {
+        let address = match (server, &back.config.dispatch) {
+            (Some(server), _) => Some(&server.config.address),
+            (None, Some(Dispatch::Address(address))) => Some(address),
+            (None, _) => None,
+        };
+        let to = match address.and_then(|address| To::unix(&address.host)) {
+            Some(unix) => unix,
+            None => To::Ip(place(txn, server, address)?),
+        };
+        let tune = &txn.world.config.global.tune;
+        let options = &back.config.options;
+        let mut spec = Self {
+            owner: server.map_or_else(|| Arc::as_ptr(&back.back).addr(), owner),
+            to,
+            via: server.and_then(|server| server.config.socks4),
+            from: None,
+            last_port: None,
+            buffers: (tune.server_receive, tune.server_send),
+            timeout: txn.overrides.connect_timeout.map(Duration::from_millis),
+            user_timeout: server.and_then(|server| server.config.user_timeout),
+            probes: options.keep_alive_server.then_some(options.probes_server),
+            transparent: false,
+            interface: None,
+            namespace: server.and_then(|server| namespace(txn, server)),
+            tls: None,
+            name: None,
+            pool_name: None,
+            marks: txn.overrides.server_marks,
+            header: Vec::new(),
+            hello: None,
+            protocol: Protocol::Plain,
+            listener: None,
+            watched: txn.world.config.needs.contains(Needs::KEYS),
+            generation: txn.world.generation,
+        };
+        let own = server.and_then(|server| server.config.source.as_ref());
+        if let Some(source) = own.or(back.config.source.as_ref()) {
+            let is_six = matches!(spec.to, To::Ip(SocketAddr::V6(_)));
+            // For a client without an address.
+            let ours = source.address.map(|ours| match is_six {
+                _ if ours.is_ipv6() == is_six => SocketAddr::new(ours.ip(), 0),
+                true => SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0)),
+                false => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
+            });
+            spec.interface.clone_from(&source.interface);
+            spec.last_port = source.last_port.filter(|_| source.as_client.is_none());
+            spec.transparent = source.as_client.is_some();
+            spec.from = match &source.as_client {
+                None => source.address,
+                Some(how) => from_client(txn, how, is_six).or(ours),
+            };
+        }
+        let Some(server) = server else { return Ok(spec) };
+        if let Some(tls) = &server.tls {
+            spec.tls = Some(tls.clone().map_err(io::Error::other)?);
+            let settings = server.config.tls.as_ref();
+            let is_named = back.config.mode == Mode::Http && !txn.is_question;
+            let host = server.config.auto_sni.as_ref().filter(|_| is_named);
+            let sni = settings.and_then(|tls| tls.sni.as_ref()).or(host);
+            spec.name = sni.and_then(|sni| match sni.eval(&txn.plain()) {
+                Found::Value(value) => {
+                    // What is no text is a name all the same: one that no server has.
+                    let mut name = String::from_utf8_lossy(&value.into_bytes()).into_owned();
+                    // `Host` may have a port. The TLS library would send no name at all, and servers go by the host.
+                    if let Some((host, port)) = name.split_once(':')
+                        && port.parse::<u16>().is_ok()
+                        && settings.is_some_and(|tls| tls.verify == Verify::None)
+                    {
+                        name.truncate(host.len());
+                    }
+                    Some(name).filter(|name| !name.is_empty())
+                }
+                _ => None,
+            });
+        }
+        if let Some(name) = &server.config.pool_name {
+            spec.pool_name = name.eval(&txn.plain()).value().map(|it| it.into_bytes().into_owned());
+        }
+        if let Some(protocol) = &server.config.send_proxy {
+            spec.header = header(txn, protocol)?;
+        }
+        if server.config.protocol.as_deref() == Some("fcgi") {
+            let missing = || io::Error::other("the backend has no FastCGI application");
+            let application = back.config.application.as_ref().ok_or_else(missing)?;
+            spec.protocol = Protocol::FastCgi(fcgi::settings(application, tune));
+            spec.listener = Listener::new(application, &txn.world);
+        } else if txn.record.http {
+            spec.agree(txn, &server.config);
+        }
+        Ok(spec)
+    }
+
+    /// `proto`, `alpn` and `ws`: which version of HTTP is spoken. A server may speak another one where it is
+    /// to become a WebSocket.
+    fn agree(&mut self, txn: &Transaction, server: &Server) {
+        if server.protocol.is_none() && server.tls.is_none() && server.websocket.is_none() {
+            return;
+        }
+        let settings = mux::settings(&txn.world.config.global.tune, Role::Client);
+        let alpn = server.tls.as_ref().map_or(&[][..], |tls| &tls.alpn);
+        let knows = |name: &[u8]| alpn.iter().any(|known| known == name);
+        self.protocol = match server.protocol.as_deref() {
+            Some("h2") => Protocol::Http2(settings),
+            None if knows(b"h2") => Protocol::Agreed(settings),
+            _ => Protocol::Plain,
+        };
+        let websocket = |value: &[u8]| value.eq_ignore_ascii_case(b"websocket");
+        if !txn.request.get(b"upgrade").is_some_and(websocket) {
+            return;
+        }
+        let only: &[u8] = match server.websocket {
+            Some(WebSocket::Http1) => b"http/1.1",
+            Some(WebSocket::Http2) => b"h2",
+            None if matches!(self.protocol, Protocol::Agreed(_)) && knows(b"http/1.1") => {
+                b"http/1.1"
+            }
+            None => return,
+        };
+        self.protocol = if only == b"h2" { Protocol::Http2(settings) } else { Protocol::Plain };
+        if let Some(tls) = self.tls.as_mut().filter(|_| !alpn.is_empty()) {
+            *tls = tls.offering(vec![only.to_vec()]);
+        }
+    }
+
+    /// A number that equal ones have in common, and others seldom.
+    pub(crate) fn digest(&self) -> u64 {
+        let parts = (self.owner, &self.to, self.from, &self.name, &self.pool_name, &self.header);
+        balance::hash::digest(parts)
+    }
+
+    /// It leads to this server.
+    pub(crate) fn is_of(&self, server: &ServerState) -> bool {
+        self.owner == owner(server)
+    }
+}
+
+/// `namespace`; `*` is the one that the client's PROXY header names, if the configuration has it too: who sends
+/// the header chooses among those, and no file.
+fn namespace(txn: &Transaction, server: &ServerState) -> Option<String> {
+    match server.config.namespace.as_deref()? {
+        "*" => {
+            let named = txn.client.origin.as_ref()?.namespace.clone();
+            named.filter(|name| sys::netns::is_kept(name))
+        }
+        name => Some(name.to_owned()),
+    }
+}
+
+/// What connections know their server by. It stays over a reload if those that wait there do.
+fn owner(server: &ServerState) -> usize {
+    Arc::as_ptr(&server.idle).addr()
+}
+
+/// Where a server is for this client.
+fn place(
+    txn: &Transaction,
+    server: Option<&ServerState>,
+    address: Option<&Address>,
+) -> io::Result<SocketAddr> {
+    let asked = txn.client.destination;
+    let missing =
+        || io::Error::new(io::ErrorKind::AddrNotAvailable, "the server has no address yet");
+    let now = server.and_then(ServerState::address);
+    let Some(address) = address else { return now.or(asked).ok_or_else(missing) };
+    let ip = match (&address.host, now) {
+        (Host::AsAsked, None) => asked.ok_or_else(missing)?.ip(),
+        (_, Some(now)) if now.ip().is_unspecified() => asked.ok_or_else(missing)?.ip(),
+        (_, Some(now)) => now.ip(),
+        (Host::Ip(ip), None) => *ip,
+        // Only for `dispatch`. Where a server was at the start, another machine may be by now.
+        (Host::Name(_, Some(ip)), None) if server.is_none() => *ip,
+        _ => return Err(missing()),
+    };
+    let port = match address.port {
+        Port::Fixed(port) => now.map_or(port, |now| now.port()),
+        // Records of DNS may have one.
+        Port::Offset(_) => now.map_or(0, |now| now.port()),
+    };
+    let offset = if let Port::Offset(offset) = address.port { offset } else { 0 };
+    let port = match port {
+        // The one that the client asked, and so much more.
+        0 => u16::try_from(i32::from(asked.ok_or_else(missing)?.port()) + offset)
+            .map_err(|_| missing())?,
+        port => port,
+    };
+    Ok(SocketAddr::new(ip, port))
+}
+
+/// `usesrc`. `is_six`: the server has an address of IPv6.
+fn from_client(txn: &Transaction, how: &UseSource, is_six: bool) -> Option<SocketAddr> {
+    match how {
+        UseSource::Client => txn.client.source,
+        UseSource::ClientIp => txn.client.source.map(|from| SocketAddr::new(from.ip(), 0)),
+        UseSource::Address(address) => Some(*address),
+        UseSource::Header(name, place) => {
+            header_address(txn, name, *place).filter(|it| it.is_ipv6() == is_six)
+        }
+    }
+}
+
+/// `usesrc hdr_ip(name, place)`: counted from the first (1) or the last (−1) value.
+fn header_address(txn: &Transaction, name: &str, place: i32) -> Option<SocketAddr> {
+    let values: Vec<_> = txn
+        .request
+        .all(name.as_bytes())
+        .flat_map(|value| value.split(|&byte| byte == b','))
+        .map(<[u8]>::trim_ascii)
+        .collect();
+    let at = if place < 0 {
+        values.len().checked_sub(place.unsigned_abs() as usize)?
+    } else {
+        (place as usize).saturating_sub(1)
+    };
+    let ip = sample::whole_address(values.get(at)?)?;
+    Some(SocketAddr::new(ip.to_canonical(), 0))
+}
+
+/// `set-proxy-v2-tlv-fmt`: kinds and values.
+///
+/// # Errors
+/// They do not fit into a header.
+pub fn proxy_values(txn: &Transaction, protocol: &ProxyProtocol) -> io::Result<Vec<(u8, Vec<u8>)>> {
+    let values = protocol.values.iter().map(|(kind, format)| {
+        let mut value = Vec::new();
+        format.render(&txn.plain(), &mut value);
+        (*kind, value)
+    });
+    let values: Vec<_> = values.collect();
+    if values.iter().map(|(_, value)| 3 + value.len()).sum::<usize>() > proxy_protocol::ROOM {
+        return Err(io::Error::other("the values of set-proxy-v2-tlv-fmt are too long"));
+    }
+    Ok(values)
+}
+
+/// The PROXY header that tells a server of this client.
+fn header(txn: &Transaction, protocol: &ProxyProtocol) -> io::Result<Vec<u8>> {
+    let values = proxy_values(txn, protocol)?;
+    let wants = |option: &str| protocol.options.iter().any(|it| it == option);
+    let tls = txn.client.tls.as_ref();
+    let id = if wants("unique-id") { txn.plain().unique_id() } else { None };
+    let wants_tls = ["ssl", "cert-cn", "cert-key", "cert-sig", "ssl-cipher"].into_iter().any(wants);
+    let theirs = tls.and_then(|tls| Certificate::parse(tls.peer.first()?));
+    let ours = tls.filter(|_| wants("cert-key") || wants("cert-sig"));
+    let ours = ours.and_then(|tls| Certificate::parse(&tls.own));
+    let key = ours.as_ref().filter(|_| wants("cert-key")).and_then(Certificate::key_size);
+    let tls_info = TlsInfo {
+        version: tls.map(|tls| tls.version),
+        certified: theirs.is_some(),
+        resumed: tls.is_some_and(|tls| tls.resumed),
+        verdict: tls.map_or(0, |tls| tls.verified.last),
+        name: theirs
+            .as_ref()
+            .filter(|_| wants("cert-cn"))
+            .and_then(|it| it.subject.entry(b"CN", 1)),
+        key: key.as_deref(),
+        signature: ours.as_ref().filter(|_| wants("cert-sig")).map(|it| it.signature),
+        cipher: tls.filter(|_| wants("ssl-cipher")).map(|tls| &*tls.cipher),
+    };
+    // What a proxy before us has heard goes first.
+    let heard = txn.client.origin.as_ref().and_then(|origin| origin.authority.as_deref());
+    let authority = heard.or_else(|| Some(tls?.sni.as_ref()?.as_bytes()));
+    let info = ClientInfo {
+        addresses: txn.client.source.zip(txn.client.destination),
+        tls: wants_tls.then_some(tls_info),
+        checksum: wants("crc32c"),
+        namespace: txn.client.origin.as_ref().and_then(|origin| origin.namespace.as_deref()),
+        alpn: tls.and_then(|tls| tls.alpn.as_deref()),
+        authority: authority.filter(|_| wants("authority")),
+        unique_id: id.as_deref(),
+        values: &values,
+    };
+    Ok(written(&info, protocol))
+}
+
+/// The PROXY header of a connection that serves all clients, and so names none.
+pub fn header_without_client(protocol: &ProxyProtocol) -> Vec<u8> {
+    written(&ClientInfo::default(), protocol)
+}
+
+fn written(info: &ClientInfo<'_>, protocol: &ProxyProtocol) -> Vec<u8> {
+    let mut header = Vec::new();
+    match protocol.version {
+        1 => proxy_protocol::write_text(info, &mut header),
+        _ => proxy_protocol::write_binary(info, &mut header),
+    }
+    header
+}

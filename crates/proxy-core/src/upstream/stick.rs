@@ -1,0 +1,69 @@
+//! What `stick` rules write into their tables: by which keys a client is known, and which server it has got.
+
+use std::sync::Arc;
+
+use haproxy_cfg::model::stick::{StickKind, StickRule};
+use sample::Found;
+
+use crate::rules::{Received, applies};
+use crate::session::connection::Session;
+use crate::state::{ProxyState, ServerState};
+use crate::txn::{Transaction, time};
+
+impl Session {
+    /// `stick store-response`: by which keys the client is to be remembered.
+    pub(crate) fn stick_keys(&self, back: &ProxyState, received: Received<'_>) -> Vec<StickKey> {
+        let mut keys: Vec<StickKey> = Vec::new();
+        for rule in &back.config.stick_rules {
+            // Of the rules for one table the first with a key counts: the others are for clients without that key.
+            if rule.kind == StickKind::StoreResponse
+                && applies(&rule.when, &self.txn, received)
+                && let Some((table, key)) = stick_key(&self.txn, back, rule, received)
+                && !keys.iter().any(|(known, _)| Arc::ptr_eq(known, &table))
+            {
+                keys.push((table, key));
+            }
+        }
+        keys
+    }
+
+    /// Remembers that the client with these keys belongs to its server.
+    pub(crate) fn remember(&self, keys: Vec<StickKey>) {
+        let Some(server) = self.txn.server.as_ref().filter(|server| !server.config.non_stick)
+        else {
+            return;
+        };
+        for (table, key) in keys {
+            let address = address_in(&table, server);
+            let name = address.as_ref().unwrap_or(&server.config.name);
+            table.set_server(&key, name, server.config.id, time());
+        }
+    }
+}
+
+/// A key, and the table that it is for.
+pub(crate) type StickKey = (Arc<balance::stick::Table>, balance::stick::Key);
+
+/// What a table with `srvkey addr` knows a server by, if that has an address.
+pub(crate) fn address_in(table: &balance::stick::Table, server: &ServerState) -> Option<Arc<str>> {
+    let address = || server.address();
+    let address = table.settings().by_address.then(address).flatten()?;
+    let sign = if address.port() == 0 && server.port_or_offset() >= 0 { "+" } else { "" };
+    Some(format!("{}:{sign}{}", address.ip(), server.port_or_offset()).into())
+}
+
+pub(crate) fn stick_key(
+    txn: &Transaction,
+    back: &ProxyState,
+    rule: &StickRule,
+    received: Received<'_>,
+) -> Option<StickKey> {
+    let table = match &rule.table {
+        Some(name) => txn.world.tables.get(&**name),
+        None => back.table.as_ref(),
+    }?;
+    match rule.key.eval(&received.inputs(txn)) {
+        Found::Value(value) => Some((Arc::clone(table), value.key(table.settings().kind)?)),
+        _ => None,
+    }
+}

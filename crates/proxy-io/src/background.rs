@@ -1,0 +1,111 @@
+//! Threads with an event loop of their own beside those that serve clients: checks, `peers`, certificates.
+
+use std::io;
+use std::thread::JoinHandle;
+
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::task::JoinSet;
+
+use crate::runtime::runtime;
+
+/// Starts a thread whose event loop runs `work` to its end.
+///
+/// # Errors
+/// The system has no thread or no descriptors for it.
+pub fn spawn<F: Future<Output = ()>>(
+    name: String,
+    work: impl FnOnce() -> F + Send + 'static,
+) -> io::Result<JoinHandle<()>> {
+    let (ready, begun) = std::sync::mpsc::sync_channel(1);
+    let thread = std::thread::Builder::new().name(name).spawn(move || match runtime() {
+        Ok(runtime) => {
+            let _ = ready.send(Ok(()));
+            runtime.block_on(work());
+        }
+        Err(error) => drop(ready.send(Err(error))),
+    })?;
+    begun.recv().unwrap_or(Ok(()))?;
+    Ok(thread)
+}
+
+/// Adds a task to those of a thread.
+type Job = Box<dyn FnOnce(&mut JoinSet<()>) + Send>;
+
+/// Work that begins anew with each configuration. It gets a new thread, so that nothing of the earlier one holds it up or
+/// stays in memory. If the system has none, it shares the last one.
+#[derive(Debug, Default)]
+pub struct Succession(Option<UnboundedSender<Job>>);
+
+impl Succession {
+    /// Runs `work` to its end.
+    ///
+    /// # Errors
+    /// See [`spawn`]; only if there is no earlier thread.
+    pub fn run<F: Future<Output = ()> + 'static>(
+        &mut self,
+        name: &str,
+        work: impl FnOnce() -> F + Send + 'static,
+    ) -> io::Result<()> {
+        let (new, received) = unbounded_channel::<Job>();
+        let jobs = match (spawn(name.to_owned(), || run_all(received)), self.0.take()) {
+            (Ok(_), _) => new,
+            (Err(_), Some(last)) => last,
+            (Err(error), None) => return Err(error),
+        };
+        let job: Job = Box::new(move |tasks: &mut JoinSet<()>| {
+            tasks.spawn_local(work());
+        });
+        // The thread lives as long as the sender.
+        let _ = self.0.insert(jobs).send(job);
+        Ok(())
+    }
+}
+
+async fn run_all(mut jobs: UnboundedReceiver<Job>) {
+    let mut tasks = JoinSet::new();
+    while let Some(job) = jobs.recv().await {
+        job(&mut tasks);
+    }
+    while tasks.join_next().await.is_some() {}
+}
+
+/// A thread that gets orders. It ends when this is dropped.
+#[derive(Debug)]
+pub struct Background<T> {
+    orders: Option<UnboundedSender<T>>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl<T: Send + 'static> Background<T> {
+    /// Starts the thread. `work` ends with its orders.
+    ///
+    /// # Errors
+    /// See [`spawn`].
+    pub fn start<F: Future<Output = ()>>(
+        name: &str,
+        work: impl FnOnce(UnboundedReceiver<T>) -> F + Send + 'static,
+    ) -> io::Result<Self> {
+        let (orders, received) = unbounded_channel();
+        let thread = spawn(name.to_owned(), move || work(received))?;
+        Ok(Self { orders: Some(orders), thread: Some(thread) })
+    }
+}
+
+impl<T> Background<T> {
+    /// Gives an order.
+    pub fn tell(&self, order: T) {
+        if let Some(orders) = &self.orders {
+            let _ = orders.send(order);
+        }
+    }
+}
+
+impl<T> Drop for Background<T> {
+    fn drop(&mut self) {
+        drop(self.orders.take());
+        if let Some(thread) = self.thread.take() {
+            // It has nothing to say that was not said.
+            let _ = thread.join();
+        }
+    }
+}

@@ -1,0 +1,453 @@
+//! A byte stream of any kind: TCP, a Unix socket, a UDP flow, or memory.
+
+mod fresh;
+mod heard;
+
+use std::fmt;
+use std::io::{self, IoSlice, Read as _};
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::path::Path;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
+use tokio::net::{TcpStream, UnixStream};
+
+use self::fresh::Fresh;
+use crate::outbox::Tcp;
+use crate::udp::{Outlet, Talk};
+
+pub use self::heard::Heard;
+
+/// A socket.
+#[derive(Debug)]
+pub struct Socket {
+    kind: Kind,
+    /// Most have nothing of it, and wait for their clients in little room.
+    kept: Option<Box<Kept>>,
+}
+
+/// Bytes that a socket keeps.
+#[derive(Debug, Default)]
+struct Kept {
+    /// They were read too early, and are read again.
+    early: Vec<u8>,
+    heard: Option<Heard>,
+}
+
+/// Reads shared bytes, such as a cached body, between a prefix and a suffix.
+pub struct Reader {
+    begin: Vec<u8>,
+    body: Arc<dyn AsRef<[u8]> + Send + Sync>,
+    end: &'static [u8],
+    /// How many bytes were read.
+    at: usize,
+}
+
+impl Reader {
+    /// Reads `begin`, `body` and `end` in turn.
+    pub fn new(
+        begin: Vec<u8>,
+        body: Arc<dyn AsRef<[u8]> + Send + Sync>,
+        end: &'static [u8],
+    ) -> Self {
+        Self { begin, body, end, at: 0 }
+    }
+
+    /// Reads as much as has room; nothing at the end.
+    fn read(&mut self, buffer: &mut ReadBuf<'_>) {
+        let mut before = self.at;
+        for part in [&self.begin[..], (*self.body).as_ref(), self.end] {
+            let rest = &part[before.min(part.len())..];
+            before = before.saturating_sub(part.len());
+            let length = rest.len().min(buffer.remaining());
+            buffer.put_slice(&rest[..length]);
+            self.at += length;
+        }
+    }
+}
+
+impl fmt::Debug for Reader {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Reader").field("at", &self.at).finish_non_exhaustive()
+    }
+}
+
+impl From<Kind> for Socket {
+    fn from(kind: Kind) -> Self {
+        Self { kind, kept: None }
+    }
+}
+
+#[derive(Debug)]
+enum Kind {
+    Fresh(Fresh),
+    Tcp(Tcp),
+    Unix(Box<UnixStream>),
+    /// Datagrams of a client.
+    Talk(Box<Talk>),
+    /// Datagrams to a server.
+    Udp(Box<Outlet>),
+    /// To a part of this program, on the same thread.
+    Inside(Box<DuplexStream>),
+    /// There is no connection: it is a response from the cache.
+    Memory(Box<Reader>),
+    /// Nobody is there who could say anything, or leave: the request is our own.
+    Silent,
+    /// It could not be taken into the event loop.
+    Lost,
+}
+
+/// A connection that was just accepted and does not block.
+impl From<std::net::TcpStream> for Socket {
+    fn from(stream: std::net::TcpStream) -> Self {
+        Kind::Fresh(stream.into()).into()
+    }
+}
+
+impl From<TcpStream> for Socket {
+    fn from(stream: TcpStream) -> Self {
+        stream.into_std().and_then(Tcp::new).map_or(Kind::Lost, Kind::Tcp).into()
+    }
+}
+
+impl From<Tcp> for Socket {
+    fn from(stream: Tcp) -> Self {
+        Kind::Tcp(stream).into()
+    }
+}
+
+impl From<Reader> for Socket {
+    fn from(reader: Reader) -> Self {
+        Kind::Memory(Box::new(reader)).into()
+    }
+}
+
+impl From<Box<Talk>> for Socket {
+    fn from(talk: Box<Talk>) -> Self {
+        Kind::Talk(talk).into()
+    }
+}
+
+impl From<Outlet> for Socket {
+    fn from(outlet: Outlet) -> Self {
+        Kind::Udp(Box::new(outlet)).into()
+    }
+}
+
+impl From<UnixStream> for Socket {
+    fn from(stream: UnixStream) -> Self {
+        Kind::Unix(Box::new(stream)).into()
+    }
+}
+
+impl Socket {
+    /// Two connected ends in memory. Each direction buffers `capacity` bytes.
+    pub fn pair(capacity: usize) -> (Self, Self) {
+        let (one, other) = tokio::io::duplex(capacity);
+        (Kind::Inside(Box::new(one)).into(), Kind::Inside(Box::new(other)).into())
+    }
+
+    /// Registers a non-blocking Unix socket with this thread's event loop.
+    ///
+    /// # Errors
+    /// The event loop cannot watch it.
+    pub fn from_unix(socket: OwnedFd) -> io::Result<Self> {
+        UnixStream::from_std(socket.into()).map(Self::from)
+    }
+
+    /// Connects to a Unix socket. A path that starts with NUL is in the abstract namespace.
+    ///
+    /// # Errors
+    /// The connection failed.
+    pub async fn connect_unix(path: impl AsRef<Path>) -> io::Result<Self> {
+        UnixStream::connect(path).await.map(Self::from)
+    }
+
+    /// A socket on which every read and write fails.
+    pub fn disconnected() -> Self {
+        Kind::Lost.into()
+    }
+
+    /// A socket on which nothing ever arrives, for requests that have no client.
+    pub fn silent() -> Self {
+        Kind::Silent.into()
+    }
+
+    /// Whether it is a TCP connection outside the event loop, with no bytes pushed back. A read that finds nothing would
+    /// register it.
+    pub fn is_fresh(&self) -> bool {
+        matches!(self, Self { kind: Kind::Fresh(_), kept: None })
+    }
+
+    /// Corks a TCP connection outside the event loop, which needs no system call. Returns `false` for any other socket.
+    pub fn cork_if_fresh(&mut self) -> bool {
+        let Kind::Fresh(fresh) = &mut self.kind else { return false };
+        fresh.cork();
+        true
+    }
+
+    /// Waits until the kernel has all that was written.
+    pub fn poll_sent(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match &self.kind {
+            Kind::Tcp(stream) => stream.poll_sent(context),
+            _ => Poll::Ready(Ok(())),
+        }
+    }
+
+    /// Gives bytes back: they are read again.
+    pub fn unread(&mut self, bytes: &[u8]) {
+        let kept = self.kept.get_or_insert_default();
+        kept.early.splice(0..0, bytes.iter().copied());
+    }
+
+    /// To set options of the socket, as long as there is one.
+    pub fn options(&self) -> Option<socket2::SockRef<'_>> {
+        Some(match &self.kind {
+            Kind::Fresh(fresh) => (&fresh.stream).into(),
+            Kind::Tcp(stream) => stream.socket(),
+            Kind::Unix(stream) => (&**stream).into(),
+            Kind::Udp(outlet) => (&*outlet.socket).into(),
+            // Other clients have the same socket.
+            Kind::Talk(_) | Kind::Inside(_) | Kind::Memory(_) | Kind::Silent | Kind::Lost => {
+                return None;
+            }
+        })
+    }
+
+    /// Tries something with a socket that is not in the event loop, or takes it in. `None`: the loop
+    /// says when.
+    fn at_once<T>(
+        &mut self,
+        what: impl FnMut(&mut Fresh) -> io::Result<T>,
+    ) -> Option<io::Result<T>> {
+        let Kind::Fresh(fresh) = &mut self.kind else { return None };
+        if let Some(done) = fresh.attempt(what) {
+            return Some(done);
+        }
+        if let Kind::Fresh(Fresh { stream, .. }) = std::mem::replace(&mut self.kind, Kind::Lost) {
+            match Tcp::new(stream) {
+                Ok(stream) => self.kind = Kind::Tcp(stream),
+                Err(error) => return Some(Err(error)),
+            }
+        }
+        None
+    }
+
+    /// Takes it over from the event loop of another thread.
+    pub fn come_here(&mut self) -> io::Result<()> {
+        match &mut self.kind {
+            Kind::Tcp(stream) => stream.come_here()?,
+            Kind::Unix(stream) => {
+                let own = stream.as_fd().try_clone_to_owned()?;
+                **stream = UnixStream::from_std(own.into())?;
+            }
+            Kind::Fresh(..)
+            | Kind::Talk(_)
+            | Kind::Udp(_)
+            | Kind::Inside(_)
+            | Kind::Memory(_)
+            | Kind::Silent
+            | Kind::Lost => {}
+        }
+        Ok(())
+    }
+}
+
+/// The result of a read or write on a connection that does not exist.
+pub fn lost<T>() -> Poll<io::Result<T>> {
+    Poll::Ready(Err(io::ErrorKind::NotConnected.into()))
+}
+
+impl AsyncRead for Socket {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        let before = buffer.filled().len();
+        let read = this.poll_bytes(context, buffer);
+        if let Some(heard) = this.kept.as_mut().and_then(|kept| kept.heard.as_mut()) {
+            heard.hear(&mut buffer.filled_mut()[before..]);
+        }
+        read
+    }
+}
+
+impl Socket {
+    fn poll_parts(
+        &mut self,
+        context: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        if let Some(written) = self.at_once(|fresh| fresh.send(parts)) {
+            return Poll::Ready(written);
+        }
+        match &mut self.kind {
+            Kind::Tcp(stream) => stream.poll_write(context, parts),
+            Kind::Unix(stream) => Pin::new(stream).poll_write_vectored(context, parts),
+            Kind::Inside(stream) => Pin::new(stream).poll_write_vectored(context, parts),
+            Kind::Talk(talk) => Poll::Ready(Ok(talk.send(parts))),
+            Kind::Udp(outlet) => {
+                let datagram: Vec<u8> =
+                    parts.iter().flat_map(|part| part.iter().copied()).collect();
+                let sent = outlet.socket.poll_send(context, &datagram);
+                self.or_lost(sent)
+            }
+            Kind::Fresh(..) | Kind::Memory(_) | Kind::Silent | Kind::Lost => lost(),
+        }
+    }
+
+    /// The system tells of a server that is not there only once: the other direction is to know it too.
+    fn or_lost(&mut self, sent: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        if matches!(sent, Poll::Ready(Err(_))) {
+            self.kind = Kind::Lost;
+        }
+        sent
+    }
+
+    fn poll_bytes(
+        &mut self,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if let Some(kept) = &mut self.kept
+            && !kept.early.is_empty()
+        {
+            let length = kept.early.len().min(buffer.remaining());
+            buffer.put_slice(&kept.early[..length]);
+            kept.early.drain(..length);
+            if kept.early.is_empty() && kept.heard.is_none() {
+                self.kept = None;
+            }
+            return Poll::Ready(Ok(()));
+        }
+        if let Some(read) = self.at_once(|fresh| fresh.stream.read(buffer.initialize_unfilled())) {
+            return Poll::Ready(read.map(|length| buffer.advance(length)));
+        }
+        match &mut self.kind {
+            Kind::Tcp(stream) => stream.poll_read(context, buffer),
+            Kind::Unix(stream) => Pin::new(stream).poll_read(context, buffer),
+            Kind::Inside(stream) => Pin::new(stream).poll_read(context, buffer),
+            Kind::Memory(reader) => {
+                reader.read(buffer);
+                Poll::Ready(Ok(()))
+            }
+            Kind::Talk(talk) => talk.poll_read(context, buffer),
+            Kind::Udp(outlet) => {
+                let before = buffer.filled().len();
+                // An empty datagram says nothing; nothing at all is the end of a stream.
+                while buffer.filled().len() == before {
+                    if let Err(error) = ready!(outlet.poll_read(context, buffer)) {
+                        // Nobody is there. The next datagram of the client begins a session with somebody else.
+                        self.kind = Kind::Lost;
+                        return Poll::Ready(Err(error));
+                    }
+                }
+                Poll::Ready(Ok(()))
+            }
+            Kind::Silent => Poll::Pending,
+            Kind::Fresh(..) | Kind::Lost => lost(),
+        }
+    }
+}
+
+impl AsyncWrite for Socket {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let this = self.get_mut();
+        if this.listens_in() {
+            return Pin::new(this).poll_write_vectored(context, &[IoSlice::new(bytes)]);
+        }
+        if let Some(written) = this.at_once(|fresh| fresh.send(&[IoSlice::new(bytes)])) {
+            return Poll::Ready(written);
+        }
+        match &mut this.kind {
+            Kind::Tcp(stream) => stream.poll_write(context, &[IoSlice::new(bytes)]),
+            Kind::Unix(stream) => Pin::new(stream).poll_write(context, bytes),
+            Kind::Inside(stream) => Pin::new(stream).poll_write(context, bytes),
+            Kind::Talk(talk) => Poll::Ready(Ok(talk.send(&[IoSlice::new(bytes)]))),
+            Kind::Udp(outlet) => {
+                let sent = outlet.socket.poll_send(context, bytes);
+                this.or_lost(sent)
+            }
+            Kind::Fresh(..) | Kind::Memory(_) | Kind::Silent | Kind::Lost => lost(),
+        }
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let this = self.get_mut();
+        let written = ready!(this.poll_parts(context, parts))?;
+        if let Some(heard) = this.kept.as_mut().and_then(|kept| kept.heard.as_mut()) {
+            let mut left = written;
+            for part in parts {
+                let sent = &part[..part.len().min(left)];
+                Heard::note(&mut heard.written, sent);
+                left -= sent.len();
+            }
+        }
+        Poll::Ready(Ok(written))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match &mut self.get_mut().kind {
+            Kind::Fresh(fresh) => Poll::Ready(fresh.stream.shutdown(std::net::Shutdown::Write)),
+            Kind::Tcp(stream) => stream.poll_shutdown(context),
+            Kind::Unix(stream) => Pin::new(stream).poll_shutdown(context),
+            Kind::Inside(stream) => Pin::new(stream).poll_shutdown(context),
+            Kind::Talk(_) | Kind::Udp(_) | Kind::Memory(_) | Kind::Silent => Poll::Ready(Ok(())),
+            Kind::Lost => lost(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+    use std::io::Write as _;
+
+    use super::*;
+
+    #[test]
+    fn nobody_keeps_a_thread_for_himself() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut peer = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (stream, _) = listener.accept().unwrap();
+        stream.set_nonblocking(true).unwrap();
+        peer.write_all(&[0; 10_000]).unwrap();
+        let read_at_once = |context: &mut Context<'_>, socket: &mut Socket| {
+            let mut count = 0;
+            loop {
+                let mut byte = [0];
+                let mut buffer = ReadBuf::new(&mut byte);
+                match Pin::new(&mut *socket).poll_read(context, &mut buffer) {
+                    Poll::Ready(read) => read.unwrap(),
+                    Poll::Pending => return Poll::Ready(count),
+                }
+                count += 1;
+            }
+        };
+        let count = crate::runtime::runtime().unwrap().block_on(async {
+            let mut socket = Socket::from(stream);
+            poll_fn(|context| read_at_once(context, &mut socket)).await
+        });
+        assert!((1..10_000).contains(&count), "{count} times without a pause");
+    }
+}

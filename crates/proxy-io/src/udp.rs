@@ -1,0 +1,240 @@
+//! UDP as the proxy uses it: a client's flow on a shared socket, a socket to a server, and a listener's readiness.
+
+use std::cell::Cell;
+use std::fmt;
+use std::io::{self, IoSlice};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::os::fd::AsRawFd as _;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll, ready};
+
+use nix::libc::{in_addr, in_pktinfo, in6_addr, in6_pktinfo};
+use nix::sys::socket::{ControlMessage, MsgFlags, SockaddrStorage, sendmsg};
+use tokio::io::{Interest, ReadBuf};
+use tokio::sync::mpsc;
+
+use crate::clock::{self, Millis};
+
+/// Bytes of a client that wait for its thread; more are lost. So much a socket has room for, if nobody sets
+/// anything else.
+const WAITING: usize = 212_992;
+/// What a datagram takes beside its bytes.
+const EXTRA: usize = 64;
+
+/// What a client sends to us and we send to it.
+#[derive(Debug)]
+pub struct Talk {
+    /// What came from it, and how many bytes of it wait.
+    incoming: mpsc::UnboundedReceiver<Message>,
+    waiting: Arc<AtomicUsize>,
+    /// The socket that it sent that to, which all clients share. It closes when nobody reads it any more: else
+    /// the system would go on giving it datagrams that others could answer.
+    socket: Weak<UdpSocket>,
+    client: SocketAddr,
+    /// Which of our addresses it asked: that one answers.
+    asked: Option<IpAddr>,
+    /// What nobody listens for any more has a socket for this client alone.
+    own: Option<tokio::net::UdpSocket>,
+    /// When the first datagram came over that one that has no answer yet.
+    unanswered: Cell<Option<Millis>>,
+    /// So long after that it ends, and its client goes to the next process: one that stops checks no server, and would
+    /// send to a dead one for ever.
+    patience: Millis,
+}
+
+/// What a session hears of the socket that listens.
+#[derive(Debug)]
+enum Message {
+    Datagram(Vec<u8>),
+    /// It listens no more: this one has what the client sends from now on.
+    Parted(UdpSocket),
+}
+
+impl Talk {
+    /// The flow of a `client` that sent a datagram to our address `asked` on `socket`, and the way to feed it.
+    pub fn new(
+        socket: &Arc<UdpSocket>,
+        client: SocketAddr,
+        asked: Option<IpAddr>,
+        patience: Millis,
+    ) -> (Self, Path) {
+        let (sender, incoming) = mpsc::unbounded_channel();
+        let waiting = Arc::new(AtomicUsize::new(0));
+        let path = Path { sender, waiting: Arc::clone(&waiting) };
+        let (socket, unanswered) = (Arc::downgrade(socket), Cell::new(None));
+        (Self { incoming, waiting, socket, client, asked, own: None, unanswered, patience }, path)
+    }
+
+    /// The next datagram. Nothing: the socket listens no more.
+    pub(crate) fn poll_read(
+        &mut self,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        while self.own.is_none() {
+            match ready!(self.incoming.poll_recv(context)) {
+                None => return Poll::Ready(Ok(())),
+                Some(Message::Parted(socket)) => {
+                    self.own = Some(tokio::net::UdpSocket::from_std(socket)?);
+                }
+                Some(Message::Datagram(datagram)) => {
+                    self.waiting.fetch_sub(datagram.len() + EXTRA, Ordering::Relaxed);
+                    buffer.put_slice(&datagram[..datagram.len().min(buffer.remaining())]);
+                    return Poll::Ready(Ok(()));
+                }
+            }
+        }
+        let before = buffer.filled().len();
+        while let Some(own) = &self.own
+            && buffer.filled().len() == before
+        {
+            // An error belongs to one datagram. What came before the socket had its client may be another's.
+            match ready!(own.poll_recv_from(context, buffer)) {
+                Ok(from) if from == self.client => {
+                    let since = self.unanswered.get().unwrap_or_else(clock::now);
+                    self.unanswered.set(Some(since));
+                    if clock::now().saturating_sub(since) > self.patience {
+                        // This one is the last.
+                        self.own = None;
+                        self.incoming.close();
+                    }
+                }
+                _ => buffer.set_filled(before),
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Sends one datagram. One that the system does not take is lost, as it could be on its way.
+    pub(crate) fn send(&self, parts: &[IoSlice<'_>]) -> usize {
+        if let Some(own) = &self.own {
+            self.unanswered.set(None);
+            let datagram: Vec<u8> = parts.iter().flat_map(|part| part.iter().copied()).collect();
+            let _ = own.try_send(&datagram);
+            return datagram.len();
+        }
+        let to = SockaddrStorage::from(self.client);
+        let (v4, v6);
+        let from = match self.asked {
+            Some(IpAddr::V4(ip)) => {
+                let ipi_spec_dst = in_addr { s_addr: u32::from_ne_bytes(ip.octets()) };
+                v4 = in_pktinfo { ipi_ifindex: 0, ipi_spec_dst, ipi_addr: in_addr { s_addr: 0 } };
+                Some(ControlMessage::Ipv4PacketInfo(&v4))
+            }
+            Some(IpAddr::V6(ip)) => {
+                let ipi6_addr = in6_addr { s6_addr: ip.octets() };
+                v6 = in6_pktinfo { ipi6_addr, ipi6_ifindex: 0 };
+                Some(ControlMessage::Ipv6PacketInfo(&v6))
+            }
+            None => None,
+        };
+        let flags = MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL;
+        if let Some(socket) = self.socket.upgrade() {
+            let _ = sendmsg(socket.as_raw_fd(), parts, from.as_slice(), flags, Some(&to));
+        }
+        parts.iter().map(|part| part.len()).sum()
+    }
+}
+
+/// The way to a session.
+#[derive(Debug)]
+pub struct Path {
+    sender: mpsc::UnboundedSender<Message>,
+    waiting: Arc<AtomicUsize>,
+}
+
+impl Path {
+    /// Whether the flow has ended.
+    pub fn is_closed(&self) -> bool {
+        self.sender.is_closed()
+    }
+
+    /// Gives the flow a connected socket of its own, because the listener closes.
+    pub fn hand_over(&self, socket: UdpSocket) {
+        let _ = self.sender.send(Message::Parted(socket));
+    }
+
+    /// Queues a datagram, or drops it if the queue is full.
+    pub fn send(&self, datagram: &[u8]) {
+        let length = datagram.len() + EXTRA;
+        if self.waiting.fetch_add(length, Ordering::Relaxed) + length > WAITING
+            || self.sender.send(Message::Datagram(datagram.to_vec())).is_err()
+        {
+            self.waiting.fetch_sub(length, Ordering::Relaxed);
+        }
+    }
+}
+
+/// A socket for datagrams to a server.
+pub struct Outlet {
+    pub(crate) socket: Arc<tokio::net::UdpSocket>,
+    /// Ends when the system has an error for it, as by ICMP. That wakes nobody who only reads.
+    failure: Pin<Box<dyn Future<Output = io::Error> + Send + Sync>>,
+}
+
+impl Outlet {
+    /// Registers a connected, non-blocking socket with this thread's event loop.
+    ///
+    /// # Errors
+    /// The event loop cannot watch it.
+    pub fn new(socket: UdpSocket) -> io::Result<Self> {
+        let socket = Arc::new(tokio::net::UdpSocket::from_std(socket)?);
+        let watched = Arc::clone(&socket);
+        let failure = Box::pin(async move {
+            let take = || watched.take_error()?.ok_or(io::ErrorKind::WouldBlock.into());
+            let (Ok(error) | Err(error)) = watched.async_io(Interest::ERROR, take).await;
+            error
+        });
+        Ok(Self { socket, failure })
+    }
+
+    /// The next datagram. Not to be called again after an error.
+    pub(crate) fn poll_read(
+        &mut self,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        match self.socket.poll_recv(context, buffer) {
+            Poll::Pending => self.failure.as_mut().poll(context).map(Err),
+            read @ Poll::Ready(_) => read,
+        }
+    }
+}
+
+impl fmt::Debug for Outlet {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.socket.fmt(formatter)
+    }
+}
+
+/// Waits for datagrams on a socket that the caller reads with its own system calls.
+#[derive(Debug)]
+pub struct Readable(tokio::net::UdpSocket);
+
+impl Readable {
+    /// Registers a copy of a non-blocking socket with this thread's event loop.
+    ///
+    /// # Errors
+    /// No descriptor is free.
+    pub fn new(socket: &UdpSocket) -> io::Result<Self> {
+        tokio::net::UdpSocket::from_std(socket.try_clone()?).map(Self)
+    }
+
+    /// Waits until a datagram may have arrived.
+    ///
+    /// # Errors
+    /// The event loop is shutting down.
+    pub async fn readable(&self) -> io::Result<()> {
+        self.0.readable().await
+    }
+
+    /// Calls `read` if a datagram may have arrived.
+    ///
+    /// # Errors
+    /// That of `read`. After `WouldBlock`, [`Self::readable`] waits again.
+    pub fn try_read<T>(&self, read: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        self.0.try_io(Interest::READABLE, read)
+    }
+}

@@ -1,0 +1,62 @@
+//! What a UDP or QUIC listener asks of the frontend that it accepts clients for.
+
+#[cfg(feature = "http3")]
+pub mod quic;
+pub mod udp;
+
+use std::io;
+use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use haproxy_cfg::model::action::Admission;
+use haproxy_cfg::model::bind::{Bind, Endpoint};
+use haproxy_cfg::model::{Config, Proxy};
+
+use crate::tls;
+use crate::transport::Stream;
+
+/// A `bind` line at work.
+#[derive(Debug)]
+pub struct BindState {
+    /// The line.
+    pub bind: Bind,
+    /// How TLS is spoken.
+    pub tls: Option<Arc<tls::Acceptor>>,
+}
+
+/// A client's address, and the address that it connected to.
+pub type Ends = (Option<SocketAddr>, Option<SocketAddr>);
+
+/// Returns a listener's frontend in the active generation.
+pub type Current = Box<dyn Fn() -> Rc<dyn Frontend>>;
+
+/// A frontend as one of its listeners sees it, in one generation.
+pub trait Frontend {
+    /// The listening socket.
+    fn socket(&self) -> &OwnedFd;
+    /// The address of that socket.
+    fn endpoint(&self) -> &Endpoint;
+    /// Its `bind` line.
+    fn bind_state(&self) -> &BindState;
+    /// The frontend's section.
+    fn section(&self) -> &Proxy;
+    /// The whole configuration.
+    fn config(&self) -> &Config;
+    /// How many more clients the process, the frontend and the socket may have now.
+    fn free_places(&self) -> u32;
+    /// Reports that a limit keeps clients out. `fate` says what happens to them.
+    fn tell_limit(&self, fate: &str);
+    /// What the `quic-initial` rules decide for a client. `None`: no rule matches.
+    fn initial_rules(&self, ends: Ends) -> Option<Admission>;
+    /// Counts and logs a QUIC handshake that failed before it had a session.
+    fn handshake_failed(&self, ends: Ends, error: &io::Error);
+    /// Starts a session for a client.
+    fn admit(&self, stream: Stream, ends: Ends);
+}
+
+/// Whether the port is one of the system's services (RFC 6335), which clients do not use.
+pub fn is_privileged(source: SocketAddr) -> bool {
+    source.port() < 1024
+}

@@ -1,0 +1,280 @@
+//! Drives a multiplexed connection: moves bytes between its socket and its codec, and wakes the users of its streams.
+
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll};
+
+use http::h2::{Connection, Malformed, Reason, Role, Settings};
+use proxy_io::clock::{self, Millis};
+use proxy_io::lock::lock;
+
+use crate::mux::{Codec, Shared, Stream};
+use crate::side::Side;
+
+/// How often frames that move nothing are forgiven.
+const CALM: Millis = 10_000;
+
+/// A connection of HTTP/2.
+#[derive(Debug)]
+pub struct Carrier {
+    side: Side,
+    shared: Arc<Mutex<Shared>>,
+    calm: Millis,
+    /// TLS may still hold what was sent.
+    unflushed: bool,
+    closed: bool,
+    /// The other side is a server: what it has said counts also when it takes nothing more.
+    hears_out: bool,
+}
+
+/// Why a [`Carrier`] is looked at again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum News {
+    /// The other side has opened this stream.
+    Opened(u32),
+    /// The connection is over.
+    Over,
+}
+
+impl Carrier {
+    /// Takes a connection of a client over, with what came on it already.
+    pub fn new(side: Side, role: Role, settings: Settings) -> Self {
+        #[cfg(feature = "http3")]
+        let side = match side.stream {
+            crate::transport::Stream::Quic(connection) => {
+                let client = crate::mux::http3::Client::new(*connection, &settings);
+                let nowhere = Side::new(crate::transport::Stream::nowhere());
+                return Self::over(nowhere, Codec::Http3(Box::new(client)));
+            }
+            stream => Side { stream, ..side },
+        };
+        Self::over(side, Codec::Http2(Connection::new(role, settings)))
+    }
+
+    /// Takes over a connection to a server.
+    pub fn to_server(side: Side, codec: Codec) -> Self {
+        Self { hears_out: true, ..Self::over(side, codec) }
+    }
+
+    /// The state that it shares with its streams.
+    pub fn shared(&self) -> &Arc<Mutex<Shared>> {
+        &self.shared
+    }
+
+    /// Makes the connection end with a reset when it is dropped.
+    pub fn reset_on_drop(&self) {
+        self.side.stream.reset_on_drop();
+    }
+
+    /// Takes any connection over.
+    fn over(side: Side, connection: Codec) -> Self {
+        let shared = Arc::new(Mutex::new(Shared::new(connection)));
+        Self { side, shared, calm: clock::now(), unflushed: false, closed: false, hears_out: false }
+    }
+
+    /// A stream of it, which must be open.
+    pub fn stream(&self, id: u32) -> Stream {
+        Stream::new(Arc::clone(&self.shared), id)
+    }
+
+    /// Somebody uses it or is about to.
+    pub fn is_used(&self) -> bool {
+        lock(&self.shared).is_used()
+    }
+
+    /// The other side takes requests.
+    pub fn is_open(&self) -> bool {
+        lock(&self.shared).connection.room_for_streams() > 0
+    }
+
+    /// How many streams are used now.
+    pub fn streams(&self) -> usize {
+        lock(&self.shared).connection.streams()
+    }
+
+    /// When bytes went last, or came while the output had room.
+    pub fn last(&self) -> Millis {
+        self.side.last
+    }
+
+    /// Something waits to be sent that the other side does not take.
+    pub fn is_stuck(&self) -> bool {
+        self.unflushed || lock(&self.shared).connection.is_stuck()
+    }
+
+    /// If the system has not sent all that it got: for how long the other side has taken nothing.
+    pub fn unsent_for(&self) -> Option<Millis> {
+        self.side.backlog().filter(|it| it.has_unsent).map(|it| it.pause)
+    }
+
+    /// Nothing is to be heard of the other side any more: it has closed its connection, or at least its
+    /// direction of it, or we want to hear nothing.
+    pub fn is_silent(&self) -> bool {
+        let shared = lock(&self.shared);
+        shared.dropped.is_some() || shared.connection.is_silent()
+    }
+
+    /// What has come since the last call, and was against the rules.
+    pub fn take_malformed(&self) -> Malformed {
+        lock(&self.shared).connection.take_malformed()
+    }
+
+    /// Asks for no more streams.
+    pub fn part(&self) {
+        lock(&self.shared).connection.part();
+    }
+
+    /// The client must be [asked to go](Self::part) a while before the end. The close of QUIC discards what it has not
+    /// read yet, so it may not learn that a request on its way can be sent again.
+    pub fn needs_notice(&self) -> bool {
+        !matches!(lock(&self.shared).connection, Codec::Http2(_) | Codec::FastCgi(..))
+    }
+
+    /// If such a client was asked: until when requests may come that it sent before it heard that.
+    pub fn notice_ends(&self) -> Option<Millis> {
+        match &lock(&self.shared).connection {
+            Codec::Http2(_) | Codec::FastCgi(..) => None,
+            #[cfg(feature = "http3")]
+            Codec::Http3(client) => client.notice_ends(),
+        }
+    }
+
+    /// When a client of HTTP/3 last sent data of a request that has its answer. Its connection was not idle then.
+    pub fn last_discard(&self) -> Option<Millis> {
+        match &lock(&self.shared).connection {
+            Codec::Http2(_) | Codec::FastCgi(..) => None,
+            #[cfg(feature = "http3")]
+            Codec::Http3(client) => Some(client.last_discard()),
+        }
+    }
+
+    /// Ends it once what is to be said is said.
+    pub fn end(&self, reason: Reason) {
+        let mut shared = lock(&self.shared);
+        shared.connection.end(reason);
+        shared.wake_users();
+    }
+
+    /// Moves what can be moved.
+    pub fn poll(&mut self, context: &mut Context<'_>) -> Poll<News> {
+        let mut shared = lock(&self.shared);
+        shared.carrier = None;
+        if let Some(ending) = shared.dropped {
+            self.side.stream.end_on_drop(ending);
+            self.closed = true;
+        }
+        if shared.marks != (None, None) {
+            self.side.stream.mark(std::mem::take(&mut shared.marks));
+        }
+        if clock::now() > self.calm + CALM {
+            self.calm = clock::now();
+            shared.connection.calm_down();
+        }
+        #[cfg(feature = "http3")]
+        if let Codec::Http3(client) = &mut shared.connection {
+            if self.closed {
+                client.fall_silent();
+            }
+            if client.drive(context) {
+                self.side.last = clock::now();
+            }
+            let over = client.is_over();
+            shared.wake_users();
+            return match shared.connection.accept() {
+                Some(id) => Poll::Ready(News::Opened(id)),
+                None if over => Poll::Ready(News::Over),
+                None => {
+                    shared.carrier = Some(context.waker().clone());
+                    Poll::Pending
+                }
+            };
+        }
+        loop {
+            if !self.side.input.is_empty() {
+                shared.heard = clock::now();
+                let taken = shared.connection.receive(self.side.input.bytes());
+                self.side.input.consume(taken);
+                shared.wake_users();
+            }
+            if let Some(id) = shared.connection.accept() {
+                return Poll::Ready(News::Opened(id));
+            }
+            let mut moved = false;
+            while !shared.connection.output().is_empty() && !self.closed {
+                let output = shared.connection.output();
+                match self.side.stream.poll_send(context, output, b"") {
+                    Poll::Ready(Ok(length)) => {
+                        if shared.is_backed_up() {
+                            shared.took = clock::now();
+                        }
+                        shared.connection.sent(length);
+                        self.side.last = clock::now();
+                        moved = true;
+                    }
+                    Poll::Ready(Err(_)) if self.hears_out => {
+                        // Reading finds the end, behind the answers.
+                        let lost = output.len();
+                        shared.connection.sent(lost);
+                        shared.connection.part();
+                    }
+                    Poll::Ready(Err(_)) => self.closed = true,
+                    Poll::Pending => break,
+                }
+            }
+            if moved {
+                // There may be room for more.
+                shared.wake_users();
+                self.unflushed = true;
+            }
+            if self.unflushed
+                && let Poll::Ready(flushed) = self.side.stream.poll_flush(context)
+            {
+                self.unflushed = false;
+                self.closed |= flushed.is_err() && !self.hears_out;
+            }
+            let sent = !self.unflushed && shared.connection.output().is_empty();
+            let over = !shared.connection.is_open() || shared.connection.is_left();
+            if self.closed || sent && over {
+                shared.connection.end(Reason::NoError);
+                shared.wake_users();
+                return Poll::Ready(News::Over);
+            }
+            // Who does not read gets no more answers to what he sends.
+            let listens = shared.connection.is_open() && !shared.connection.is_silent();
+            shared.held = shared.connection.is_full();
+            if listens && !shared.held {
+                match self.side.input.poll_fill(context, &mut self.side.stream) {
+                    Poll::Ready(Ok(1..)) => {
+                        // Who leaves a full output waiting gains no time by talking.
+                        if !shared.is_backed_up() {
+                            self.side.last = clock::now();
+                        }
+                        continue;
+                    }
+                    // Who has said everything may still listen.
+                    Poll::Ready(Ok(_)) => {
+                        shared.connection.hang_up();
+                        shared.wake_users();
+                        continue;
+                    }
+                    Poll::Ready(Err(_)) => {
+                        self.closed = true;
+                        continue;
+                    }
+                    Poll::Pending => {}
+                }
+            }
+            if !moved {
+                shared.carrier = Some(context.waker().clone());
+                return Poll::Pending;
+            }
+        }
+    }
+
+    /// The connection underneath, to be closed.
+    pub fn into_side(self) -> Side {
+        self.side
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,58 @@
+//! The budget for server connections that stay open after their client has been served.
+
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+/// How many places of [`Lingering`] are taken.
+static LINGERING: AtomicU64 = AtomicU64::new(0);
+/// How many there are: a quarter of the descriptors.
+static MOST_LINGERING: AtomicU64 = AtomicU64::new(u64::MAX);
+/// How many of them are taken for no backend.
+static LINGERING_BESIDE: AtomicU32 = AtomicU32::new(0);
+
+/// A place for a connection that stays open for its server's sake when its client has been served. The `maxconn` of
+/// process and frontend do not count it.
+#[derive(Debug)]
+pub struct Lingering(Option<Arc<AtomicU32>>);
+
+impl Lingering {
+    /// One of the share that belongs to no backend. `None`: that is used up.
+    pub fn begin() -> Option<Self> {
+        Self::take(None)
+    }
+
+    /// One of this backend's share.
+    pub(crate) fn of(share: &Share) -> Option<Self> {
+        Self::take(Some(Arc::clone(share.0.get_or_init(Arc::default))))
+    }
+
+    /// A share is four fifths of what the others leave.
+    fn take(owner: Option<Arc<AtomicU32>>) -> Option<Self> {
+        let place = Self(owner);
+        let all = LINGERING.fetch_add(1, Ordering::Relaxed);
+        let own = place.share().fetch_add(1, Ordering::Relaxed);
+        let free = MOST_LINGERING.load(Ordering::Relaxed).saturating_sub(all);
+        (u64::from(own / 4) < free).then_some(place)
+    }
+
+    /// How many places its owner has.
+    fn share(&self) -> &AtomicU32 {
+        self.0.as_deref().unwrap_or(&LINGERING_BESIDE)
+    }
+}
+
+impl Drop for Lingering {
+    fn drop(&mut self) {
+        LINGERING.fetch_sub(1, Ordering::Relaxed);
+        self.share().fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// The slots of one backend. Its counter is allocated at first use.
+#[derive(Debug, Default)]
+pub struct Share(OnceLock<Arc<AtomicU32>>);
+
+/// Sets the budget from the number of descriptors that the process may have.
+pub fn set_descriptor_limit(limit: u64) {
+    MOST_LINGERING.store(limit / 4, Ordering::Relaxed);
+}

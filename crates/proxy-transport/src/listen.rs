@@ -1,0 +1,706 @@
+//! Listening sockets: bound before privileges go, by the addresses of `bind` and `stats socket` lines.
+
+pub mod dedicated;
+mod unix;
+
+use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
+use std::net::{IpAddr, SocketAddr};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, io};
+
+use haproxy_cfg::model::Config;
+use haproxy_cfg::model::bind::{Bind, Endpoint, Network, Permissions};
+use haproxy_cfg::model::proxy::Proxy;
+use nix::sys::socket::{getsockopt, setsockopt, sockopt};
+use nix::sys::stat::fstat;
+use socket2::{Domain, Protocol, SockAddr, SockRef, Socket, Type};
+use sys::readiness::Readiness;
+
+pub use self::unix::is_bound;
+
+/// Size of the send buffer that all clients of a UDP address share. Datagrams stay in it while they wait for a slow
+/// interface or an absent neighbour: with the usual size one download there would hold up everybody else.
+const SHARED_SEND_BUFFER: usize = 4 << 20;
+
+/// Sockets that listen, each with what it was bound for.
+#[derive(Clone, Debug, Default)]
+pub struct Listeners(VecDeque<Listener>);
+
+/// One of them.
+#[derive(Clone, Debug)]
+pub struct Listener {
+    /// Its address.
+    pub endpoint: Endpoint,
+    /// `interface` and `namespace`
+    pub network: Network,
+    /// The socket. Copies share it: it closes with the last.
+    pub socket: Arc<OwnedFd>,
+    /// What its line says of its file. `None`: another process has bound it.
+    permissions: Option<Permissions>,
+}
+
+impl Listener {
+    /// Whether it has an address of that line. Other lines may have the same address on other interfaces.
+    fn is_of(&self, bind: &Bind) -> bool {
+        bind.endpoints.contains(&self.endpoint) && bind.network == self.network
+    }
+
+    /// Takes it into the event loop of this thread, for [`Self::accept`].
+    pub fn readiness(&self) -> io::Result<Readiness> {
+        SockRef::from(&self.socket).set_nonblocking(true)?;
+        Readiness::new(&self.socket)
+    }
+
+    /// The next caller, and its address unless it comes by a unix socket.
+    pub async fn accept(
+        &self,
+        listening: &Readiness,
+    ) -> io::Result<(proxy_io::socket::Socket, Option<SocketAddr>)> {
+        listening.readable().await?;
+        let (socket, from) = sys::accept::accept(&self.socket)?;
+        let Some(from) = from.as_socket() else {
+            return Ok((proxy_io::socket::Socket::from_unix(socket.into())?, None));
+        };
+        let _ = socket.set_tcp_nodelay(true);
+        Ok((proxy_io::outbox::Tcp::new(socket.into())?.into(), Some(from)))
+    }
+
+    /// Its line has other `mode`, `user` or `group` now. If the last line is not known, the file stays as it is.
+    fn change_permissions(&self, new: Permissions) -> io::Result<()> {
+        match (&self.endpoint, self.permissions) {
+            (Endpoint::Unix(path), Some(old)) => unix::change_permissions(path, old, new),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// An address cannot be listened on.
+#[derive(Debug, thiserror::Error)]
+#[error("Starting {owner}: cannot bind socket ({}) [{address}]", reason(.error))]
+pub struct BindError {
+    /// `frontend web`, `proxy stats`
+    pub owner: String,
+    /// The address as HAProxy writes it.
+    pub address: String,
+    /// Why.
+    pub error: io::Error,
+}
+
+impl BindError {
+    /// No interface of this machine has the address.
+    #[must_use]
+    pub fn is_absent(&self) -> bool {
+        is_absent(&self.error)
+    }
+}
+
+/// Whether an address that this machine does not have comes to it later, as a virtual IP does.
+pub type Expected<'a> = &'a dyn Fn(IpAddr) -> bool;
+
+/// The system's words without Rust's `(os error 98)`.
+fn reason(error: &io::Error) -> String {
+    let text = error.to_string();
+    text.split(" (os error").next().unwrap_or(&text).to_owned()
+}
+
+/// The network namespaces in which connections to servers begin, or which clients' PROXY headers may name.
+pub fn namespaces(config: &Config) -> BTreeSet<&str> {
+    let servers = config.proxies.iter().flat_map(|proxy| &proxy.servers);
+    let mut names: BTreeSet<_> = servers.filter_map(|server| server.namespace.as_deref()).collect();
+    if names.remove("*") {
+        let binds = config.proxies.iter().flat_map(|proxy| &proxy.binds);
+        names.extend(binds.filter_map(|bind| bind.network.namespace.as_deref()));
+        names.remove("*");
+    }
+    names
+}
+
+/// Opens the [`namespaces`]: to be called before the root changes, and at each reload, for a name may mean another one by
+/// then. Those that cannot be found any more stay as they were.
+///
+/// # Errors
+/// There is none of a name.
+pub fn keep_namespaces(config: &Config) -> Result<(), String> {
+    let names = namespaces(config);
+    let own = (!names.is_empty()).then_some(sys::netns::HOME);
+    for name in names.into_iter().chain(own) {
+        if let Err(error) = sys::netns::keep(name)
+            && !sys::netns::is_kept(name)
+        {
+            return Err(format!("namespace '{name}': {error}"));
+        }
+    }
+    Ok(())
+}
+
+/// Binds everything that the configuration listens on.
+///
+/// # Errors
+/// All addresses that cannot be had.
+pub fn bind(config: &Config) -> Result<Listeners, Vec<BindError>> {
+    bind_again(config, &Listeners::default(), &|_| false)
+}
+
+/// `noreuseport`: the addresses of frontends on which somebody listens already. Our own sockets always share
+/// their ports, so that a reload and the next process can bind beside them.
+pub fn taken(config: &Config) -> Vec<BindError> {
+    let try_alone = |address: &SocketAddr, bind: &Bind| {
+        let socket = Socket::new(Domain::for_address(*address), Type::STREAM, None)?;
+        socket.set_reuse_address(true)?;
+        if address.is_ipv6() {
+            socket.set_only_v6(is_only_v6(bind))?;
+        }
+        if let Some(interface) = &bind.network.interface {
+            hear_only(&socket, interface)?;
+        }
+        socket.bind(&(*address).into())
+    };
+    let mut errors = Vec::new();
+    for proxy in config.proxies.iter().filter(|proxy| !proxy.disabled) {
+        for (bind, endpoint) in
+            proxy.binds.iter().flat_map(|bind| bind.endpoints.iter().map(move |it| (bind, it)))
+        {
+            let Endpoint::Ip(at) = endpoint else { continue };
+            let tried =
+                sys::netns::within(bind.network.namespace.as_deref(), || try_alone(at, bind));
+            if let Some(error) = tried.err().filter(|it| it.kind() == io::ErrorKind::AddrInUse) {
+                errors.push(BindError { owner: owner(proxy), address: address(endpoint), error });
+            }
+        }
+    }
+    errors
+}
+
+/// A proxy as messages on its sockets name it.
+fn owner(proxy: &haproxy_cfg::model::Proxy) -> String {
+    format!("{} {}", if proxy.kind.is_backend() { "proxy" } else { "frontend" }, proxy.name)
+}
+
+/// Like [`bind`], after a reload: sockets that are open already are used again, with the options of their
+/// new lines. An address that is `expected` is listened on before the machine has it.
+///
+/// # Errors
+/// All addresses that cannot be had.
+pub fn bind_again(
+    config: &Config,
+    before: &Listeners,
+    expected: Expected<'_>,
+) -> Result<Listeners, Vec<BindError>> {
+    let mut left = before.clone();
+    let mut bound = Listeners::default();
+    let (mut kept, mut errors) = (Vec::new(), Vec::new());
+    let mut files: Vec<(unix::Beside, String, &Endpoint)> = Vec::new();
+    let api = config.global.api.iter().map(|bind| ("proxy GLOBAL".to_owned(), None, bind));
+    let proxies = config.proxies.iter().filter(|proxy| !proxy.disabled);
+    let proxies = proxies.flat_map(|proxy| {
+        let owner = owner(proxy);
+        proxy.binds.iter().map(move |bind| (owner.clone(), backlog(bind, proxy, config), bind))
+    });
+    let forwards = config.forwards.iter().flat_map(|forward| {
+        forward.binds.iter().map(|bind| (format!("proxy {}", forward.name), None, bind))
+    });
+    let peers = config.peers.iter().filter(|section| section.is_active());
+    let peers = peers.flat_map(|section| {
+        section.binds.iter().map(|bind| (format!("proxy {}", section.name), None, bind))
+    });
+    for (owner, backlog, bind) in api.chain(proxies).chain(forwards).chain(peers) {
+        for endpoint in &bind.endpoints {
+            let anew = || {
+                let open = || open(bind, endpoint, backlog, expected);
+                let opened = sys::netns::within(bind.network.namespace.as_deref(), open);
+                opened.map(|(socket, file)| (Arc::new(OwnedFd::from(socket)), file))
+            };
+            let socket = match left.take(endpoint, &bind.network) {
+                Some(listener) if suits(&listener.socket, bind, endpoint) => {
+                    kept.push((listener.clone(), bind, backlog));
+                    Ok(listener.socket)
+                }
+                // Its folder may be gone or read-only, which must not keep all else from being reloaded.
+                Some(listener) if matches!(endpoint, Endpoint::Unix(_)) => {
+                    let made = anew().and_then(|(socket, file)| {
+                        file.map_or(Ok(()), unix::Beside::move_in).map(|()| socket)
+                    });
+                    made.or_else(|error| {
+                        log::warn!(
+                            "{listener}: the socket file is missing and cannot be recreated: {error}"
+                        );
+                        Ok(listener.socket)
+                    })
+                }
+                _ => anew().map(|(socket, file)| {
+                    files.extend(file.map(|file| (file, owner.clone(), endpoint)));
+                    socket
+                }),
+            };
+            match socket {
+                Ok(socket) => bound.push(Listener {
+                    endpoint: endpoint.clone(),
+                    network: bind.network.clone(),
+                    socket,
+                    permissions: Some(bind.permissions),
+                }),
+                Err(error) => {
+                    errors.push(BindError {
+                        owner: owner.clone(),
+                        address: address(endpoint),
+                        error,
+                    });
+                }
+            }
+        }
+    }
+    if !errors.is_empty() {
+        // The next attempt could not open these again.
+        let given = bound.0.into_iter().filter(|it| matches!(it.endpoint, Endpoint::Descriptor(_)));
+        given.filter_map(|it| Arc::into_inner(it.socket)).for_each(sys::inherited::put_back);
+        return Err(errors);
+    }
+    // Not before: they may replace the files of sockets that go on serving if an address cannot be had.
+    for (file, owner, endpoint) in files {
+        let failed = |error| vec![BindError { owner, address: address(endpoint), error }];
+        file.move_in().map_err(failed)?;
+    }
+    let fronts = config.proxies.iter().flat_map(|proxy| &proxy.binds);
+    let fronts: HashSet<_> = fronts.map(std::ptr::from_ref).collect();
+    for (listener, bind, backlog) in kept {
+        // Our worker has made it refuse clients, and only that knows whether the reload ends this, or fails.
+        let is_paused = listener.permissions.is_some()
+            && fronts.contains(&std::ptr::from_ref(bind))
+            && SockRef::from(&listener).is_listener().is_ok_and(|listens| !listens);
+        let queue = (!is_paused).then(|| queue(bind, backlog));
+        if let Err(error) = adjust(&listener, bind, queue) {
+            log::warn!("{listener}: cannot apply the new options: {error}");
+        }
+    }
+    Ok(bound)
+}
+
+/// Whether an open socket has what cannot be changed any more: the versions of IP that it hears, and a file.
+/// One that QUIC has used suits nobody else.
+fn suits(socket: &OwnedFd, bind: &Bind, endpoint: &Endpoint) -> bool {
+    let address = match endpoint {
+        Endpoint::Datagram(_) if bind.quic.is_none() && is_set_for_quic(socket) => return false,
+        Endpoint::Ip(address) | Endpoint::Datagram(address) => address,
+        Endpoint::Unix(path) => return unix::is_bound(path),
+        Endpoint::Abstract(_) | Endpoint::Descriptor(_) => return true,
+    };
+    let hears_both = address.is_ipv6() && address.ip().is_unspecified();
+    let is_same = || Ok(SockRef::from(socket).only_v6()? == is_only_v6(bind));
+    !hears_both || sys::netns::within(bind.network.namespace.as_deref(), is_same).unwrap_or(false)
+}
+
+/// The library of QUIC makes a socket join datagrams that come in a row, tell more about each, and send no fragments.
+fn is_set_for_quic(socket: &OwnedFd) -> bool {
+    getsockopt(socket, sockopt::UdpGroSegment).unwrap_or(false)
+}
+
+/// Without `v6only` and `v4v6`, `net.ipv6.bindv6only` decides: a new socket tells it.
+fn is_only_v6(bind: &Bind) -> bool {
+    let usual = || Socket::new(Domain::IPV6, Type::STREAM, None)?.only_v6();
+    bind.v6_only.unwrap_or_else(|| usual().unwrap_or(false))
+}
+
+/// `interface`: only clients that come through it are heard. One that is missing (a VLAN that comes later) does not keep
+/// all others from being served, as in HAProxy; a reload tries again.
+fn bind_device(socket: &Socket, bind: &Bind, endpoint: &Endpoint) {
+    let Some(interface) = &bind.network.interface else { return };
+    if let Err(error) = hear_only(socket, interface) {
+        let address = address(endpoint);
+        log::warn!(
+            "{address}: cannot bind to interface '{interface}' ({error}): listening on all \
+             interfaces until a reload finds it"
+        );
+    }
+}
+
+/// Without CAP_NET_RAW the kernel binds a socket once, and refuses to do it again.
+fn hear_only(socket: &Socket, interface: &str) -> io::Result<()> {
+    match socket.device() {
+        Ok(Some(device)) if device == interface.as_bytes() => Ok(()),
+        _ => socket.bind_device(Some(interface.as_bytes())),
+    }
+}
+
+/// `mss`: one that the system does not take changes nothing, as in HAProxy.
+fn set_mss(socket: &Socket, bind: &Bind, endpoint: &Endpoint) {
+    let Some(mss) = bind.mss.filter(|&mss| mss > 0) else { return };
+    if let Err(error) = socket.set_tcp_mss(mss as u32) {
+        log::warn!("{}: cannot set MSS to {mss}: {error}", address(endpoint));
+    }
+}
+
+/// Gives an open socket the options of its new line. With a `queue` it listens.
+fn adjust(listener: &Listener, bind: &Bind, queue: Option<i32>) -> io::Result<()> {
+    let (socket, endpoint) = (SockRef::from(listener), &listener.endpoint);
+    if matches!(endpoint, Endpoint::Ip(_) | Endpoint::Datagram(_)) {
+        bind_device(&socket, bind, endpoint);
+    }
+    match endpoint {
+        Endpoint::Ip(address) => {
+            if bind.mss.is_none_or(|mss| mss <= 0) {
+                socket.set_tcp_mss(0)?;
+            }
+            set_mss(&socket, bind, endpoint);
+            socket.set_tcp_user_timeout(bind.user_timeout)?;
+            set_transparent(&socket, *address, bind.transparent)?;
+            queue.map_or(Ok(()), |queue| sys::accept::listen_again(&socket, queue))
+        }
+        Endpoint::Datagram(address) => set_transparent(&socket, *address, bind.transparent),
+        Endpoint::Unix(_) => listener.change_permissions(bind.permissions),
+        Endpoint::Abstract(_) | Endpoint::Descriptor(_) => Ok(()),
+    }
+}
+
+/// `transparent`: the socket takes connections to addresses that this machine does not have. Without the
+/// privilege it can only be bound to them.
+fn set_transparent(socket: &Socket, address: SocketAddr, on: bool) -> io::Result<()> {
+    let set = match address {
+        SocketAddr::V4(_) => socket.set_ip_transparent_v4(on),
+        SocketAddr::V6(_) => socket.set_ip_transparent_v6(on),
+    };
+    match (set, address) {
+        (Err(_), _) if !on => Ok(()),
+        (Err(_), SocketAddr::V4(_)) => socket.set_freebind_v4(true),
+        (Err(_), SocketAddr::V6(_)) => socket.set_freebind_v6(true),
+        (Ok(()), _) => Ok(()),
+    }
+}
+
+/// How many clients may wait at a line of a frontend that has no `backlog` of its own: as many as it serves at once. Nobody
+/// sees who gives up there, so each of them is served later, and behind a long queue the new ones give up too.
+pub fn backlog(bind: &Bind, front: &Proxy, config: &Config) -> Option<u32> {
+    // Who has made the socket may keep clients there while we start.
+    let is_ours = !bind.endpoints.iter().any(|it| matches!(it, Endpoint::Descriptor(_)));
+    let maxconn = bind.maxconn.or(front.maxconn).or(config.global.maxconn);
+    front.backlog.or(maxconn.filter(|most| *most > 0 && is_ours))
+}
+
+/// How many connections may wait for us. Without a word of the file `net.core.somaxconn` decides, which large sites raise.
+pub fn queue(bind: &Bind, backlog: Option<u32>) -> i32 {
+    bind.backlog.or(backlog).and_then(|it| i32::try_from(it).ok()).unwrap_or(i32::MAX)
+}
+
+impl Listeners {
+    /// The same sockets, by the descriptors that `before` has for them: a master passes all of them with
+    /// each new configuration.
+    #[must_use]
+    pub fn as_known(self, before: &Self) -> Self {
+        if !self.not_in(before).contains(&true) {
+            return self;
+        }
+        let inode = |listener: &Listener| fstat(&listener.socket).ok().map(|it| it.st_ino);
+        let known: HashMap<_, _> =
+            before.0.iter().filter_map(|it| Some((inode(it)?, &it.socket))).collect();
+        let same = |listener: &Listener| inode(listener).and_then(|inode| known.get(&inode));
+        let listeners = self.0.into_iter().map(|listener| match same(&listener) {
+            Some(socket) => Listener { socket: Arc::clone(socket), ..listener },
+            None => listener,
+        });
+        Self(listeners.collect())
+    }
+
+    /// A reload is taken back: the files of unix sockets get the permissions of the lines `before` it again.
+    pub fn restore_permissions(&self, before: &Self) {
+        let wanted: HashMap<_, _> =
+            before.iter().filter_map(|it| Some((&it.endpoint, it.permissions?))).collect();
+        for listener in self.iter() {
+            if let Some(wanted) = wanted.get(&listener.endpoint)
+                && let Err(error) = listener.change_permissions(*wanted)
+            {
+                log::warn!("{listener}: cannot restore the previous permissions: {error}");
+            }
+        }
+    }
+
+    /// Of each, whether `other` lacks it.
+    pub fn not_in(&self, other: &Self) -> Vec<bool> {
+        let other: HashSet<_> = other.iter().map(|it| Arc::as_ptr(&it.socket)).collect();
+        self.iter().map(|it| !other.contains(&Arc::as_ptr(&it.socket))).collect()
+    }
+
+    /// Addresses that have several sockets.
+    pub fn repeated(&self) -> impl Iterator<Item = &Endpoint> {
+        let mut seen = HashSet::new();
+        self.iter().map(|it| &it.endpoint).filter(move |it| !seen.insert(*it))
+    }
+
+    /// Takes the socket of an address out. Quick for who asks in their order, as the next file does.
+    pub fn take(&mut self, endpoint: &Endpoint, network: &Network) -> Option<Listener> {
+        let same = |it: &Listener| it.endpoint == *endpoint && it.network == *network;
+        self.0.iter().position(same).and_then(|at| self.0.swap_remove_front(at))
+    }
+
+    /// The sockets of a frontend, with their lines. Of those with the same address each line has one, in their order.
+    pub fn of<'a>(&self, front: &Proxy, config: &'a Config) -> Vec<(Listener, &'a Bind)> {
+        let alike = self.iter().filter(|it| front.binds.iter().any(|bind| it.is_of(bind)));
+        let (mut left, mut own) = (Self(alike.cloned().collect()), Vec::new());
+        for proxy in config.proxies.iter().filter(|proxy| !proxy.disabled) {
+            if left.0.is_empty() {
+                break;
+            }
+            for bind in &proxy.binds {
+                let taken = bind.endpoints.iter().filter_map(|it| left.take(it, &bind.network));
+                own.extend(taken.filter(|_| proxy.name == front.name).map(|it| (it, bind)));
+            }
+        }
+        own
+    }
+
+    /// Takes the sockets of a frontend out, or puts them last if they `stay`. Others with the same address keep theirs.
+    pub fn set_aside(&mut self, front: &Proxy, config: &Config, stay: bool) {
+        let own: HashSet<_> =
+            self.of(front, config).iter().map(|(it, _)| Arc::as_ptr(&it.socket)).collect();
+        let is_own = |it: &Listener| own.contains(&Arc::as_ptr(&it.socket));
+        self.0.retain(|it| stay || !is_own(it));
+        self.0.make_contiguous().sort_by_key(is_own);
+    }
+
+    /// Adds one.
+    pub fn push(&mut self, listener: Listener) {
+        self.0.push_back(listener);
+    }
+
+    /// Adds a socket that somebody else bound: another process, or a supervisor.
+    pub fn add(&mut self, endpoint: Endpoint, network: Network, socket: OwnedFd) {
+        self.push(Listener { endpoint, network, socket: Arc::new(socket), permissions: None });
+    }
+
+    /// All of them.
+    pub fn iter(&self) -> impl Iterator<Item = &Listener> {
+        self.0.iter()
+    }
+}
+
+impl AsFd for Listener {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.socket.as_fd()
+    }
+}
+
+/// Whether a socket that somebody else bound takes datagrams.
+pub fn takes_datagrams(socket: &OwnedFd) -> bool {
+    SockRef::from(socket).r#type().is_ok_and(|it| it == Type::DGRAM)
+}
+
+/// An address as HAProxy writes it: `0.0.0.0:80`, `:::80`, `/run/x.sock`, `abns@x`, `fd@3`.
+pub fn address(endpoint: &Endpoint) -> String {
+    match endpoint {
+        Endpoint::Ip(address) | Endpoint::Datagram(address) => {
+            format!("{}:{}", address.ip(), address.port())
+        }
+        Endpoint::Unix(path) => path.display().to_string(),
+        Endpoint::Abstract(name) => {
+            format!("abns@{}", String::from_utf8_lossy(name).trim_end_matches('\0'))
+        }
+        Endpoint::Descriptor(number) => format!("fd@{number}"),
+    }
+}
+
+impl fmt::Display for Listener {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&address(&self.endpoint))
+    }
+}
+
+/// A new socket, and its file if it has one.
+fn open(
+    bind: &Bind,
+    endpoint: &Endpoint,
+    backlog: Option<u32>,
+    expected: Expected<'_>,
+) -> io::Result<(Socket, Option<unix::Beside>)> {
+    let backlog = queue(bind, backlog);
+    match endpoint {
+        Endpoint::Ip(address) | Endpoint::Datagram(address) => {
+            let domain = Domain::for_address(*address);
+            let is_datagram = matches!(endpoint, Endpoint::Datagram(_));
+            let socket = match is_datagram {
+                true => Socket::new(domain, Type::DGRAM, Some(Protocol::UDP))?,
+                false => Socket::new(domain, Type::STREAM, Some(Protocol::TCP))?,
+            };
+            // With datagrams any user could share the address then, and take them.
+            socket.set_reuse_address(!is_datagram)?;
+            socket.set_reuse_port(true)?;
+            if address.is_ipv6() {
+                socket.set_only_v6(is_only_v6(bind))?;
+            }
+            if bind.transparent {
+                set_transparent(&socket, *address, true)?;
+            }
+            bind_device(&socket, bind, endpoint);
+            if !is_datagram {
+                set_mss(&socket, bind, endpoint);
+                if bind.user_timeout.is_some() {
+                    socket.set_tcp_user_timeout(bind.user_timeout)?;
+                }
+            }
+            if is_datagram && address.ip().is_unspecified() {
+                tell_addresses(&socket, *address)?;
+            }
+            match socket.bind(&(*address).into()) {
+                Err(error) if is_absent(&error) => {
+                    let ip = address.ip();
+                    if !expected(ip) {
+                        if !(ip.is_ipv6() && is_assigned(ip)) {
+                            return Err(error);
+                        }
+                        log::warn!(
+                            "{ip} is tentative: listening on it anyway. Clients cannot connect \
+                             while its link is down, or if `ip address` shows `dadfailed`"
+                        );
+                    }
+                    match address {
+                        SocketAddr::V4(_) => socket.set_freebind_v4(true)?,
+                        SocketAddr::V6(_) => socket.set_freebind_v6(true)?,
+                    }
+                    socket.bind(&(*address).into())?;
+                }
+                bound => bound?,
+            }
+            if is_datagram {
+                sys::accept::set_send_buffer(&socket, SHARED_SEND_BUFFER)?;
+                socket.set_nonblocking(true)?;
+                return Ok((socket, None));
+            }
+            // Clients may come before anything else is set; their connections get it from here.
+            socket.set_tcp_nodelay(true)?;
+            Ok((listening(socket, backlog)?, None))
+        }
+        Endpoint::Unix(path) => {
+            unix::open(bind, path, backlog).map(|(socket, file)| (socket, Some(file)))
+        }
+        Endpoint::Abstract(name) => {
+            let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
+            let mut path = vec![0];
+            path.extend_from_slice(name);
+            socket.bind(&SockAddr::unix(os(&path))?)?;
+            Ok((listening(socket, backlog)?, None))
+        }
+        Endpoint::Descriptor(number) => {
+            let socket = Socket::from(sys::inherited::take(*number)?);
+            socket.set_nonblocking(true)?;
+            Ok((socket, None))
+        }
+    }
+}
+
+fn is_absent(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::AddrNotAvailable
+}
+
+/// Whether an interface has this IPv6 address. The kernel refuses to bind to it until it has looked for a duplicate,
+/// which at boot takes longer than systemd's five attempts.
+fn is_assigned(address: IpAddr) -> bool {
+    assigned().is_some_and(|mut all| all.any(|it| it == address))
+}
+
+/// The addresses of all interfaces.
+pub fn assigned() -> Option<impl Iterator<Item = IpAddr>> {
+    let all = nix::ifaddrs::getifaddrs().ok()?.filter_map(|it| it.address);
+    Some(all.filter_map(|it| match it.as_sockaddr_in() {
+        Some(v4) => Some(v4.ip().into()),
+        None => Some(it.as_sockaddr_in6()?.ip().into()),
+    }))
+}
+
+fn listening(socket: Socket, backlog: i32) -> io::Result<Socket> {
+    socket.set_nonblocking(true)?;
+    socket.listen(backlog)?;
+    Ok(socket)
+}
+
+fn os(bytes: &[u8]) -> &std::ffi::OsStr {
+    std::os::unix::ffi::OsStrExt::from_bytes(bytes)
+}
+
+/// Tries until a listening socket is in the event loop of this thread. Descriptors and memory come back, and its clients
+/// wait in the system's queue meanwhile.
+pub async fn persist<T>(endpoint: &Endpoint, attempt: impl Fn() -> io::Result<T>) -> T {
+    const PAUSE: Duration = Duration::from_millis(100);
+    let mut is_told = false;
+    loop {
+        match attempt() {
+            Ok(begun) => return begun,
+            Err(_) if is_told => {}
+            Err(error) => log::error!("cannot listen on {} yet: {error}", address(endpoint)),
+        }
+        is_told = true;
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// Each datagram is to say which of our addresses it was sent to. To be called before any can come.
+fn tell_addresses(socket: &Socket, own: SocketAddr) -> io::Result<()> {
+    if own.is_ipv6() {
+        setsockopt(socket, sockopt::Ipv6RecvPacketInfo, &true)?;
+    } else {
+        setsockopt(socket, sockopt::Ipv4PacketInfo, &true)?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, TcpStream};
+    use std::path::PathBuf;
+
+    use haproxy_cfg::{Memory, Options};
+
+    use super::*;
+
+    fn config(text: &str) -> Config {
+        let path = PathBuf::from("haproxy.cfg");
+        let files = Memory::new().with(&path, text.as_bytes());
+        haproxy_cfg::load(&[path], &Options::default(), &files).config.unwrap()
+    }
+
+    #[test]
+    fn a_reload_hears_the_versions_of_ip_that_its_line_names() {
+        let free = TcpListener::bind("[::]:0").unwrap();
+        let port = free.local_addr().unwrap().port();
+        drop(free);
+        let config = |options: &str| config(&format!("listen a\n bind :::{port} {options}\n"));
+        let again = |options: &str, before: &Listeners| {
+            bind_again(&config(options), before, &|_| false).unwrap()
+        };
+        let first = bind(&config("v6only")).unwrap();
+        assert!(TcpStream::connect(("127.0.0.1", port)).is_err());
+        let second = again("v4v6", &first);
+        drop(first);
+        assert!(TcpStream::connect(("127.0.0.1", port)).is_ok());
+        // Else the socket stays, where clients may be waiting, and takes what is new.
+        let third = again("v4v6 backlog 7 mss 1000", &second);
+        assert_eq!(third.not_in(&second), [false]);
+    }
+
+    #[test]
+    fn files_of_sockets_are_replaced_only_if_all_addresses_can_be_had() {
+        let folder = tempfile::tempdir().unwrap();
+        let line = |name: &str| format!(" bind {}\n", folder.path().join(name).display());
+        let with = |other: &str| bind(&config(&format!("listen a\n{}{other}", line("s"))));
+        let answers = || tests::unix::is_bound(&folder.path().join("s"));
+        let first = with("").unwrap();
+        assert!(with(&line("missing/s")).is_err());
+        assert!(answers());
+        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1);
+        let _twice = with(&line("s")).unwrap();
+        drop(first);
+        assert!(answers());
+    }
+
+    #[test]
+    fn a_socket_that_hears_an_interface_goes_on_without_privileges() {
+        // A thread has capabilities of its own.
+        let thread = std::thread::spawn(|| {
+            sys::caps::keep_only(&[]).unwrap();
+            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+            for _ in 0..2 {
+                hear_only(&SockRef::from(&listener), "lo").unwrap();
+            }
+            assert!(hear_only(&SockRef::from(&listener), "other").is_err());
+        });
+        thread.join().unwrap();
+    }
+}

@@ -1,0 +1,297 @@
+//! What is spoken over a connection that carries streams: HTTP/2, HTTP/3, or FastCGI with an application. All are
+//! used in the same way; what one of them lacks, it answers with nothing.
+
+use std::sync::Arc;
+
+use http::h1::Parsed;
+use http::h2::{self, Malformed, Read, Reason, Role, Settings};
+use http::{Head, fcgi};
+
+use super::User;
+
+#[cfg(feature = "http3")]
+use crate::mux::http3::Client;
+
+/// A connection with its streams.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "the large one is the usual one, and stands on the heap"
+)]
+#[derive(Debug)]
+pub enum Codec {
+    /// HTTP/2
+    Http2(h2::Connection<User>),
+    /// FastCGI, and who hears what scripts write for the log.
+    FastCgi(fcgi::Connection<User>, Option<Arc<dyn Stderr>>),
+    /// HTTP/3, which moves its datagrams itself.
+    #[cfg(feature = "http3")]
+    Http3(Box<Client>),
+}
+
+/// Methods that all have.
+macro_rules! all {
+    ($($name:ident(&mut self $(, $arg:ident: $type:ty)*) $(-> $result:ty)?;)*) => {
+        $(pub(crate) fn $name(&mut self $(, $arg: $type)*) $(-> $result)? {
+            match self {
+                Self::Http2(it) => it.$name($($arg),*),
+                Self::FastCgi(it, _) => it.$name($($arg),*),
+                #[cfg(feature = "http3")]
+                Self::Http3(it) => it.$name($($arg),*),
+            }
+        })*
+    };
+    ($($name:ident(&self) -> $result:ty;)*) => {
+        $(pub(crate) fn $name(&self) -> $result {
+            match self {
+                Self::Http2(it) => it.$name(),
+                Self::FastCgi(it, _) => it.$name(),
+                #[cfg(feature = "http3")]
+                Self::Http3(it) => it.$name(),
+            }
+        })*
+    };
+}
+
+impl Codec {
+    /// HTTP/2 as a client.
+    pub fn http2(settings: Settings) -> Self {
+        Self::Http2(h2::Connection::new(Role::Client, settings))
+    }
+
+    /// It carries one request after the other.
+    pub fn is_exclusive(&self) -> bool {
+        matches!(self, Self::FastCgi(it, _) if it.is_exclusive())
+    }
+
+    all! {
+        output(&self) -> &[u8];
+        is_full(&self) -> bool;
+        is_open(&self) -> bool;
+        is_greeted(&self) -> bool;
+        streams(&self) -> usize;
+        room_for_streams(&self) -> usize;
+    }
+
+    /// There may be something to send.
+    pub(super) fn speaks(&self) -> bool {
+        match self {
+            #[cfg(feature = "http3")]
+            Self::Http3(it) => it.speaks(),
+            _ => !self.output().is_empty(),
+        }
+    }
+
+    /// Something waits to be sent that the other side does not take.
+    pub(crate) fn is_stuck(&mut self) -> bool {
+        match self {
+            #[cfg(feature = "http3")]
+            Self::Http3(it) => it.is_stuck(),
+            _ => !self.output().is_empty(),
+        }
+    }
+
+    all! {
+        sent(&mut self, length: usize);
+        part(&mut self);
+        open(&mut self) -> Option<u32>;
+        user(&mut self, id: u32) -> Option<&mut User>;
+        has_head(&mut self, id: u32) -> bool;
+        take_head(&mut self, id: u32) -> Option<(Head, Parsed)>;
+        read(&mut self, id: u32, room: &mut [u8]) -> Read;
+        send(&mut self, id: u32, data: &[u8], ends: bool);
+        leave(&mut self, id: u32);
+    }
+
+    /// How many bytes of data may be sent now, by who has `length` of them. `None`: the other side wants no more.
+    pub(super) fn room(&mut self, id: u32, length: usize) -> Option<usize> {
+        match self {
+            Self::Http2(it) => it.room_for(id, length),
+            Self::FastCgi(it, _) => it.room(id),
+            #[cfg(feature = "http3")]
+            Self::Http3(it) => it.room(id),
+        }
+    }
+
+    /// Tells who has news, in the order in which it came; `true`: the stream was broken off.
+    pub(super) fn tell_changed(&mut self, mut tell: impl FnMut(&mut User, bool)) {
+        match self {
+            Self::Http2(it) => it.tell_changed(tell),
+            Self::FastCgi(it, _) => {
+                while let Some(id) = it.changed() {
+                    if let Some(user) = it.user(id) {
+                        tell(user, false);
+                    }
+                }
+            }
+            #[cfg(feature = "http3")]
+            Self::Http3(it) => it.tell_changed(tell),
+        }
+    }
+
+    /// The other side has closed its connection.
+    pub(crate) fn hang_up(&mut self) {
+        match self {
+            Self::Http2(it) => it.hang_up(),
+            Self::FastCgi(it, _) => it.end(),
+            #[cfg(feature = "http3")]
+            Self::Http3(it) => it.end(Reason::NoError),
+        }
+    }
+
+    /// It has, and may still listen.
+    pub(crate) fn is_silent(&self) -> bool {
+        matches!(self, Self::Http2(it) if it.is_silent())
+    }
+
+    /// It has, and takes no more data of this stream.
+    pub(super) fn is_starved(&self, id: u32) -> bool {
+        matches!(self, Self::Http2(it) if it.is_starved(id))
+    }
+
+    /// The client has got all that it wanted, and wants no more.
+    pub(crate) fn is_left(&self) -> bool {
+        matches!(self, Self::Http2(it) if it.is_left())
+    }
+
+    /// The stream was broken off.
+    pub(super) fn is_reset(&self, id: u32) -> bool {
+        match self {
+            Self::Http2(it) => it.is_reset(id),
+            Self::FastCgi(..) => false,
+            #[cfg(feature = "http3")]
+            Self::Http3(it) => it.is_reset(id),
+        }
+    }
+
+    /// Takes what came from the socket; returns how many bytes that were.
+    pub(crate) fn receive(&mut self, input: &[u8]) -> usize {
+        match self {
+            Self::Http2(it) => {
+                // Deadlines of clients pass also while we stand still.
+                it.set_time(proxy_io::clock::passed());
+                it.receive(input)
+            }
+            Self::FastCgi(it, listener) => {
+                let taken = it.receive(input);
+                let errors = it.take_errors();
+                if let Some(listener) = listener.as_ref().filter(|_| !errors.is_empty()) {
+                    listener.log(&errors);
+                }
+                taken
+            }
+            #[cfg(feature = "http3")]
+            Self::Http3(_) => input.len(),
+        }
+    }
+
+    /// How many bytes of data came and were not taken yet.
+    pub(super) fn unread(&mut self, id: u32) -> usize {
+        match self {
+            Self::Http2(it) => it.unread(id),
+            Self::FastCgi(it, _) => it.unread(id),
+            #[cfg(feature = "http3")]
+            Self::Http3(it) => it.unread(id),
+        }
+    }
+
+    /// A stream that the other side has opened.
+    pub(crate) fn accept(&mut self) -> Option<u32> {
+        match self {
+            Self::Http2(it) => it.accept(),
+            Self::FastCgi(..) => None,
+            #[cfg(feature = "http3")]
+            Self::Http3(it) => it.accept(),
+        }
+    }
+
+    /// Frames that move nothing are forgiven.
+    pub(crate) fn calm_down(&mut self) {
+        match self {
+            Self::Http2(it) => it.calm_down(),
+            Self::FastCgi(..) => {}
+            #[cfg(feature = "http3")]
+            Self::Http3(it) => it.calm_down(),
+        }
+    }
+
+    /// What has come since the last call, and was against the rules.
+    pub(crate) fn take_malformed(&mut self) -> Malformed {
+        match self {
+            Self::Http2(it) => it.take_malformed(),
+            Self::FastCgi(..) => Malformed::default(),
+            #[cfg(feature = "http3")]
+            Self::Http3(it) => Malformed { requests: it.take_malformed(), is_fatal: false },
+        }
+    }
+
+    /// A stream can become a tunnel.
+    pub(super) fn tunnels(&self) -> bool {
+        matches!(self, Self::Http2(it) if it.tunnels())
+    }
+
+    /// Ends the connection: what is in the output is the last that is said.
+    pub(crate) fn end(&mut self, reason: Reason) {
+        match self {
+            Self::Http2(it) => it.end(reason),
+            Self::FastCgi(it, _) => it.end(),
+            #[cfg(feature = "http3")]
+            Self::Http3(it) => it.end(reason),
+        }
+    }
+
+    /// Gives a stream up.
+    pub(super) fn reset(&mut self, id: u32, reason: Reason) {
+        match self {
+            Self::Http2(it) => it.reset(id, reason),
+            Self::FastCgi(it, _) => it.reset(id),
+            #[cfg(feature = "http3")]
+            Self::Http3(it) => it.reset(id, reason),
+        }
+    }
+
+    /// Sends a head. An application gets parameters instead: see [`super::Stream::begin_script`].
+    pub(super) fn send_head(&mut self, id: u32, head: &Head, ends: bool, scheme: &[u8]) {
+        match self {
+            Self::Http2(it) => it.send_head(id, head, ends, scheme),
+            Self::FastCgi(..) => {}
+            #[cfg(feature = "http3")]
+            Self::Http3(it) => it.send_head(id, head, ends),
+        }
+    }
+
+    /// Ends a stream with trailers, which scripts do not know.
+    pub(super) fn send_trailers(&mut self, id: u32, lines: &[u8]) {
+        match self {
+            Self::Http2(it) => it.send_trailers(id, lines),
+            Self::FastCgi(it, _) => it.send(id, b"", true),
+            #[cfg(feature = "http3")]
+            Self::Http3(it) => it.send_trailers(id, lines),
+        }
+    }
+
+    /// Trailers came, or may still come.
+    pub(super) fn may_have_trailers(&mut self, id: u32) -> bool {
+        match self {
+            Self::Http2(it) => it.may_have_trailers(id),
+            Self::FastCgi(..) => false,
+            #[cfg(feature = "http3")]
+            Self::Http3(_) => true,
+        }
+    }
+
+    /// What came after the data, as lines of HTTP/1.
+    pub(super) fn trailers(&mut self, id: u32) -> Vec<u8> {
+        match self {
+            Self::Http2(it) => it.trailers(id),
+            Self::FastCgi(..) => Vec::new(),
+            #[cfg(feature = "http3")]
+            Self::Http3(it) => it.trailers(id),
+        }
+    }
+}
+
+/// Receives what FastCGI scripts write to their standard error.
+pub trait Stderr: std::fmt::Debug + Send + Sync {
+    /// Logs these bytes, which may be several lines.
+    fn log(&self, errors: &[u8]);
+}

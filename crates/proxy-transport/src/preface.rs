@@ -1,0 +1,51 @@
+//! What stands before the first byte of a client whom another proxy passed on: NetScaler's header, then a PROXY
+//! header.
+
+use std::io;
+
+use proxy_io::buffer::Buffer;
+use proxy_io::socket::Socket;
+use tokio::io::AsyncReadExt as _;
+
+use crate::proxy_protocol::{self, NoHeader};
+use crate::transport::Stream;
+
+/// Passes over a PROXY header, for who does not care whom it names. `false`: there is none, and all stays to be read.
+///
+/// # Errors
+/// The connection has ended before that was known.
+pub async fn skip_proxy_header(socket: &mut Socket) -> io::Result<bool> {
+    let mut input = Vec::new();
+    loop {
+        if socket.read_buf(&mut input).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        let length = match proxy_protocol::read(&input) {
+            Ok(None) => continue,
+            Ok(Some(header)) => header.length,
+            Err(_) => 0,
+        };
+        socket.unread(&input[length..]);
+        return Ok(length > 0);
+    }
+}
+
+/// Reads a header: `parse` tells how long it is and what it says. What follows it stays to be read.
+pub async fn header<T>(
+    stream: &mut Stream,
+    [closed, cut, _]: [NoHeader; 3],
+    parse: impl Fn(&[u8]) -> Result<Option<(usize, T)>, NoHeader>,
+) -> Result<T, NoHeader> {
+    let mut input = Buffer::default();
+    loop {
+        if !matches!(input.fill(stream).await, Ok(1..)) {
+            return Err(if input.bytes().is_empty() { closed } else { cut });
+        }
+        if let Some((length, found)) = parse(input.bytes())? {
+            if let Stream::Plain(socket) = stream {
+                socket.unread(&input.bytes()[length..]);
+            }
+            return Ok(found);
+        }
+    }
+}

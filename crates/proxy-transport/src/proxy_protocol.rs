@@ -1,0 +1,352 @@
+//! The PROXY protocol: a header before the first byte that says who the client is. Versions 1 (text)
+//! and 2 (binary), read and written. No I/O.
+
+use std::net::{IpAddr, SocketAddr};
+
+use sample::crc32c;
+
+/// Version 2 begins with this.
+const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
+/// The longest header of version 1.
+const LONGEST_TEXT: usize = 107;
+/// The longest name of a host, and the longest `unique-id`, in one of version 2.
+const LONGEST_AUTHORITY: usize = 255;
+const LONGEST_ID: usize = 128;
+/// Bytes for the options that the configuration makes, each with the three before its value. The length of a header
+/// has 16 bits, and other options need some of it.
+pub const ROOM: usize = 48 << 10;
+
+/// What a header says.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Header {
+    /// Its bytes.
+    pub length: usize,
+    /// Client and the address that it asked; `None`: `LOCAL` or `UNKNOWN`, the connection's own count.
+    pub addresses: Option<(SocketAddr, SocketAddr)>,
+    /// The name that the client asked for in its TLS session.
+    pub authority: Option<Vec<u8>>,
+    /// `unique-id`
+    pub unique_id: Option<Vec<u8>>,
+    /// The network namespace of the client.
+    pub namespace: Option<String>,
+    /// All options as they came: kind, length and value of each.
+    pub options: Vec<u8>,
+}
+
+/// What an ended or late connection lacks: closed at once, closed in the middle, nothing in time.
+pub const LACKS: [NoHeader; 3] = [
+    NoHeader(11, "Connection closed while waiting for PROXY protocol header"),
+    NoHeader(14, "Truncated PROXY protocol header received"),
+    NoHeader(13, "Timeout while waiting for PROXY protocol header"),
+];
+/// The connection begins with something else.
+const OTHER: NoHeader =
+    NoHeader(15, "Received something which does not look like a PROXY protocol header");
+const BAD: NoHeader = NoHeader(16, "Received an invalid PROXY protocol header");
+/// The client comes by a protocol that is not TCP.
+const PROTOCOL: NoHeader =
+    NoHeader(17, "Received an unhandled protocol in the PROXY protocol header");
+
+/// Reads the header at the beginning of `input`. `Ok(None)`: more bytes are needed.
+///
+/// # Errors
+/// The connection does not begin with one.
+pub fn read(input: &[u8]) -> Result<Option<Header>, NoHeader> {
+    let same = |wanted: &[u8]| input.iter().zip(wanted).all(|(a, b)| a == b);
+    if same(SIGNATURE) && !input.is_empty() {
+        return read_binary(input);
+    }
+    if !same(b"PROXY ") {
+        return Err(OTHER);
+    }
+    let line = &input[..input.len().min(LONGEST_TEXT)];
+    match line.windows(2).position(|pair| pair == b"\r\n") {
+        Some(end) => read_text(&line[..end]).map(Some),
+        None if line.len() < LONGEST_TEXT => Ok(None),
+        None => Err(BAD),
+    }
+}
+
+fn read_text(line: &[u8]) -> Result<Header, NoHeader> {
+    let line = std::str::from_utf8(line).map_err(|_| BAD)?;
+    // A line feed alone: what follows it is not ours.
+    if line.contains('\n') {
+        return Err(BAD);
+    }
+    let length = line.len() + 2;
+    let mut words = line.split(' ').skip(1);
+    let v6 = match words.next() {
+        Some("TCP4") => false,
+        Some("TCP6") => true,
+        Some("UNKNOWN") => return Ok(Header { length, ..Header::default() }),
+        _ => return Err(PROTOCOL),
+    };
+    let mut ip = || words.next()?.parse().ok().filter(|ip: &IpAddr| ip.is_ipv6() == v6);
+    let (source, destination) = (ip().ok_or(BAD)?, ip().ok_or(BAD)?);
+    let mut port = || {
+        let word = words.next().filter(|word| word.bytes().all(|byte| byte.is_ascii_digit()))?;
+        word.parse().ok()
+    };
+    let (from, to) = (port().ok_or(BAD)?, port().ok_or(BAD)?);
+    if words.next().is_some() {
+        return Err(BAD);
+    }
+    let addresses = Some((SocketAddr::new(source, from), SocketAddr::new(destination, to)));
+    Ok(Header { length, addresses, ..Header::default() })
+}
+
+fn read_binary(input: &[u8]) -> Result<Option<Header>, NoHeader> {
+    let Some((head, rest)) = input.split_at_checked(16) else { return Ok(None) };
+    let size = usize::from(u16::from_be_bytes([head[14], head[15]]));
+    let Some(rest) = rest.get(..size) else { return Ok(None) };
+    let mut header = Header { length: 16 + size, ..Header::default() };
+    match head[12] {
+        0x20 => return Ok(Some(header)),
+        0x21 => {}
+        version if version >> 4 != 2 => return Err(OTHER),
+        _ => return Err(BAD),
+    }
+    let ports = |at: usize| {
+        let port = |at: usize| u16::from_be_bytes([rest[at], rest[at + 1]]);
+        (port(at), port(at + 2))
+    };
+    let options = match head[13] {
+        0x11 if rest.len() >= 12 => {
+            let ip = |at: usize| <[u8; 4]>::try_from(&rest[at..at + 4]).map(IpAddr::from);
+            let (Ok(source), Ok(destination)) = (ip(0), ip(4)) else { return Err(BAD) };
+            let (from, to) = ports(8);
+            header.addresses =
+                Some((SocketAddr::new(source, from), SocketAddr::new(destination, to)));
+            12
+        }
+        0x21 if rest.len() >= 36 => {
+            let ip = |at: usize| <[u8; 16]>::try_from(&rest[at..at + 16]).map(IpAddr::from);
+            let (Ok(source), Ok(destination)) = (ip(0), ip(16)) else { return Err(BAD) };
+            let (from, to) = ports(32);
+            header.addresses =
+                Some((SocketAddr::new(source, from), SocketAddr::new(destination, to)));
+            36
+        }
+        // Any other client would pass for the proxy before us, which rules may trust.
+        _ => return Err(BAD),
+    };
+    let mut options = rest.get(options..).unwrap_or_default();
+    header.options = options.to_vec();
+    while let [kind, high, low, more @ ..] = options {
+        let size = usize::from(u16::from_be_bytes([*high, *low]));
+        let (value, next) = more.split_at_checked(size).ok_or(BAD)?;
+        match kind {
+            // They may be passed on, and the length of a header has 16 bits.
+            0x02 if size > LONGEST_AUTHORITY => return Err(BAD),
+            0x05 if size > LONGEST_ID => return Err(BAD),
+            0x02 => header.authority = Some(value.to_vec()),
+            // The sum over the whole header, with zeros in its own place.
+            0x03 => {
+                let place = 16 + rest.len() - options.len() + 3;
+                let mut whole = input[..header.length].to_vec();
+                whole.get_mut(place..place + 4).filter(|_| size == 4).ok_or(BAD)?.fill(0);
+                if crc32c(&whole).to_be_bytes() != value {
+                    return Err(BAD);
+                }
+            }
+            0x05 => header.unique_id = Some(value.to_vec()),
+            0x30 => header.namespace = String::from_utf8(value.to_vec()).ok(),
+            _ => {}
+        }
+        options = next;
+    }
+    // What is left is no option: somebody counted wrong.
+    if options.is_empty() { Ok(Some(header)) } else { Err(BAD) }
+}
+
+/// What is told of the client.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ClientInfo<'a> {
+    /// Client and the address that it asked.
+    pub addresses: Option<(SocketAddr, SocketAddr)>,
+    /// `send-proxy-v2-ssl`, and options that go with it.
+    pub tls: Option<TlsInfo<'a>>,
+    /// `proxy-v2-options crc32c`
+    pub checksum: bool,
+    /// What the client speaks by ALPN.
+    pub alpn: Option<&'a [u8]>,
+    /// `proxy-v2-options authority`
+    pub authority: Option<&'a [u8]>,
+    /// The network namespace in which the client is, if it has one.
+    pub namespace: Option<&'a str>,
+    /// `proxy-v2-options unique-id`
+    pub unique_id: Option<&'a [u8]>,
+    /// `set-proxy-v2-tlv-fmt`: kinds and values, which take [`ROOM`] at most.
+    pub values: &'a [(u8, Vec<u8>)],
+}
+
+/// What is told of the client's TLS session. All is empty of a client that speaks none.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct TlsInfo<'a> {
+    /// `TLSv1.3`
+    pub version: Option<&'a str>,
+    /// The client has shown a certificate.
+    pub certified: bool,
+    /// It has done so on an earlier connection.
+    pub resumed: bool,
+    /// OpenSSL's number for what is wrong with it, where `crt-ignore-err` or `ca-ignore-err` has let it in; else 0.
+    pub verdict: u32,
+    /// `cert-cn`: the common name in it.
+    pub name: Option<&'a [u8]>,
+    /// `cert-key`: kind and size of the key of our certificate.
+    pub key: Option<&'a str>,
+    /// `cert-sig`: how it is signed.
+    pub signature: Option<&'a str>,
+    /// `ssl-cipher`
+    pub cipher: Option<&'a str>,
+}
+
+/// Writes the text of version 1.
+pub fn write_text(info: &ClientInfo<'_>, out: &mut Vec<u8>) {
+    let line = match info.addresses.map(same_family) {
+        Some((from, to)) => {
+            let family = if from.is_ipv4() { "TCP4" } else { "TCP6" };
+            format!("PROXY {family} {} {} {} {}\r\n", from.ip(), to.ip(), from.port(), to.port())
+        }
+        None => "PROXY UNKNOWN\r\n".to_owned(),
+    };
+    out.extend_from_slice(line.as_bytes());
+}
+
+/// Writes the bytes of version 2.
+pub fn write_binary(info: &ClientInfo<'_>, out: &mut Vec<u8>) {
+    let mut body = Vec::with_capacity(64);
+    let family = match info.addresses.map(same_family) {
+        Some((from, to)) => {
+            for address in [from, to] {
+                match address.ip() {
+                    IpAddr::V4(ip) => body.extend_from_slice(&ip.octets()),
+                    IpAddr::V6(ip) => body.extend_from_slice(&ip.octets()),
+                }
+            }
+            body.extend_from_slice(&from.port().to_be_bytes());
+            body.extend_from_slice(&to.port().to_be_bytes());
+            if from.is_ipv4() { 0x11 } else { 0x21 }
+        }
+        None => 0,
+    };
+    for (kind, value) in info.values {
+        option(*kind, value, &mut body);
+    }
+    let sum = 16 + body.len() + 3;
+    if info.checksum {
+        option(0x03, &[0; 4], &mut body);
+    }
+    if let Some(alpn) = info.alpn {
+        option(0x01, alpn, &mut body);
+    }
+    if let Some(authority) = info.authority {
+        option(0x02, authority, &mut body);
+    }
+    if let Some(id) = info.unique_id {
+        option(0x05, &id[..id.len().min(LONGEST_ID)], &mut body);
+    }
+    if let Some(namespace) = info.namespace {
+        option(0x30, namespace.as_bytes(), &mut body);
+    }
+    if let Some(info) = info.tls {
+        // The client speaks TLS (1), and has shown a certificate on this connection (2), in this session (4).
+        let has = u8::from(info.version.is_some())
+            | u8::from(info.certified && !info.resumed) << 1
+            | u8::from(info.certified) << 2;
+        let mut tls = vec![has];
+        tls.extend_from_slice(&info.verdict.to_be_bytes());
+        let parts = [
+            (0x21, info.version.map(str::as_bytes)),
+            (0x22, info.name),
+            (0x25, info.key.map(str::as_bytes)),
+            (0x24, info.signature.map(str::as_bytes)),
+            (0x23, info.cipher.map(str::as_bytes)),
+        ];
+        for (kind, value) in parts {
+            if let Some(value) = value {
+                option(kind, value, &mut tls);
+            }
+        }
+        option(0x20, &tls, &mut body);
+    }
+    let begin = out.len();
+    out.extend_from_slice(SIGNATURE);
+    out.extend_from_slice(&[if info.addresses.is_some() { 0x21 } else { 0x20 }, family]);
+    out.extend_from_slice(&(body.len() as u16).to_be_bytes());
+    out.extend_from_slice(&body);
+    if info.checksum {
+        let value = crc32c(&out[begin..]).to_be_bytes();
+        out[begin + sum..begin + sum + 4].copy_from_slice(&value);
+    }
+}
+
+fn option(kind: u8, value: &[u8], out: &mut Vec<u8>) {
+    out.push(kind);
+    out.extend_from_slice(&(value.len() as u16).to_be_bytes());
+    out.extend_from_slice(value);
+}
+
+/// Both as IPv6 if one of them is.
+fn same_family((from, to): (SocketAddr, SocketAddr)) -> (SocketAddr, SocketAddr) {
+    let wide = |address: SocketAddr| match address.ip() {
+        IpAddr::V4(ip) => SocketAddr::new(ip.to_ipv6_mapped().into(), address.port()),
+        IpAddr::V6(_) => address,
+    };
+    if from.is_ipv4() == to.is_ipv4() { (from, to) } else { (wide(from), wide(to)) }
+}
+
+/// Why there is no client behind a connection: HAProxy's number (`fc_err`) and text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NoHeader(pub u8, pub &'static str);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_written_is_read_in_both_versions_and_only_when_it_is_complete() {
+        for (from, to) in [("1.2.3.4:5", "6.7.8.9:10"), ("[2001:db8::1]:5", "[2001:db8::2]:10")] {
+            let addresses = Some((from.parse().unwrap(), to.parse().unwrap()));
+            for write in [write_text, write_binary] {
+                let mut bytes = Vec::new();
+                write(
+                    &ClientInfo {
+                        addresses,
+                        authority: Some(b"a.example"),
+                        checksum: true,
+                        ..ClientInfo::default()
+                    },
+                    &mut bytes,
+                );
+                for end in 0..bytes.len() {
+                    assert_eq!(read(&bytes[..end]), Ok(None), "{end}");
+                }
+                let length = bytes.len();
+                bytes.extend_from_slice(b"GET /");
+                let header = read(&bytes).unwrap().unwrap();
+                assert_eq!((header.length, header.addresses), (length, addresses));
+            }
+        }
+        let mut bytes = Vec::new();
+        let addresses = Some(("1.2.3.4:5".parse().unwrap(), "6.7.8.9:10".parse().unwrap()));
+        write_binary(
+            &ClientInfo { addresses, checksum: true, ..ClientInfo::default() },
+            &mut bytes,
+        );
+        *bytes.last_mut().unwrap() ^= 1;
+        assert_eq!(read(&bytes), Err(BAD), "a wrong sum");
+        assert_eq!(read(b"GET / HTTP/1.1\r\n"), Err(OTHER));
+        for odd in [
+            "PROXY TCP4 1.2.3.4",
+            "PROXY TCP4 1.2.3.4 5.6.7.8 1 2 3",
+            "PROXY TCP4 1.2.3.4 5.6.7.8 1 2 \nGET / HTTP/1.1",
+            "PROXY UNKNOWN\nGET / HTTP/1.1",
+            "PROXY TCP4 1.2.3.4 5.6.7.8 +1 2",
+        ] {
+            assert_eq!(read(format!("{odd}\r\n").as_bytes()), Err(BAD), "{odd}");
+        }
+        assert_eq!(read(b"PROXY UNKNOWN\r\n").unwrap().unwrap().addresses, None);
+        assert_eq!(read(&[b"PROXY TCP4 ", [b'1'; 120].as_slice()].concat()), Err(BAD));
+    }
+}

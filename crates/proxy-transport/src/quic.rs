@@ -1,0 +1,367 @@
+//! HTTP/3: connections of QUIC, each of which carries many streams, as one of HTTP/2 does.
+//!
+//! ```text
+//!               ┌► Connection ◄─► Client ◄─► h2::Carrier ◄─► streams
+//!   endpoint ─► ├► Connection ◄─► …
+//!   (a socket)  └► Connection ◄─► …
+//! ```
+//!
+//! Each address has one socket, whose thread finds out which connection a datagram is for: clients may change their
+//! addresses, so the system could not tell. A connection lives on the thread that has the fewest, like any other,
+//! and sends by itself. When nobody listens at the address any more, each connection goes on with a socket of its
+//! own: another process may listen there by then. The protocol is `quinn-proto`, which does no I/O; HTTP/3 is `http::h3`.
+
+pub(crate) mod congestion;
+pub(crate) mod shutdown;
+pub(crate) mod window;
+
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::net::UdpSocket;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
+use std::task::{Context, Poll, Waker};
+use std::time::{Duration, Instant};
+use std::{fmt, io};
+
+use http::h3::Code;
+use quinn_proto::{ConnectionEvent, ConnectionHandle, Dir, EndpointEvent, Event, Transmit, VarInt};
+use quinn_udp::UdpSocketState;
+use sample::inputs;
+use tokio::sync::mpsc;
+use tokio::time::Sleep;
+
+use crate::tls::Secured;
+
+pub use self::shutdown::close_all;
+
+/// Datagrams that the system takes at once, as one.
+const TOGETHER: usize = 10;
+/// So often it is asked to before somebody else has a turn.
+const SENDS: usize = 8;
+/// Datagrams that are taken in before somebody else has a turn.
+const TAKES: usize = 128;
+/// When the system had no room for a datagram it is asked again after this time.
+const AGAIN: Duration = Duration::from_millis(1);
+
+thread_local! {
+    /// Datagrams on their way out.
+    static OUT: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}
+
+/// A socket, as all its connections know it.
+#[derive(Debug)]
+pub(crate) struct Gate {
+    pub(crate) socket: UdpSocket,
+    pub(crate) state: UdpSocketState,
+}
+
+impl Gate {
+    pub(crate) fn new(socket: UdpSocket) -> io::Result<Self> {
+        socket.set_nonblocking(true)?;
+        let state = UdpSocketState::new((&socket).into())?;
+        Ok(Self { socket, state })
+    }
+
+    /// Sends what was written.
+    pub(crate) fn send(&self, transmit: &Transmit, contents: &[u8]) -> io::Result<()> {
+        let transmit = quinn_udp::Transmit {
+            destination: transmit.destination,
+            // Some networks drop marked packets, and the library stops marking only after an acknowledgement.
+            ecn: None,
+            contents: &contents[..transmit.size],
+            segment_size: transmit.segment_size,
+            src_ip: transmit.src_ip,
+        };
+        self.state.try_send((&self.socket).into(), &transmit)
+    }
+}
+
+/// Counts a handshake until it is over.
+pub(crate) struct Handshake(Arc<AtomicU32>);
+
+impl Handshake {
+    pub(crate) fn begin(all: &Arc<AtomicU32>) -> Self {
+        all.fetch_add(1, Ordering::Relaxed);
+        Self(Arc::clone(all))
+    }
+}
+
+impl Drop for Handshake {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// What comes for a connection.
+pub(crate) enum Message {
+    Event(ConnectionEvent),
+    /// Nobody listens at the address any more: this is its own socket. `None`: it can have none, and ends.
+    Parted(Option<Arc<Gate>>),
+    /// The process ends, when this is dropped.
+    Last(std::sync::mpsc::Sender<()>),
+}
+
+/// What a connection tells its socket.
+pub(crate) type Told = (ConnectionHandle, EndpointEvent);
+
+/// A connection of a client.
+pub struct Connection {
+    pub(crate) inner: quinn_proto::Connection,
+    pub(crate) handle: ConnectionHandle,
+    pub(crate) gate: Arc<Gate>,
+    /// See [`Message::Parted`].
+    pub(crate) has_own_gate: bool,
+    /// What came for it, and how many events of that wait.
+    pub(crate) incoming: mpsc::UnboundedReceiver<Message>,
+    pub(crate) waiting: Arc<AtomicUsize>,
+    pub(crate) endpoint: mpsc::UnboundedSender<Told>,
+    pub(crate) timer: Option<(Pin<Box<Sleep>>, Instant)>,
+    /// So often a client is asked whether it is still there, and when the next time is.
+    pub(crate) rhythm: Duration,
+    pub(crate) ping: Option<Instant>,
+    /// What the system had no room for.
+    pub(crate) unsent: Option<(Transmit, Vec<u8>)>,
+    pub(crate) window: window::Window,
+    pub(crate) handshake: Option<Handshake>,
+    /// It was known before the handshake that the client is where it says.
+    pub(crate) is_proven: bool,
+    /// What is sent now is the last.
+    pub(crate) parts: bool,
+    /// Nothing is to be sent any more.
+    pub(crate) mute: AtomicBool,
+    pub(crate) _secured: Secured,
+    pub(crate) _entry: shutdown::Entry,
+}
+
+impl fmt::Debug for Connection {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_tuple("Connection").field(&self.inner.remote_address()).finish()
+    }
+}
+
+impl Connection {
+    /// Takes in what has come, and the time. Whether anything has.
+    pub(crate) fn take_in(&mut self, context: &mut Context<'_>) -> bool {
+        let mut came = 0;
+        while came < TAKES
+            && let Poll::Ready(Some(event)) = self.incoming.poll_recv(context)
+        {
+            match event {
+                Message::Event(event) => {
+                    self.waiting.fetch_sub(1, Ordering::Relaxed);
+                    self.inner.handle_event(event);
+                }
+                Message::Parted(Some(own)) => (self.gate, self.has_own_gate) = (own, true),
+                Message::Parted(None) => {
+                    self.close(Code::NoError as u32);
+                    self.parts = true;
+                }
+                Message::Last(token) => {
+                    self.close(Code::NoError as u32);
+                    if !self.is_mute() {
+                        self.send_now();
+                    }
+                    drop(token);
+                }
+            }
+            came += 1;
+        }
+        if came == TAKES {
+            context.waker().wake_by_ref();
+        }
+        let now = Instant::now();
+        if self.inner.poll_timeout().is_some_and(|at| at <= now) {
+            self.inner.handle_timeout(now);
+        }
+        came > 0
+    }
+
+    /// A client that waits for an answer may have nothing to say for long: QUIC would take it for gone.
+    pub(crate) fn stay_in_touch(&mut self, waits: bool) {
+        let now = Instant::now();
+        if waits && self.ping.is_some_and(|at| at <= now) {
+            self.inner.ping();
+            self.ping = None;
+        }
+        self.ping = waits.then(|| self.ping.unwrap_or(now + self.rhythm));
+    }
+
+    /// The library tells a client of free streams only when they are more than an eighth of the limit. While the others
+    /// stay open that never happens. A limit of 0, for a moment, makes it tell of each one.
+    fn offer_last_streams(&mut self) {
+        let most = self.inner.max_concurrent_streams(Dir::Bi);
+        if self.inner.streams().remote_open_streams(Dir::Bi) >= most - most / 8 {
+            for limit in [0, most as u32] {
+                self.inner.set_max_concurrent_streams(Dir::Bi, limit.into());
+            }
+        }
+    }
+
+    /// Sends what there is to say, and sets the timer.
+    pub(crate) fn put_out(&mut self, context: &mut Context<'_>) {
+        let now = Instant::now();
+        if !self.is_mute() {
+            self.offer_last_streams();
+            OUT.with_borrow_mut(|out| self.send_all(now, out, context));
+        }
+        if self.parts {
+            self.fall_silent();
+        }
+        while let Some(event) = self.inner.poll_endpoint_events() {
+            let _ = self.endpoint.send((self.handle, event));
+        }
+        let again = self.unsent.is_some().then(|| now + AGAIN);
+        let own = again.into_iter().chain(self.ping);
+        if let Some(at) = self.inner.poll_timeout().into_iter().chain(own).min() {
+            let (sleep, _) = match &mut self.timer {
+                Some(timer) => {
+                    if timer.1 != at || timer.0.is_elapsed() {
+                        timer.0.as_mut().reset(at.into());
+                        timer.1 = at;
+                    }
+                    timer
+                }
+                none => none.insert((Box::pin(tokio::time::sleep_until(at.into())), at)),
+            };
+            if sleep.as_mut().poll(context).is_ready() {
+                context.waker().wake_by_ref();
+            }
+        }
+    }
+
+    /// Sends what can go at once: last words, for which nobody waits.
+    pub(crate) fn send_now(&mut self) {
+        let context = Context::from_waker(Waker::noop());
+        OUT.with_borrow_mut(|out| self.send_all(Instant::now(), out, &context));
+    }
+
+    fn send_all(&mut self, now: Instant, out: &mut Vec<u8>, context: &Context<'_>) {
+        let would_block = |sent: io::Result<()>| matches!(sent, Err(error) if error.kind() == io::ErrorKind::WouldBlock);
+        if let Some((transmit, contents)) = &self.unsent {
+            if would_block(self.gate.send(transmit, contents)) {
+                return;
+            }
+            self.unsent = None;
+        }
+        let together = self.gate.state.max_gso_segments().min(TOGETHER);
+        for _ in 0..SENDS {
+            out.clear();
+            let Some(transmit) = self.inner.poll_transmit(now, together, out) else { return };
+            // What the network does not take is lost, as it could be on its way.
+            if would_block(self.gate.send(&transmit, out)) {
+                self.unsent = Some((transmit, out.clone()));
+                return;
+            }
+        }
+        context.waker().wake_by_ref();
+    }
+
+    /// Whether the client is known to be where it says that it is.
+    pub(crate) fn is_proven(&self) -> bool {
+        self.is_proven
+    }
+
+    /// What expressions know of its way now.
+    pub fn transport(&self) -> inputs::Transport {
+        // Even a client that delays its acknowledgements on purpose gets a time that fits.
+        inputs::Transport::Quic(self.inner.rtt().min(Duration::from_secs(1000)).as_micros() as u32)
+    }
+
+    /// Waits for the end of the handshake.
+    ///
+    /// # Errors
+    /// It failed.
+    pub async fn handshake(&mut self) -> io::Result<Box<inputs::Tls>> {
+        poll_fn(|context| {
+            self.take_in(context);
+            self.put_out(context);
+            match self.inner.is_handshaking() {
+                true => Poll::Pending,
+                false => Poll::Ready(()),
+            }
+        })
+        .await;
+        self.handshake = None;
+        if self.inner.is_closed() {
+            let why = std::iter::from_fn(|| self.inner.poll()).find_map(|event| match event {
+                Event::ConnectionLost { reason } => Some(reason),
+                _ => None,
+            });
+            return Err(why.map_or_else(|| io::ErrorKind::ConnectionReset.into(), Into::into));
+        }
+        let session = self.inner.crypto_session().handshake_data();
+        let session = session.and_then(|session| session.downcast::<inputs::Tls>().ok());
+        session.ok_or_else(|| io::ErrorKind::InvalidData.into())
+    }
+
+    /// The client is to hear nothing more.
+    pub(crate) fn fall_silent(&self) {
+        self.mute.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_mute(&self) -> bool {
+        self.mute.load(Ordering::Relaxed)
+    }
+
+    /// Ends the connection.
+    pub(crate) fn close(&mut self, code: u32) {
+        if !self.inner.is_closed() {
+            self.inner.close(Instant::now(), VarInt::from_u32(code), bytes::Bytes::new());
+            congestion::lift(&self.inner);
+        }
+    }
+}
+
+/// Places for connections that have ended without a word. Each takes some 10 kB, and counts for no `maxconn`.
+static SILENT: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(2048);
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        if self.inner.is_drained() {
+            return;
+        }
+        // Whoever is sent away before HTTP begins hears it here.
+        if !(self.inner.is_closed() || self.is_mute()) {
+            self.close(Code::RequestRejected as u32);
+            self.send_now();
+        }
+        let told = (self.handle, EndpointEvent::drained());
+        if self.is_mute()
+            && let Ok(place) = SILENT.try_acquire()
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            // Whoever is to hear nothing gets no such answer either.
+            let endpoint = self.endpoint.clone();
+            runtime.spawn(async move {
+                tokio::time::sleep(Duration::from_secs(30)).await;
+                let _ = endpoint.send(told);
+                drop(place);
+            });
+        } else {
+            // The client has heard why, or is told when it asks again.
+            let _ = self.endpoint.send(told);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn datagrams_leave_without_a_mark_of_ecn() {
+        let gate = Gate::new(UdpSocket::bind("127.0.0.1:0").unwrap()).unwrap();
+        gate.socket.set_nonblocking(false).unwrap();
+        gate.socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+        let destination = gate.socket.local_addr().unwrap();
+        let ecn = Some(quinn_proto::EcnCodepoint::Ect0);
+        let transmit = Transmit { destination, ecn, size: 1, segment_size: None, src_ip: None };
+        gate.send(&transmit, b"x").unwrap();
+        let (mut room, mut metas) = ([0; 8], [quinn_udp::RecvMeta::default()]);
+        let mut parts = [io::IoSliceMut::new(&mut room)];
+        gate.state.recv((&gate.socket).into(), &mut parts, &mut metas).unwrap();
+        assert_eq!((metas[0].len, metas[0].ecn), (1, None));
+    }
+}

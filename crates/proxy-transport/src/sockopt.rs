@@ -1,0 +1,113 @@
+//! Options and source addresses of sockets, as the configuration sets them.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Once;
+use std::sync::atomic::{AtomicU16, Ordering};
+
+use haproxy_cfg::model::proxy::TcpProbes;
+use haproxy_cfg::model::server::Source;
+use socket2::{SockRef, TcpKeepalive};
+
+/// Whose turn it is in a range of `source`.
+static NEXT_PORT: AtomicU16 = AtomicU16::new(0);
+/// So many other ports of a range are tried, spread over all of it.
+const PORT_TRIES: u16 = 256;
+
+/// Gives the packets of a socket a type of service and a mark. What the system does not allow stays as it is.
+pub fn mark(socket: &socket2::SockRef<'_>, (tos, mark): (Option<u8>, Option<u32>)) {
+    if let Some(tos) = tos {
+        let _ = socket.set_tos_v4(tos.into());
+        let _ = socket.set_tclass_v6(tos.into());
+    }
+    if let Some(mark) = mark {
+        let _ = socket.set_mark(mark);
+    }
+}
+
+/// `clitcpka-…` and `srvtcpka-…`: how TCP looks after a peer that is silent.
+pub fn probe(socket: &socket2::SockRef<'_>, probes: &TcpProbes) -> io::Result<()> {
+    let mut wanted = TcpKeepalive::new();
+    if !probes.idle.is_zero() {
+        wanted = wanted.with_time(probes.idle);
+    }
+    if !probes.interval.is_zero() {
+        wanted = wanted.with_interval(probes.interval);
+    }
+    if probes.count > 0 {
+        wanted = wanted.with_retries(probes.count);
+    }
+    socket.set_tcp_keepalive(&wanted)
+}
+
+/// `source` for a connection that has no client. An address of another family than that of `to` does not count.
+pub fn leave_from(socket: &SockRef<'_>, source: &Source, to: SocketAddr) -> io::Result<()> {
+    bind_device(socket, source.interface.as_deref());
+    let Some(from) = source.address.filter(|from| from.is_ipv4() == to.is_ipv4()) else {
+        return Ok(());
+    };
+    socket.set_reuse_address(true)?;
+    bind(|from| socket.bind(&from.into()), from, source.last_port)
+}
+
+/// How many more ports of a range a connection may try.
+pub struct PortTries {
+    left: u16,
+    step: u16,
+}
+
+impl PortTries {
+    pub fn new(from: Option<SocketAddr>, last_port: Option<u16>) -> Self {
+        let ports = from.zip(last_port).map_or(0, |(from, last)| last.saturating_sub(from.port()));
+        // A stride that has a divisor in common with the range comes to only a part of it, say to the even ports.
+        // Servers that take turns fill just such a part first.
+        let all = ports.saturating_add(1);
+        let reaches_all = |stride: u16| {
+            !(2..=stride).any(|it| stride.is_multiple_of(it) && all.is_multiple_of(it))
+        };
+        // `bind` goes on by one more.
+        let step = (ports / PORT_TRIES..ports).find(|step| reaches_all(step + 1)).unwrap_or(0);
+        Self { left: ports.min(PORT_TRIES), step }
+    }
+
+    /// A port was taken. `false`: that was the last try.
+    pub fn again(&mut self) -> bool {
+        let Some(left) = self.left.checked_sub(1) else { return false };
+        self.left = left;
+        // Connections that last have neighbouring ports.
+        NEXT_PORT.fetch_add(self.step, Ordering::Relaxed);
+        true
+    }
+}
+
+/// Gives a socket its own address; with a port of a range, if there is one.
+pub fn bind(
+    socket: impl Fn(SocketAddr) -> io::Result<()>,
+    from: SocketAddr,
+    last_port: Option<u16>,
+) -> io::Result<()> {
+    let Some(last) = last_port.filter(|last| *last > from.port()) else { return socket(from) };
+    let ports = last - from.port() + 1;
+    let mut bound = Ok(());
+    for _ in 0..ports {
+        let port = from.port() + NEXT_PORT.fetch_add(1, Ordering::Relaxed) % ports;
+        bound = socket(SocketAddr::new(from.ip(), port));
+        if !matches!(&bound, Err(error) if error.kind() == io::ErrorKind::AddrInUse) {
+            break;
+        }
+    }
+    bound
+}
+
+/// `source … interface`. As in HAProxy one that is missing keeps nobody from the servers: the routes lead there.
+pub fn bind_device(socket: &SockRef<'_>, interface: Option<&str>) {
+    static SAID: Once = Once::new();
+    let Some(interface) = interface else { return };
+    if let Err(error) = socket.bind_device(Some(interface.as_bytes())) {
+        SAID.call_once(|| {
+            log::warn!(
+                "cannot bind to interface '{interface}' of 'source' ({error}): using the routing table instead"
+            );
+        });
+    }
+}

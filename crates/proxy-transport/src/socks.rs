@@ -1,0 +1,32 @@
+//! SOCKS4 (`socks4`): a connection to a server through a proxy that knows the way.
+
+use std::io;
+use std::net::SocketAddr;
+
+use proxy_io::socket::Socket;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+/// Asks the proxy at the other end of this socket for a connection; then the socket leads there.
+///
+/// # Errors
+/// It refuses, is no such proxy, or the address is none of IPv4.
+pub async fn ask(socket: &mut Socket, to: SocketAddr) -> io::Result<()> {
+    let SocketAddr::V4(to) = to else {
+        return Err(io::Error::new(io::ErrorKind::Unsupported, "SOCKS4 supports only IPv4"));
+    };
+    let mut request = vec![4, 1];
+    request.extend_from_slice(&to.port().to_be_bytes());
+    request.extend_from_slice(&to.ip().octets());
+    request.extend_from_slice(b"HAProxy\0");
+    socket.write_all(&request).await?;
+    let mut answer = [0; 8];
+    socket.read_exact(&mut answer).await?;
+    match answer {
+        // The first byte should be 0, but some proxies repeat their version there.
+        [_, 90, ..] => Ok(()),
+        _ => Err(io::Error::new(
+            io::ErrorKind::ConnectionRefused,
+            "the SOCKS4 proxy rejected the connection",
+        )),
+    }
+}

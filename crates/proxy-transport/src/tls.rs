@@ -1,0 +1,708 @@
+//! TLS towards clients and servers, by rustls.
+//!
+//! What rustls does not speak (TLS 1.1 and older, CBC, key exchange by RSA) the reader of the
+//! configuration warns of.
+
+pub mod acme;
+mod choice;
+mod cipher;
+mod clients;
+mod early;
+mod issue;
+mod odd_name;
+#[cfg(feature = "http3")]
+pub(crate) mod quic;
+mod quirks;
+pub(crate) mod read;
+pub mod sessions;
+mod signature;
+mod turn;
+mod unfinished;
+mod watch;
+pub(crate) mod write;
+
+use std::collections::HashMap;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr};
+use std::str::FromStr as _;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock, Mutex, Weak};
+
+use haproxy_cfg::model::bind::{Certificate, PemFile, Verify};
+use haproxy_cfg::model::server::ClientTls;
+use proxy_io::lock::lock;
+use proxy_io::socket::Socket;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{
+    ClientSessionMemoryCache, ClientSessionStore as _, ResolvesClientCert, Resumption,
+    Tls12Resumption, verify_server_name,
+};
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::sign::CertifiedKey;
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, ProtocolVersion, SignatureScheme,
+};
+use sample::inputs;
+use sha2::{Digest as _, Sha256};
+use tokio::io::AsyncWriteExt as _;
+use tokio_rustls::{StartHandshake, TlsConnector, TlsStream};
+use x509::judge::{self, Judge, covers};
+
+use self::signature::Allowed;
+use self::watch::Secrets;
+
+pub use x509::judge::{certificates, has_answered, has_signed};
+
+pub use self::choice::Acceptor;
+pub use self::choice::{is_default, only, served_names};
+
+static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(cipher::provider);
+
+/// Lets the library fill its pool of random numbers. That takes tens of milliseconds, in which a thread serves
+/// nobody: it is done before there is anybody to serve.
+pub fn gather_entropy() {
+    // What fails here fails again, and is told, at the first handshake.
+    let _ = PROVIDER.secure_random.fill(&mut [0]);
+}
+
+// ---- towards clients --------------------------------------------------------------------------------
+
+/// A certificate with its key. Versions of certificates do not matter here: the other side judges them.
+fn certified(pem: &[u8]) -> Result<CertifiedKey, String> {
+    let chain = certificates(pem)?;
+    if chain.iter().any(|der| x509::Certificate::parse(der).is_none()) {
+        return Err("contains a certificate that cannot be parsed".to_owned());
+    }
+    let key = probe::tls::plain_key(pem).ok_or("contains no private key")?;
+    let key = PROVIDER.key_provider.load_private_key(key).map_err(|error| error.to_string())?;
+    // The library compares them only where it can read the certificate, which it cannot in version 1.
+    let own = chain.first().and_then(|der| x509::Certificate::parse(der));
+    if own.zip(key.public_key()).is_some_and(|(own, public)| *own.whole_key != *public) {
+        return Err("the private key does not match the certificate".to_owned());
+    }
+    Ok(CertifiedKey::new(chain, key))
+}
+
+/// Adds to an error of [`Judge::new`] the file that caused it.
+fn naming_file(error: String, ca_files: &[Option<&PemFile>], crl_file: Option<&PemFile>) -> String {
+    let unusable = ca_files.iter().flatten().find(|file| judge::listed(file).is_err());
+    match unusable.copied().or(crl_file) {
+        Some(file) => format!("{}: {error}", file.path),
+        None => error,
+    }
+}
+
+/// Certificates in use, by what was read. To check a key takes so long that a listener with thousands must not do
+/// it again whenever one of them is replaced.
+static IN_USE: LazyLock<Mutex<HashMap<[u8; 32], Weak<CertifiedKey>>>> =
+    LazyLock::new(Mutex::default);
+
+/// The same of a line, or what serves as long as an authority has made none.
+fn held(certificate: &Certificate) -> Result<Arc<CertifiedKey>, String> {
+    if let Some(managed) = &certificate.managed
+        && certificate.pem.is_empty()
+    {
+        return certified(acme::temporary(managed)?.as_bytes()).map(Arc::new);
+    }
+    let name = Sha256::digest(&certificate.pem).into();
+    if let Some(known) = lock(&IN_USE).get(&name).and_then(Weak::upgrade) {
+        return Ok(known);
+    }
+    let made = Arc::new(certified(&certificate.pem)?);
+    lock(&IN_USE).insert(name, Arc::downgrade(&made));
+    Ok(made)
+}
+
+/// Forgets certificates, authorities, and who judges certificates of clients, that are not in use any more.
+pub fn forget_unused() {
+    lock(&IN_USE).retain(|_, it| it.strong_count() > 0);
+    lock(&TRUSTED).retain(|it| Arc::strong_count(it) > 1);
+    choice::forget_unused();
+}
+
+/// Whether certificate and key of a file belong together.
+///
+/// # Errors
+/// One of them is missing or cannot be used, or they do not.
+pub fn check_pair(pem: &[u8]) -> Result<(), String> {
+    certified(pem).map(drop)
+}
+
+/// Why a handshake failed, in HAProxy's numbers (`fc_err`) and in OpenSSL's (`ssl_fc_err`).
+pub fn failure(error: &io::Error) -> (u8, u32) {
+    use rustls::PeerIncompatible as Lacks;
+    const OPENSSL: u32 = 20 << 23;
+    let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
+    let reason = match inner {
+        None if error.kind() == io::ErrorKind::UnexpectedEof && !Left::is(error) => return (24, 0),
+        None => return (34, 0),
+        Some(Error::AlertReceived(alert)) => 1000 + u32::from(u8::from(*alert)),
+        Some(Error::NoCertificatesPresented) => 199,
+        Some(Error::InvalidCertificate(_)) => return (31, OPENSSL | 134),
+        Some(Error::InvalidMessage(_)) => 267,
+        Some(Error::PeerIncompatible(Lacks::NoCipherSuitesInCommon)) => 193,
+        Some(Error::PeerIncompatible(Lacks::NoKxGroupsInCommon)) => 193,
+        Some(Error::PeerIncompatible(_)) => 258,
+        Some(_) => 68,
+    };
+    (34, OPENSSL | reason)
+}
+
+/// `bc_err`: the certificate of a server lacks the name that it was asked for.
+pub const SNI_MISMATCH: u8 = 33;
+
+/// Likewise with a server, if TLS found something wrong. `named`: the server was asked for a name.
+pub fn server_failure(error: &io::Error, named: bool) -> Option<(u8, u32)> {
+    use rustls::CertificateError::NotValidForName;
+    let number = match error.get_ref()?.downcast_ref::<Error>()? {
+        Error::InvalidCertificate(NotValidForName) if named => SNI_MISMATCH,
+        Error::InvalidCertificate(NotValidForName) => 32,
+        _ => 34,
+    };
+    Some((number, failure(error).1))
+}
+
+/// The cause, if a client's handshake failed here that may succeed with HAProxy.
+pub fn peculiarity(error: &io::Error) -> Option<&'static str> {
+    odd_name::is_refused(error).then_some("SNI is not a valid host name")
+}
+
+/// Why a client's handshake failed, in words for whom it calls.
+pub fn complaint(error: &io::Error) -> String {
+    use rustls::AlertDescription as Alert;
+    let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
+    let refused = match inner {
+        Some(Error::AlertReceived(Alert::CertificateExpired)) => "it has expired",
+        Some(Error::AlertReceived(Alert::UnknownCA)) => {
+            "they do not trust its CA; is the chain complete?"
+        }
+        Some(Error::AlertReceived(Alert::CertificateRevoked)) => "it was revoked",
+        Some(Error::AlertReceived(Alert::BadCertificate | Alert::CertificateUnknown)) => {
+            "does it cover the name that they request?"
+        }
+        _ => return peculiarity(error).map_or_else(|| error.to_string(), str::to_owned),
+    };
+    format!("clients refuse the certificate: {refused}")
+}
+
+/// Why there is no connection to a server, likewise.
+pub fn objection(error: &io::Error) -> String {
+    use rustls::{AlertDescription as Alert, CertificateError as Flaw};
+    let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
+    let flaw = match inner {
+        Some(Error::InvalidCertificate(flaw)) => flaw,
+        Some(Error::InvalidMessage(_)) => return "its response is not TLS".to_owned(),
+        Some(
+            Error::PeerIncompatible(_)
+            | Error::AlertReceived(Alert::HandshakeFailure | Alert::ProtocolVersion),
+        ) => {
+            return format!(
+                "{error}; does it require an old version or cipher or a client certificate?"
+            );
+        }
+        _ => return error.to_string(),
+    };
+    let text = match flaw {
+        Flaw::Expired | Flaw::ExpiredContext { .. } => "has expired",
+        Flaw::NotValidYet | Flaw::NotValidYetContext { .. } => "is not valid yet",
+        Flaw::NotValidForName | Flaw::NotValidForNameContext { .. } => "is for another name",
+        Flaw::UnknownIssuer => "was issued by a CA whose root is not in ca-file",
+        Flaw::Revoked => "was revoked",
+        Flaw::Other(why) => &why.to_string(),
+        _ => return error.to_string(),
+    };
+    format!("its certificate {text}")
+}
+
+/// The handshake was one of `tls-alpn-01`: the connection is over, and nothing went wrong.
+#[derive(Debug, thiserror::Error)]
+#[error("the handshake completed a tls-alpn-01 challenge")]
+pub struct Proven;
+
+impl Proven {
+    /// Whether [`accept`] ended so.
+    pub fn is(error: &io::Error) -> bool {
+        error.get_ref().and_then(|inner| inner.downcast_ref::<Self>()).is_some()
+    }
+}
+
+/// The client has hung up after its hello, as some do that refuse the certificate: it was not silent.
+#[derive(Debug, thiserror::Error)]
+#[error("the client aborted the handshake")]
+struct Left;
+
+impl Left {
+    fn is(error: &io::Error) -> bool {
+        error.get_ref().is_some_and(|inner| inner.downcast_ref::<Self>().is_some())
+    }
+}
+
+/// Does the handshake with a client. What a socket has heard of it, expressions can see.
+/// `known` has what is known of the session if it fails, or is given up.
+///
+/// # Errors
+/// It failed.
+pub(crate) async fn accept(
+    acceptor: &Acceptor,
+    mut socket: Socket,
+    known: &mut Option<Box<inputs::Tls>>,
+) -> io::Result<Established> {
+    let secrets = socket.listens_in().then(|| Arc::new(Secrets::default()));
+    socket.listen_in();
+    let read = odd_name::read_hello(&mut socket).await;
+    let known = known.insert(unfinished::offered(&socket));
+    let (hello, is_hidden) = read?;
+    let mut start = StartHandshake::from_parts(hello, socket);
+    let quirks = start.io.heard_so_far().map(quirks::Quirks::of).unwrap_or_default();
+    if secrets.is_none() && acceptor.captured == 0 && !is_hidden {
+        // Nobody asks for the rest.
+        start.io.heard();
+    }
+    turn::wait().await;
+    let hello = start.client_hello();
+    if let Some(config) = acme::proving(&hello) {
+        // Who asks so wants to see the certificate, and nothing else.
+        start.into_stream(config).await?.shutdown().await?;
+        return Err(io::Error::other(Proven));
+    }
+    // The library tells no address in the place of a name. Of a very long hello we have not heard all.
+    let name = known.sni.clone().or_else(|| hello.server_name().map(str::to_owned));
+    let choice = acceptor.choose(&hello, name.as_deref());
+    let mut config = acceptor.config(choice.as_deref());
+    let is_ours = |name: &[u8]| config.alpn_protocols.iter().any(|own| own == name);
+    if hello.alpn().is_some_and(|mut offered| !offered.any(is_ours))
+        && !config.alpn_protocols.is_empty()
+    {
+        // Without a protocol in common there is none, and the connection stands all the same.
+        Arc::make_mut(&mut config).alpn_protocols.clear();
+    }
+    if let Some(secrets) = &secrets {
+        Arc::make_mut(&mut config).key_log = Arc::clone(secrets) as _;
+    }
+    quirks.adapt(&mut config, acceptor.record);
+    let rest = unfinished::go_on(start, config, quirks.longest_record, known);
+    let mut stream =
+        odd_name::finish(is_hidden, rest).await.map_err(|error| match error.kind() {
+            kind @ io::ErrorKind::UnexpectedEof => io::Error::new(kind, Left),
+            _ => error,
+        })?;
+    let heard = stream.get_mut().0.heard();
+    let session = stream.get_ref().1;
+    let mut tls = txn(session);
+    tls.sni = name;
+    if let Some(heard) = heard {
+        tls.hello = watch::offer(&heard, acceptor.captured);
+        tls.keys = secrets.and_then(|it| watch::keys([&heard.read, &heard.written], &it));
+    }
+    if let Some(choice) = choice {
+        choice.add_facts(session, &mut tls);
+    }
+    let secured = Secured::begin().with_record(quirks.data_record(acceptor.record));
+    Ok((Box::new(TlsStream::Server(stream)), secured, tls))
+}
+
+fn curve_name(group: rustls::NamedGroup) -> &'static str {
+    match group {
+        rustls::NamedGroup::secp256r1 => "SECP256R1",
+        rustls::NamedGroup::secp384r1 => "SECP384R1",
+        rustls::NamedGroup::secp521r1 => "SECP521R1",
+        other => other.as_str().unwrap_or_default(),
+    }
+}
+
+fn txn(session: &rustls::CommonState) -> Box<inputs::Tls> {
+    let suite = session.negotiated_cipher_suite().map(|suite| suite.suite());
+    let suite = suite.and_then(|suite| suite.as_str()).unwrap_or_default();
+    Box::new(inputs::Tls {
+        version: match session.protocol_version() {
+            Some(ProtocolVersion::TLSv1_3) => "TLSv1.3",
+            _ => "TLSv1.2",
+        },
+        cipher: openssl_name(suite),
+        key_bits: if suite.contains("128") { 128 } else { 256 },
+        curve: session.negotiated_key_exchange_group().map_or("", |it| curve_name(it.name())),
+        alpn: session.alpn_protocol().map(<[u8]>::to_vec),
+        sni: None,
+        resumed: session.handshake_kind() == Some(rustls::HandshakeKind::Resumed),
+        peer: session
+            .peer_certificates()
+            .unwrap_or_default()
+            .iter()
+            .map(|der| {
+                x509::Certificate::parse(der).map_or_else(|| der.to_vec(), |it| it.as_issued())
+            })
+            .collect(),
+        ..inputs::Tls::default()
+    })
+}
+
+/// `TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256` is `ECDHE-RSA-AES128-GCM-SHA256` for OpenSSL.
+fn openssl_name(suite: &str) -> String {
+    match suite.strip_prefix("TLS13_") {
+        Some(rest) => format!("TLS_{rest}"),
+        None => suite
+            .trim_start_matches("TLS_")
+            .replace("WITH_", "")
+            .replace("AES_", "AES")
+            .replace("CHACHA20_POLY1305_SHA256", "CHACHA20-POLY1305")
+            .replace('_', "-"),
+    }
+}
+
+// ---- towards servers --------------------------------------------------------------------------------
+
+/// What a `server` line with `ssl` does.
+#[derive(Debug)]
+pub struct Connector {
+    config: Arc<ClientConfig>,
+    /// Those that `config` goes on with: the library does not let us at them.
+    sessions: Arc<ClientSessionMemoryCache>,
+    verifier: Arc<Verifier>,
+    /// What [`Self::offering`] has made: a connection is used again only for the same connector.
+    variants: Mutex<Vec<Arc<Self>>>,
+}
+
+impl Connector {
+    /// The library's settings.
+    pub fn config(&self) -> Arc<ClientConfig> {
+        Arc::clone(&self.config)
+    }
+
+    /// The same with other protocols (ALPN).
+    pub fn offering(&self, alpn: Vec<Vec<u8>>) -> Arc<Self> {
+        let mut variants = lock(&self.variants);
+        if let Some(known) = variants.iter().find(|it| it.config.alpn_protocols == alpn) {
+            return Arc::clone(known);
+        }
+        let mut config = ClientConfig::clone(&self.config);
+        config.alpn_protocols = alpn;
+        let variant = Arc::new(Self {
+            config: Arc::new(config),
+            sessions: Arc::clone(&self.sessions),
+            verifier: Arc::clone(&self.verifier),
+            variants: Mutex::default(),
+        });
+        variants.push(Arc::clone(&variant));
+        variant
+    }
+
+    /// A handshake has failed, so the next one is a whole one. Some servers break off where they cannot go on with
+    /// a session, and the library would offer it for ever.
+    pub fn forget(&self, name: &ServerName<'static>) {
+        self.sessions.remove_tls12_session(name);
+        while self.sessions.take_tls13_ticket(name).is_some() {}
+    }
+}
+
+/// A connector for these settings.
+///
+/// # Errors
+/// A certificate, key or list cannot be used; the text says which.
+pub fn connecting(tls: &ClientTls) -> Result<Arc<Connector>, String> {
+    let (provider, versions) = cipher::allowed(&tls.versions)?;
+    let verifier = Arc::new(Verifier::new(tls)?);
+    let builder = ClientConfig::builder_with_provider(provider)
+        .with_protocol_versions(&versions)
+        .map_err(|error| error.to_string())?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::clone(&verifier) as _);
+    let mut config = match &tls.certificate {
+        None => builder.with_no_client_auth(),
+        Some(own) => {
+            let key = held(own);
+            let key = key.map_err(|error| format!("{}: {error}", own.path.display()))?;
+            let key = Allowed::client(&tls.versions)?.limit(key);
+            builder.with_client_cert_resolver(Arc::new(Only(key)))
+        }
+    };
+    config.alpn_protocols.clone_from(&tls.alpn);
+    let sessions = Arc::new(ClientSessionMemoryCache::new(256));
+    let usual = Resumption::store(Arc::clone(&sessions) as _);
+    config.resumption = match (tls.no_reuse, tls.no_tickets) {
+        (true, _) => Resumption::disabled(),
+        (false, true) => usual.tls12_resumption(Tls12Resumption::SessionIdOnly),
+        (false, false) => usual,
+    };
+    Ok(Arc::new(Connector {
+        config: Arc::new(config),
+        sessions,
+        verifier,
+        variants: Mutex::default(),
+    }))
+}
+
+/// Our certificate, whatever the server says it wants.
+#[derive(Debug)]
+struct Only(Arc<CertifiedKey>);
+
+impl ResolvesClientCert for Only {
+    fn resolve(&self, _: &[&[u8]], schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        self.0.key.choose_scheme(schemes).map(|_| Arc::clone(&self.0))
+    }
+
+    fn has_certs(&self) -> bool {
+        true
+    }
+}
+
+/// What rustls gets for a server without a name. It wants one at any rate, and tells a server only names.
+fn unnamed() -> ServerName<'static> {
+    IpAddr::V4(Ipv4Addr::UNSPECIFIED).into()
+}
+
+/// See [`server_name`].
+const NO_HOST: IpAddr = IpAddr::V4(Ipv4Addr::BROADCAST);
+
+/// A server's name for rustls. What cannot be the name of a host, such as `example.com:8443`, becomes an
+/// address that no certificate has.
+pub fn server_name(name: Option<&str>) -> ServerName<'static> {
+    let Some(name) = name else { return unnamed() };
+    let known = ServerName::try_from(name.to_owned()).ok().filter(|known| *known != unnamed());
+    known.unwrap_or_else(|| NO_HOST.into())
+}
+
+/// Does the handshake with a server. `name`: what it is to be called by (SNI).
+///
+/// # Errors
+/// It failed.
+pub(crate) async fn connect(
+    connector: &Connector,
+    name: Option<&str>,
+    socket: Socket,
+) -> io::Result<Established> {
+    let mut config = connector.config();
+    let secrets = socket.listens_in().then(|| Arc::new(Secrets::default()));
+    if let Some(secrets) = &secrets {
+        Arc::make_mut(&mut config).key_log = Arc::clone(secrets) as _;
+    }
+    let mut called = server_name(name);
+    if called == ServerName::from(NO_HOST) && connector.verifier.trusted.is_some() {
+        // A certificate may have it all the same: `*.example.com`. No session of another name may stand for that.
+        let host = name.map(str::to_owned);
+        let verifier = Verifier { host, ..Verifier::clone(&connector.verifier) };
+        let config = Arc::make_mut(&mut config);
+        config.dangerous().set_certificate_verifier(Arc::new(verifier));
+        config.resumption = Resumption::disabled();
+        called = unnamed();
+    }
+    let made = TlsConnector::from(config).connect(called, socket).await;
+    let mut stream = made.inspect_err(|_| connector.forget(&server_name(name)))?;
+    let heard = stream.get_mut().0.heard();
+    let mut tls = txn(stream.get_ref().1);
+    tls.sni = name.map(str::to_owned);
+    if let Some((heard, secrets)) = heard.zip(secrets) {
+        tls.keys = watch::keys([&heard.written, &heard.read], &secrets);
+    }
+    Ok((Box::new(TlsStream::Client(stream)), Secured::begin(), tls))
+}
+
+/// Authorities that are trusted, and what they have revoked.
+#[derive(Debug)]
+struct Trusted {
+    /// `ca-file` and `crl-file`, as they were read.
+    files: [Option<Arc<[u8]>>; 2],
+    judge: Judge,
+}
+
+/// Those in use: thousands of servers may name the file with all authorities that a system trusts.
+static TRUSTED: Mutex<Vec<Arc<Trusted>>> = Mutex::new(Vec::new());
+
+impl Trusted {
+    fn of(tls: &ClientTls) -> Result<Arc<Self>, String> {
+        let Some(authorities) = &tls.authorities else {
+            return Err("verify needs a ca-file".to_owned());
+        };
+        let files =
+            [Some(authorities), tls.revoked.as_ref()].map(|it| it.map(|it| Arc::clone(&it.pem)));
+        let mut all = lock(&TRUSTED);
+        if let Some(known) = all.iter().find(|it| it.files == files) {
+            return Ok(Arc::clone(known));
+        }
+        let judge = Judge::new(authorities, tls.revoked.as_deref(), x509::Purpose::Server)
+            .map_err(|error| naming_file(error, &[Some(authorities)], tls.revoked.as_ref()))?;
+        let made = Arc::new(Self { files, judge });
+        all.push(Arc::clone(&made));
+        Ok(made)
+    }
+}
+
+/// Judges a server's certificate as HAProxy does: it must be for the name that the server is called by or,
+/// without one, for that of `verifyhost`; without both any name is good.
+#[derive(Clone, Debug)]
+struct Verifier {
+    /// `None`: everybody is good.
+    trusted: Option<Arc<Trusted>>,
+    /// `verifyhost`
+    host: Option<String>,
+    signatures: Allowed,
+}
+
+impl Verifier {
+    fn new(tls: &ClientTls) -> Result<Self, String> {
+        let trusted = (tls.verify != Verify::None).then(|| Trusted::of(tls)).transpose()?;
+        let signatures = Allowed::server(&tls.versions, trusted.is_none())?;
+        Ok(Self { trusted, host: tls.host.clone(), signatures })
+    }
+
+    /// What the server signed. With `verify none` anybody may be there: the key, which the library may not know
+    /// (1,024 bits of RSA), proves nothing.
+    fn signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+        tls13: bool,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.signatures.check(signed.scheme)?;
+        match &self.trusted {
+            Some(_) => judge::handshake(message, certificate, signed, tls13),
+            None => Ok(HandshakeSignatureValid::assertion()),
+        }
+    }
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        server_name: &ServerName<'_>,
+        _: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let Some(Trusted { judge, .. }) = self.trusted.as_deref() else {
+            return Ok(ServerCertVerified::assertion());
+        };
+        let Some(certificate) = x509::Certificate::parse(end_entity) else {
+            return Err(CertificateError::BadEncoding.into());
+        };
+        if let Some(flaw) =
+            judge.flaws(end_entity, intermediates, x509::Purpose::Server, now).first()
+        {
+            return Err(judge::error(flaw.number));
+        }
+        let called = Some(server_name).filter(|name| **name != unnamed()).map(ServerName::to_str);
+        match called.as_deref().or(self.host.as_deref()) {
+            Some(name) if certificate.hosts().iter().any(|host| covers(host, name)) => {
+                Ok(ServerCertVerified::assertion())
+            }
+            Some(name) => match IpAddr::from_str(name).ok() {
+                // Addresses stand among the alternative names by themselves.
+                Some(address) if !address.is_unspecified() => {
+                    ParsedCertificate::try_from(end_entity)
+                        .and_then(|parsed| verify_server_name(&parsed, &address.into()))
+                        .map_err(|_| CertificateError::NotValidForName)?;
+                    Ok(ServerCertVerified::assertion())
+                }
+                _ => Err(CertificateError::NotValidForName.into()),
+            },
+            None => Ok(ServerCertVerified::assertion()),
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.signature(message, certificate, signed, false)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.signature(message, certificate, signed, true)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.signatures.offer_to_server()
+    }
+}
+
+/// Counts a connection with TLS, to a client or to a server, until it ends.
+#[derive(Debug)]
+pub struct Secured {
+    /// `tune.ssl.maxrecord`, or what the client has asked for.
+    pub(crate) record: Option<u16>,
+}
+
+/// How many [`Secured`] there are now.
+pub static SECURED: AtomicU32 = AtomicU32::new(0);
+/// How many there were since the start.
+pub static SECURED_EVER: AtomicU64 = AtomicU64::new(0);
+
+impl Secured {
+    /// One more.
+    pub(crate) fn begin() -> Self {
+        SECURED.fetch_add(1, Ordering::Relaxed);
+        SECURED_EVER.fetch_add(1, Ordering::Relaxed);
+        Self { record: None }
+    }
+
+    /// At most so many bytes of data go into one record.
+    pub(crate) fn with_record(mut self, record: Option<u16>) -> Self {
+        self.record = record;
+        self
+    }
+}
+
+impl Drop for Secured {
+    fn drop(&mut self) {
+        SECURED.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// A connection after its handshake, and what expressions see of its session.
+type Established = (Box<TlsStream<Socket>>, Secured, Box<inputs::Tls>);
+
+#[cfg(test)]
+mod tests {
+    use haproxy_cfg::model::bind::PemFile;
+
+    use super::*;
+
+    /// A login by NTLM for a WebSocket needs its connection again.
+    #[test]
+    fn the_same_offer_has_the_same_connector() {
+        let connector = connecting(&ClientTls::default()).unwrap();
+        let offering = |name: &str| connector.offering(vec![name.into()]);
+        assert!(Arc::ptr_eq(&offering("http/1.1"), &offering("http/1.1")));
+        assert!(!Arc::ptr_eq(&offering("http/1.1"), &offering("h2")));
+    }
+
+    #[test]
+    fn servers_share_the_authorities_that_they_trust() {
+        use ::acme::certificate::{Subject, temporary};
+        use ::acme::{Curve, Key, KeyKind};
+        let key = Key::generate(KeyKind::Ecdsa(Curve::P256)).unwrap();
+        let pem = temporary(&key, &[Subject::Host("ca.example.com".to_owned())], 0).unwrap();
+        // Each has read the file for itself.
+        let server = || ClientTls {
+            verify: Verify::Required,
+            authorities: Some(PemFile { path: "ca.pem".into(), pem: pem.as_bytes().into() }),
+            ..ClientTls::default()
+        };
+        let [one, other] = [server(), server()].map(|it| Trusted::of(&it).unwrap());
+        assert!(Arc::ptr_eq(&one, &other));
+        drop((one, other));
+        forget_unused();
+        assert!(lock(&TRUSTED).iter().all(|it| it.files[0].as_deref() != Some(pem.as_bytes())));
+    }
+
+    #[test]
+    fn what_is_no_name_is_not_taken_for_none() {
+        assert_eq!(server_name(None), unnamed());
+        for odd in ["a.example.com:8443", "0.0.0.0", "", "\u{fffd}"] {
+            assert_eq!(server_name(Some(odd)).to_str(), "255.255.255.255", "{odd}");
+        }
+        for good in ["a.example.com", "192.0.2.1"] {
+            assert_eq!(server_name(Some(good)).to_str(), good);
+        }
+    }
+}

@@ -1,0 +1,419 @@
+//! Which certificate a client gets, and the settings that come with it: they may differ from line to line of
+//! a `crt-list`.
+
+use std::collections::HashMap;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::{Arc, LazyLock, Mutex, Weak};
+
+use haproxy_cfg::model::bind::{Certificate, OwnTls, ServerTls, Verify};
+use proxy_io::lock::lock;
+use rustls::pki_types::UnixTime;
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use rustls::{CommonState, ServerConfig, SignatureAlgorithm, SupportedCipherSuite};
+use sample::inputs;
+use x509::ocsp;
+
+use super::clients::Clients;
+use super::issue::Issuer;
+use super::signature::{Allowed, signs_in_tls13};
+use super::{certified, cipher, held, naming_file, sessions};
+
+/// What a `bind` line with `ssl` does.
+#[derive(Debug)]
+pub struct Acceptor {
+    /// Exact names, and `*.example.com`. Several for one name differ in their kind of key.
+    names: HashMap<String, Vec<Arc<Choice>>>,
+    /// For everybody else; none with `strict-sni`.
+    default: Vec<Arc<Choice>>,
+    /// `strict-sni`: the default is for nobody, but new certificates are made with its settings.
+    strict: bool,
+    /// For whom there is no certificate: the library tells them.
+    nobody: Arc<ServerConfig>,
+    /// `generate-certificates`: for names that no other is for.
+    issuer: Option<Issuer>,
+    /// `tune.ssl.capture-buffer-size`: so many bytes of what clients offer are kept.
+    pub(super) captured: usize,
+    /// `tune.ssl.maxrecord`, if that is less than a record can have.
+    pub(super) record: Option<u16>,
+}
+
+/// A certificate with its settings.
+#[derive(Debug)]
+pub(super) struct Choice {
+    pub(super) config: Arc<ServerConfig>,
+    /// Who judges certificates of clients.
+    pub(super) clients: Option<Arc<Clients>>,
+    /// The certificate itself.
+    pub(super) own: Arc<[u8]>,
+    /// Its name for the runtime API.
+    name: Option<Arc<str>>,
+    pub(super) key: Arc<CertifiedKey>,
+    /// Names that it is not for, though a wildcard says so.
+    excluded: Vec<String>,
+    /// No client trusts it: its authority has made none yet.
+    is_temporary: bool,
+}
+
+/// The only certificate of a configuration.
+#[derive(Debug, Default)]
+struct Only {
+    key: Option<Arc<CertifiedKey>>,
+    /// The same with an OCSP response, and the seconds since 1970 in which that counts. Clients refuse a
+    /// certificate with one that is too old.
+    stapled: Option<(Arc<CertifiedKey>, Range<i64>)>,
+}
+
+impl Only {
+    fn new(key: &Arc<CertifiedKey>, response: Option<&[u8]>) -> Self {
+        let stapled = response.and_then(|der| {
+            let response = ocsp::Response::parse(der)?;
+            let own = x509::Certificate::parse(key.cert.first()?)?;
+            let counts = response.counts().filter(|_| response.is_for(&own))?;
+            let key = CertifiedKey { ocsp: Some(der.to_vec()), ..CertifiedKey::clone(key) };
+            Some((Arc::new(key), counts))
+        });
+        Self { key: Some(Arc::clone(key)), stapled }
+    }
+}
+
+impl ResolvesServerCert for Only {
+    fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let now = sys::clock::unix_now().as_secs().cast_signed();
+        let stapled = self.stapled.as_ref().filter(|(_, counts)| counts.contains(&now));
+        stapled.map(|(key, _)| key).or(self.key.as_ref()).cloned()
+    }
+}
+
+/// Judges in use, by the rules that they follow, whether they name authorities, and how clients may sign. A revocation
+/// list is large, and a `crt-list` may have thousands of lines with the same one.
+static JUDGES: LazyLock<Judges> = LazyLock::new(Mutex::default);
+type Judges = Mutex<HashMap<(Vec<u8>, bool, Vec<u16>), Weak<Clients>>>;
+
+/// Forgets judges that are not in use any more.
+pub(super) fn forget_unused() {
+    lock(&JUDGES).retain(|_, it| it.strong_count() > 0);
+}
+
+/// Settings without a certificate yet, the judge of clients, and how keys may sign.
+type Base = (ServerConfig, Option<Arc<Clients>>, Allowed);
+
+/// Who judges certificates of clients on a line with these [`sessions::rules`].
+fn judge(tls: &ServerTls, rules: &[u8]) -> Result<Arc<Clients>, String> {
+    let authorities = [tls.authorities.as_deref(), tls.unnamed_authorities.as_deref()];
+    if authorities == [None, None] {
+        return Err("verify needs a ca-file".to_owned());
+    }
+    let signatures = Allowed::client(&tls.versions)?;
+    let schemes = signatures.offer().into_iter().map(u16::from).collect();
+    let name = (rules.to_vec(), tls.no_names, schemes);
+    if let Some(known) = lock(&JUDGES).get(&name).and_then(Weak::upgrade) {
+        return Ok(known);
+    }
+    let ignored = [&tls.ignored_errors, &tls.ignored_ca_errors].map(Clone::clone);
+    let required = tls.verify == Verify::Required;
+    let clients = Clients::new(authorities, tls.revoked.as_deref(), required, ignored);
+    let ca_files = [tls.authorities.as_ref(), tls.unnamed_authorities.as_ref()];
+    let clients = clients.map_err(|error| naming_file(error, &ca_files, tls.revoked.as_ref()))?;
+    let clients = clients.signing(signatures);
+    let clients = Arc::new(if tls.no_names { clients.unnamed() } else { clients });
+    lock(&JUDGES).insert(name, Arc::downgrade(&clients));
+    Ok(clients)
+}
+
+fn base(tls: &ServerTls) -> Result<Base, String> {
+    let (provider, versions) = cipher::allowed(&tls.versions)?;
+    let builder = ServerConfig::builder_with_provider(provider)
+        .with_protocol_versions(&versions)
+        .map_err(|error| error.to_string())?;
+    let rules = (tls.verify != Verify::None).then(|| sessions::rules(tls));
+    let rules = rules.as_ref().map(AsRef::as_ref);
+    let clients = rules.map(|rules| judge(tls, rules)).transpose()?;
+    let builder = match &clients {
+        Some(clients) => builder.with_client_cert_verifier(Arc::clone(clients) as _),
+        None => builder.with_no_client_auth(),
+    };
+    let mut config = builder.with_cert_resolver(Arc::new(Only::default()));
+    config.alpn_protocols.clone_from(&tls.alpn);
+    // Who names ciphers wants their order, unless he says otherwise.
+    let named = tls.versions.ciphers.is_some() || tls.versions.suites.is_some();
+    config.ignore_client_order = named && !tls.client_order;
+    config.send_tls13_tickets = 1;
+    // Without tickets sessions are kept here.
+    config.session_storage = sessions::storage(rules);
+    let keys = tls.ticket_keys.as_ref().map_or(&[][..], |file| &file.keys);
+    if !tls.no_tickets
+        && let Some(tickets) = sessions::tickets(keys, rules)
+    {
+        config.ticketer = tickets;
+    }
+    Ok((config, clients, Allowed::server(&tls.versions, false)?))
+}
+
+/// Everybody gets this certificate: PEM, with its key.
+///
+/// # Errors
+/// It cannot be used.
+pub fn only(tls: &ServerTls, pem: &[u8]) -> Result<Arc<ServerConfig>, String> {
+    let (mut config, ..) = base(tls)?;
+    config.cert_resolver = Arc::new(Only::new(&Arc::new(certified(pem)?), None));
+    Ok(Arc::new(config))
+}
+
+/// The names that a certificate of a line is for, and those that it is not for, in lower case. `own`: it, as DER.
+pub fn served_names(certificate: &Certificate, own: &[u8]) -> (Vec<String>, Vec<String>) {
+    let mut names = match certificate.names.is_empty() {
+        true => x509::Certificate::parse(own).map(|it| it.hosts()).unwrap_or_default(),
+        false => certificate.names.iter().filter(|it| !it.starts_with('!')).cloned().collect(),
+    };
+    names.iter_mut().for_each(|name| name.make_ascii_lowercase());
+    let excluded = certificate.names.iter().filter_map(|name| name.strip_prefix('!'));
+    (names, excluded.map(str::to_ascii_lowercase).collect())
+}
+
+/// Whether the certificate at this place of a line is for clients that ask for no known name, but for `strict-sni`.
+pub fn is_default(tls: &ServerTls, place: usize) -> bool {
+    // With `site.pem.rsa` comes `site.pem.ecdsa`.
+    let bundle = |path: &Path| {
+        let kind = path.extension()?.to_str()?;
+        matches!(kind, "rsa" | "ecdsa" | "dsa").then(|| path.with_extension(""))
+    };
+    let (first, it) = (&tls.certificates[0], &tls.certificates[place]);
+    place == 0
+        || it.is_default
+        || bundle(&it.path).is_some_and(|own| Some(own) == bundle(&first.path))
+}
+
+impl Acceptor {
+    /// From the settings of a `bind` line.
+    ///
+    /// # Errors
+    /// A certificate, key or list cannot be used; the text says which.
+    pub fn new(tls: &ServerTls) -> Result<Self, String> {
+        let common = base(tls)?;
+        let nobody = Arc::new(common.0.clone());
+        let captured = tls.captured;
+        let record = (1..16384).contains(&tls.record).then(|| tls.record.max(32) as u16);
+        let issuer = tls
+            .issuer
+            .as_ref()
+            .map(|file| Issuer::new(&file.pem).map_err(|error| format!("{}: {error}", file.path)));
+        let issuer = issuer.transpose()?;
+        let (names, default) = (HashMap::new(), Vec::new());
+        let strict = tls.strict_sni;
+        let mut all = Self { names, default, strict, nobody, issuer, captured, record };
+        // Each line with options copies this. A list may have thousands, most of them with the same ones.
+        let line = ServerTls { certificates: Vec::new(), ..tls.clone() };
+        let mut bases = HashMap::<_, (&Arc<OwnTls>, Base)>::new();
+        for (place, certificate) in tls.certificates.iter().enumerate() {
+            let named = |error: String| format!("{}: {error}", certificate.path.display());
+            let settings = match &certificate.settings {
+                None => common.clone(),
+                Some(own) => {
+                    let words = certificate.listed.as_ref().map(|it| &it.options);
+                    if bases.get(&words).is_none_or(|(known, _)| *known != own) {
+                        bases.insert(words, (own, base(&own.over(&line)).map_err(named)?));
+                    }
+                    bases[&words].1.clone()
+                }
+            };
+            all.add(certificate, settings, is_default(tls, place)).map_err(named)?;
+        }
+        if tls.certificates.is_empty() && !strict {
+            return Err("no certificate: add 'crt'".to_owned());
+        }
+        Ok(all)
+    }
+
+    fn add(
+        &mut self,
+        certificate: &Certificate,
+        settings: Base,
+        is_default: bool,
+    ) -> Result<(), String> {
+        let (mut config, clients, signatures) = settings;
+        let key = signatures.limit(held(certificate)?);
+        let own: Arc<[u8]> = key.cert.first().map_or(&[][..], |der| der).into();
+        let (names, mut excluded) = served_names(certificate, &own);
+        // `!` limits only wildcards: a name that the line spells out keeps its settings, such as `verify`.
+        excluded.retain(|name| !names.contains(name));
+        config.cert_resolver = Arc::new(Only::new(&key, certificate.response.as_deref()));
+        let (config, is_temporary) = (Arc::new(config), certificate.pem.is_empty());
+        let name = Some(Arc::from(certificate.path.to_string_lossy()));
+        let choice = Arc::new(Choice { config, clients, own, name, key, excluded, is_temporary });
+        for name in names {
+            self.names.entry(name).or_default().push(Arc::clone(&choice));
+        }
+        if is_default {
+            self.default.push(choice);
+        }
+        Ok(())
+    }
+
+    /// What a client gets that asks for this name. `None`: there is no certificate for it.
+    pub(super) fn choose(
+        &self,
+        hello: &ClientHello<'_>,
+        name: Option<&str>,
+    ) -> Option<Arc<Choice>> {
+        let name = name.unwrap_or_default().to_ascii_lowercase();
+        let wildcard = || self.names.get(&format!("*.{}", name.split_once('.')?.1));
+        let fits = |choice: &&Arc<Choice>| !choice.excluded.contains(&name);
+        let own = [self.names.get(&name), wildcard()];
+        // Certificates are made for names of hosts only.
+        let issuer = self.issuer.as_ref().filter(|_| hello.server_name().is_some());
+        if let Some(issuer) = issuer
+            && !own.iter().flatten().any(|list| list.iter().any(|choice| fits(&choice)))
+        {
+            return issuer.choice(&name, self.default.first()?, sys::clock::unix_now().as_secs());
+        }
+        let own = own.into_iter().flatten().map(|list| list.iter().filter(fits));
+        let Some(found) = best(own.clone().map(Iterator::collect), hello) else {
+            let default = (!self.strict).then(|| self.default.iter().collect());
+            return best(default.into_iter(), hello);
+        };
+        // What has served the name until now goes on until the authority has made the new one.
+        if found.is_temporary
+            && let Some(real) =
+                best(own.map(|list| list.filter(|it| !it.is_temporary).collect()), hello)
+        {
+            let choice = found.with(CertifiedKey::clone(&real.key));
+            return Some(Arc::new(Choice { name: real.name.clone(), ..choice }));
+        }
+        Some(found)
+    }
+
+    /// The settings of what [`Self::choose`] has found, for one handshake.
+    pub(super) fn config(&self, choice: Option<&Choice>) -> Arc<ServerConfig> {
+        match choice {
+            Some(Choice { config, clients: Some(_), .. }) => Arc::new(sessions::inheriting(config)),
+            Some(Choice { config, .. }) => Arc::clone(config),
+            None => Arc::clone(&self.nobody),
+        }
+    }
+}
+
+/// Of several kinds of keys the client gets one that it can judge, ECDSA before others. Where it can judge none
+/// of the first list, the next one will do. So does one of ECDSA there, in the place of another kind that has expired
+/// or that `sigalgs` leaves nothing for TLS 1.3: HAProxy always prefers it, and nobody notices the file that was left behind.
+fn best<'a>(
+    lists: impl Iterator<Item = Vec<&'a Arc<Choice>>>,
+    hello: &ClientHello<'_>,
+) -> Option<Arc<Choice>> {
+    let is_ecdsa = |it: &&&Arc<Choice>| it.key.key.algorithm() == SignatureAlgorithm::ECDSA;
+    let mut first: Option<&Arc<Choice>> = None;
+    let mut other_kind: Option<&Arc<Choice>> = None;
+    for list in lists {
+        // By its choice of algorithms nobody gets round the certificate that he has to show.
+        let is_open = |it: &&&Arc<Choice>| first.is_none_or(|first| first.asks_no_more_than(it));
+        let judged = || list.iter().filter(|choice| choice.speaks(hello)).filter(is_open);
+        if let Some(found) = judged().find(is_ecdsa) {
+            let serves = |it: &&Arc<Choice>| !it.has_expired() && signs_in_tls13(&*it.key.key);
+            return Some(Arc::clone(other_kind.filter(serves).unwrap_or(found)));
+        }
+        other_kind = other_kind.or_else(|| judged().next().copied());
+        first = first.or_else(|| list.first().copied());
+    }
+    other_kind.or(first).cloned()
+}
+
+impl Choice {
+    fn has_expired(&self) -> bool {
+        let end = x509::Certificate::parse(&self.own).and_then(|it| x509::seconds(it.not_after));
+        end.is_some_and(|end| end < sys::clock::unix_now().as_secs().cast_signed())
+    }
+
+    /// Whoever has satisfied the other one has satisfied this one.
+    fn asks_no_more_than(&self, other: &Self) -> bool {
+        match (&self.clients, &other.clients) {
+            (None, _) => true,
+            (Some(own), Some(other)) => Arc::ptr_eq(own, other),
+            (Some(_), None) => false,
+        }
+    }
+
+    /// The same settings with another certificate.
+    pub(super) fn with(&self, key: CertifiedKey) -> Self {
+        let key = Arc::new(key);
+        let own = key.cert.first().map_or(&[][..], |der| der).into();
+        let mut config = ServerConfig::clone(&self.config);
+        config.cert_resolver = Arc::new(Only::new(&key, None));
+        let clients = self.clients.clone();
+        Self {
+            config: Arc::new(config),
+            clients,
+            own,
+            name: None,
+            key,
+            excluded: Vec::new(),
+            is_temporary: false,
+        }
+    }
+
+    /// What is known of a session with it: the certificate, and what is wrong with the client's.
+    pub(super) fn add_facts(&self, session: &CommonState, tls: &mut inputs::Tls) {
+        tls.own = Arc::clone(&self.own);
+        tls.own_name.clone_from(&self.name);
+        let Some((clients, chain)) = self.clients.as_ref().zip(session.peer_certificates()) else {
+            return;
+        };
+        tls.trust = Some(Arc::new(inputs::Trust::new(Arc::clone(clients) as _)));
+        if clients.is_lenient() {
+            tls.verified = clients.judge(chain, UnixTime::now());
+        }
+    }
+
+    /// The client can judge signatures of this key, and knows a cipher for it.
+    fn speaks(&self, hello: &ClientHello<'_>) -> bool {
+        let fits = |suite: &SupportedCipherSuite| match suite {
+            SupportedCipherSuite::Tls13(_) => true,
+            SupportedCipherSuite::Tls12(suite) => {
+                suite.sign.iter().any(|scheme| self.key.key.choose_scheme(&[*scheme]).is_some())
+            }
+        };
+        let suites = &self.config.crypto_provider().cipher_suites;
+        self.key.key.choose_scheme(hello.signature_schemes()).is_some()
+            && suites.iter().any(|it| hello.cipher_suites().contains(&it.suite()) && fits(it))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use acme::certificate::{Subject, temporary};
+    use acme::{Curve, Key, KeyKind};
+    use haproxy_cfg::{Memory, Options};
+
+    use super::*;
+
+    #[test]
+    fn lines_with_the_same_options_share_their_settings() {
+        let key = Key::generate(KeyKind::Ecdsa(Curve::P256)).unwrap();
+        let here = Memory::new()
+            .with("/pem", temporary(&key, &[Subject::Host("a".to_owned())], 0).unwrap())
+            .with("/list", "/pem [curves P-256] a\n/pem [curves P-384] b\n/pem [curves P-256] c\n")
+            .with("/cfg", "frontend f\n bind :443 ssl crt-list /list\n");
+        let config =
+            haproxy_cfg::load(&["/cfg".into()], &Options::default(), &here).config.unwrap();
+        let acceptor = Acceptor::new(config.proxies[0].binds[0].tls.as_ref().unwrap()).unwrap();
+        let of = |name: &str| acceptor.names[name][0].config.crypto_provider();
+        assert!(Arc::ptr_eq(of("a"), of("c")) && !Arc::ptr_eq(of("a"), of("b")));
+    }
+
+    #[test]
+    fn a_generated_certificate_is_not_used_outside_its_time() {
+        let key = Key::generate(KeyKind::Ecdsa(Curve::P256)).unwrap();
+        let line = "bind :443 ssl crt /pem generate-certificates ca-sign-file /pem";
+        let here = Memory::new()
+            .with("/pem", temporary(&key, &[Subject::Host("a".to_owned())], 0).unwrap())
+            .with("/cfg", format!("frontend f\n {line}\n"));
+        let config =
+            haproxy_cfg::load(&["/cfg".into()], &Options::default(), &here).config.unwrap();
+        let acceptor = Acceptor::new(config.proxies[0].binds[0].tls.as_ref().unwrap()).unwrap();
+        let (issuer, model) = (acceptor.issuer.as_ref().unwrap(), &acceptor.default[0]);
+        let on = |day: u64| issuer.choice("b", model, (20_000 + day) * 86_400).unwrap();
+        assert!(Arc::ptr_eq(&on(0), &on(1)));
+        assert!(!Arc::ptr_eq(&on(1), &on(365)));
+        assert!(!Arc::ptr_eq(&on(365), &on(2)), "the clock was set back");
+    }
+}

@@ -1,0 +1,140 @@
+//! Clients that ask for a name that no host can have, such as `example.com:8443` from a HAProxy with `sni req.hdr(host)`.
+//! OpenSSL lets them in. rustls 0.23 refuses their hello, and has no setting for that.
+//!
+//! So it gets such a hello once more, with one byte changed: the extension with the name has a kind that it passes
+//! over. Both sides prove that they have seen the same bytes, so this byte is put back where the hello is hashed, and
+//! where a client's signature is checked. If that were missed the handshake would fail. No other handshake is touched.
+
+use std::borrow::Cow;
+use std::io;
+
+use proxy_io::socket::Socket;
+use rustls::crypto::hash::{Context, Hash, HashAlgorithm, Output};
+use rustls::server::{Accepted, Acceptor};
+use sample::handshake::ClientHello;
+use tokio::io::AsyncWriteExt as _;
+use tokio_rustls::LazyConfigAcceptor;
+
+/// The kind of the extension `server_name`.
+const NAME: u8 = 0;
+/// A kind that IANA has reserved, and that no hello has.
+const HIDDEN: u8 = 46;
+/// The longest name that OpenSSL takes.
+const LONGEST: usize = 255;
+
+tokio::task_local! {
+    /// Whether the name is hidden in the handshake that is being computed.
+    static IS_HIDDEN: bool;
+}
+
+/// Reads the hello of a client from a socket that listens in. `true`: its name is hidden from the library.
+///
+/// # Errors
+/// There is none, or the library refuses it for another reason.
+pub(super) async fn read_hello(socket: &mut Socket) -> io::Result<(Accepted, bool)> {
+    let mut is_hidden = false;
+    loop {
+        // What the library has to say is kept back until it is known to be the last word.
+        let mut alert = Vec::new();
+        let both = tokio::io::join(&mut *socket, &mut alert);
+        let read = LazyConfigAcceptor::new(Acceptor::default(), both).await;
+        match read.map(|start| start.accepted) {
+            Ok(hello) => return Ok((hello, is_hidden)),
+            Err(error) if !is_hidden && is_refused(&error) && written(socket).is_some() => {
+                socket.read_again(hide);
+                is_hidden = true;
+            }
+            Err(error) => {
+                // The client may have gone; the error says more than that.
+                let _ = socket.write_all(&alert).await;
+                return Err(error);
+            }
+        }
+    }
+}
+
+/// The library has refused a hello for its name.
+pub(super) fn is_refused(error: &io::Error) -> bool {
+    use rustls::PeerMisbehaved::ServerNameMustContainOneHostName as NoHost;
+    let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
+    matches!(inner, Some(rustls::Error::PeerMisbehaved(NoHost)))
+}
+
+/// The name in the hello that a socket has heard, with its capitals: rules compare it with `Host`. None that could
+/// write lines of its own into logs or heads.
+pub(super) fn written(socket: &Socket) -> Option<String> {
+    let name = String::from_utf8(ClientHello::name(socket.heard_so_far()?)?).ok()?;
+    (name.len() <= LONGEST && !name.contains(char::is_control)).then_some(name)
+}
+
+/// Changes the `fresh` bytes, which begin at `start` in all that the client has `sent`.
+fn hide(sent: &[u8], start: usize, fresh: &mut [u8]) {
+    for place in ClientHello::places_of_kind(sent, NAME) {
+        if let Some(kind) = place.checked_sub(start).and_then(|at| fresh.get_mut(at)) {
+            *kind = HIDDEN;
+        }
+    }
+}
+
+/// Runs the rest of a handshake that [`read_hello`] has begun.
+pub(super) fn finish<F: Future>(is_hidden: bool, rest: F) -> impl Future<Output = F::Output> {
+    IS_HIDDEN.scope(is_hidden, rest)
+}
+
+fn is_hidden() -> bool {
+    IS_HIDDEN.try_with(|it| *it).unwrap_or(false)
+}
+
+/// Messages of the handshake that is being computed, as the client has sent them.
+pub(super) fn as_sent(messages: &[u8]) -> Cow<'_, [u8]> {
+    let mut messages = Cow::Borrowed(messages);
+    if is_hidden()
+        && let Some(place) = ClientHello::place_of_kind(&messages, HIDDEN)
+    {
+        messages.to_mut()[place] = NAME;
+    }
+    messages
+}
+
+/// The hash of a cipher suite, which takes messages [`as_sent`].
+pub(super) struct Transcript(pub(super) &'static dyn Hash);
+
+impl Hash for Transcript {
+    fn start(&self) -> Box<dyn Context> {
+        let plain = self.0.start();
+        if is_hidden() { Box::new(Restoring(plain)) } else { plain }
+    }
+
+    fn hash(&self, data: &[u8]) -> Output {
+        self.0.hash(data)
+    }
+
+    fn output_len(&self) -> usize {
+        self.0.output_len()
+    }
+
+    fn algorithm(&self) -> HashAlgorithm {
+        self.0.algorithm()
+    }
+}
+
+struct Restoring(Box<dyn Context>);
+
+impl Context for Restoring {
+    fn fork_finish(&self) -> Output {
+        self.0.fork_finish()
+    }
+
+    fn fork(&self) -> Box<dyn Context> {
+        Box::new(Self(self.0.fork()))
+    }
+
+    fn finish(self: Box<Self>) -> Output {
+        self.0.finish()
+    }
+
+    /// The library hands a hello over in one piece, or up to the binders of its sessions.
+    fn update(&mut self, data: &[u8]) {
+        self.0.update(&as_sent(data));
+    }
+}

@@ -1,0 +1,265 @@
+//! TLS within QUIC (RFC 9001): the same certificates, settings and facts as elsewhere, another way of the bytes.
+
+use std::any::Any;
+use std::sync::{Arc, LazyLock};
+
+use proxy_io::socket::Heard;
+use quinn_proto::crypto::rustls::QuicServerConfig;
+use quinn_proto::crypto::{
+    self, ExportKeyingMaterialError, HeaderKey, KeyPair, Keys, PacketKey, UnsupportedVersion,
+};
+use quinn_proto::transport_parameters::TransportParameters;
+use quinn_proto::{ConnectionId, Side, TransportError, TransportErrorCode};
+use rustls::ServerConfig;
+use rustls::quic::{Connection, KeyChange, Secrets as NextKeys, ServerConnection, Version};
+use rustls::server::ResolvesServerCertUsingSni;
+use rustls::version::TLS13;
+use sample::inputs;
+
+use super::choice::Choice;
+use super::watch::{self, Secrets};
+use super::{Acceptor, PROVIDER, txn};
+
+/// The only version of QUIC (RFC 9000).
+pub(crate) const VERSION: u32 = 1;
+
+/// No client says more before it hears something. Those that know new algorithms say 2 KB.
+const LONGEST: usize = 65536;
+/// Bytes before a message of a handshake: its type and its length.
+const HEAD: usize = 4;
+
+/// Keys of first packets, which everybody can compute.
+static FIRST: LazyLock<Option<Arc<QuicServerConfig>>> = LazyLock::new(|| {
+    let config = ServerConfig::builder_with_provider(Arc::clone(&PROVIDER));
+    let config = config.with_protocol_versions(&[&TLS13]).ok()?.with_no_client_auth();
+    let config = config.with_cert_resolver(Arc::new(ResolvesServerCertUsingSni::new()));
+    QuicServerConfig::try_from(config).ok().map(Arc::new)
+});
+
+/// What a `bind` line with `quic4@` or `quic6@` does.
+pub(crate) struct Crypto {
+    pub(crate) acceptor: Arc<Acceptor>,
+    /// Somebody asks for keys of sessions.
+    pub(crate) tells_keys: bool,
+}
+
+impl crypto::ServerConfig for Crypto {
+    fn initial_keys(&self, version: u32, to: &ConnectionId) -> Result<Keys, UnsupportedVersion> {
+        FIRST.as_ref().ok_or(UnsupportedVersion)?.initial_keys(version, to)
+    }
+
+    fn retry_tag(&self, version: u32, to: &ConnectionId, packet: &[u8]) -> [u8; 16] {
+        FIRST.as_ref().map_or([0; 16], |first| first.retry_tag(version, to, packet))
+    }
+
+    fn start_session(
+        self: Arc<Self>,
+        _: u32,
+        parameters: &TransportParameters,
+    ) -> Box<dyn crypto::Session> {
+        let mut ours = Vec::new();
+        parameters.write(&mut ours);
+        Box::new(Session {
+            crypto: self,
+            ours,
+            heard: Heard::default(),
+            begun: None,
+            choice: None,
+            secrets: None,
+            next: None,
+            told: false,
+        })
+    }
+}
+
+/// The TLS session of one connection.
+struct Session {
+    crypto: Arc<Crypto>,
+    /// Our side's parameters of QUIC.
+    ours: Vec<u8>,
+    /// What the client said first, and what we did: messages without records.
+    heard: Heard,
+    /// From the moment on in which it is known for whom the client asks.
+    begun: Option<Connection>,
+    choice: Option<Arc<Choice>>,
+    secrets: Option<Arc<Secrets>>,
+    next: Option<NextKeys>,
+    /// The other side of the library knows that the client's first message was read.
+    told: bool,
+}
+
+/// Messages in records, as they go over TCP.
+fn records(messages: &[u8]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(messages.len() + 5);
+    for piece in messages.chunks(16384) {
+        out.extend_from_slice(&[22, 3, 1]);
+        out.extend_from_slice(&(piece.len() as u16).to_be_bytes());
+        out.extend_from_slice(piece);
+    }
+    out
+}
+
+/// A client that does not keep to the protocol.
+fn broken(why: String) -> TransportError {
+    TransportError { code: TransportErrorCode::PROTOCOL_VIOLATION, frame: None, reason: why }
+}
+
+impl Session {
+    /// Looks at the client's first message, and begins with what is for that client.
+    fn begin(&mut self) -> Result<(), TransportError> {
+        let mut start = rustls::server::Acceptor::default();
+        let records = records(&self.heard.read);
+        let mut input = &records[..];
+        while !input.is_empty() {
+            start.read_tls(&mut input).map_err(|error| broken(error.to_string()))?;
+        }
+        let accepted = start.accept().map_err(|(error, _)| broken(error.to_string()))?;
+        let accepted = accepted.ok_or_else(|| broken("not a TLS handshake message".to_owned()))?;
+        let hello = accepted.client_hello();
+        let acceptor = &self.crypto.acceptor;
+        self.choice = acceptor.choose(&hello, hello.server_name());
+        let mut config = acceptor.config(self.choice.as_deref());
+        if config.alpn_protocols != [b"h3"] {
+            Arc::make_mut(&mut config).alpn_protocols = vec![b"h3".to_vec()];
+        }
+        if self.crypto.tells_keys {
+            let secrets = Arc::new(Secrets::default());
+            Arc::make_mut(&mut config).key_log = Arc::clone(&secrets) as _;
+            self.secrets = Some(secrets);
+        }
+        let begun = ServerConnection::new(config, Version::V1, std::mem::take(&mut self.ours));
+        // Without TLS 1.3 there is no QUIC.
+        let begun = begun.map_err(|error| broken(error.to_string()))?;
+        self.begun = Some(Connection::Server(begun));
+        Ok(())
+    }
+}
+
+impl crypto::Session for Session {
+    fn initial_keys(&self, to: &ConnectionId, _: Side) -> Keys {
+        let keys = crypto::ServerConfig::initial_keys(&*self.crypto, VERSION, to);
+        keys.unwrap_or_else(|_| unreachable!("this connection began with such keys"))
+    }
+
+    /// A [`inputs::Tls`].
+    fn handshake_data(&self) -> Option<Box<dyn Any>> {
+        let begun = self.begun.as_ref().filter(|_| self.told)?;
+        let mut tls: Box<inputs::Tls> = txn(begun);
+        let heard = Heard {
+            read: records(&self.heard.read),
+            written: records(&self.heard.written),
+            edit: None,
+        };
+        if let Connection::Server(server) = begun {
+            let written = sample::handshake::ClientHello::name(&heard.read);
+            tls.sni = server.server_name().map(|name| watch::spelled(name, written));
+        }
+        tls.hello = watch::offer(&heard, self.crypto.acceptor.captured);
+        let secrets = self.secrets.as_ref();
+        tls.keys = secrets.and_then(|it| watch::keys([&heard.read, &heard.written], it));
+        if let Some(choice) = &self.choice {
+            choice.add_facts(begun, &mut tls);
+        }
+        Some(tls)
+    }
+
+    fn peer_identity(&self) -> Option<Box<dyn Any>> {
+        None
+    }
+
+    fn early_crypto(&self) -> Option<(Box<dyn HeaderKey>, Box<dyn PacketKey>)> {
+        None
+    }
+
+    fn early_data_accepted(&self) -> Option<bool> {
+        None
+    }
+
+    fn is_handshaking(&self) -> bool {
+        self.begun.as_ref().is_none_or(|begun| begun.is_handshaking())
+    }
+
+    fn read_handshake(&mut self, input: &[u8]) -> Result<bool, TransportError> {
+        let hello;
+        let mut input = input;
+        if self.begun.is_none() {
+            self.heard.read.extend_from_slice(input);
+            let length = self
+                .heard
+                .read
+                .first_chunk::<HEAD>()
+                .map(|&[_, a, b, c]| HEAD + u32::from_be_bytes([0, a, b, c]) as usize);
+            match length {
+                Some(length) if length > LONGEST => {
+                    return Err(broken("the handshake message is too long".to_owned()));
+                }
+                Some(length) if length <= self.heard.read.len() => self.begin()?,
+                _ => return Ok(false),
+            }
+            hello = self.heard.read.clone();
+            input = &hello;
+        }
+        let Some(begun) = &mut self.begun else { return Ok(false) };
+        begun.read_hs(input).map_err(|error| match begun.alert() {
+            Some(alert) => TransportError {
+                code: TransportErrorCode::crypto(alert.into()),
+                frame: None,
+                reason: error.to_string(),
+            },
+            None => broken(error.to_string()),
+        })?;
+        Ok(!std::mem::replace(&mut self.told, true))
+    }
+
+    fn transport_parameters(&self) -> Result<Option<TransportParameters>, TransportError> {
+        let theirs = self.begun.as_ref().and_then(Connection::quic_transport_parameters);
+        let theirs = theirs.map(|mut theirs| TransportParameters::read(Side::Server, &mut theirs));
+        Ok(theirs.transpose()?)
+    }
+
+    fn write_handshake(&mut self, out: &mut Vec<u8>) -> Option<Keys> {
+        let start = out.len();
+        let change = self.begun.as_mut()?.write_hs(out);
+        if self.secrets.is_some() && self.heard.written.is_empty() {
+            self.heard.written.extend_from_slice(&out[start..]);
+        }
+        let keys = match change? {
+            KeyChange::Handshake { keys } => keys,
+            KeyChange::OneRtt { keys, next } => {
+                self.next = Some(next);
+                keys
+            }
+        };
+        Some(Keys {
+            header: KeyPair {
+                local: Box::new(keys.local.header),
+                remote: Box::new(keys.remote.header),
+            },
+            packet: KeyPair {
+                local: Box::new(keys.local.packet),
+                remote: Box::new(keys.remote.packet),
+            },
+        })
+    }
+
+    fn next_1rtt_keys(&mut self) -> Option<KeyPair<Box<dyn PacketKey>>> {
+        let keys = self.next.as_mut()?.next_packet_keys();
+        Some(KeyPair { local: Box::new(keys.local), remote: Box::new(keys.remote) })
+    }
+
+    /// Only clients get any.
+    fn is_valid_retry(&self, _: &ConnectionId, _: &[u8], _: &[u8]) -> bool {
+        false
+    }
+
+    fn export_keying_material(
+        &self,
+        out: &mut [u8],
+        label: &[u8],
+        context: &[u8],
+    ) -> Result<(), ExportKeyingMaterialError> {
+        let begun = self.begun.as_ref().ok_or(ExportKeyingMaterialError)?;
+        let exported = begun.export_keying_material(out, label, Some(context));
+        exported.map(drop).map_err(|_| ExportKeyingMaterialError)
+    }
+}

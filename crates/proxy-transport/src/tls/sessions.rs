@@ -1,0 +1,320 @@
+//! Sessions that clients may go on with: in tickets that they keep or, without them, here. They end after
+//! `tune.ssl.lifetime`.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, LazyLock, Mutex, OnceLock};
+
+use aws_lc_rs::aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey};
+use aws_lc_rs::digest::{Context, Digest, SHA256, digest};
+use haproxy_cfg::model::Global;
+use haproxy_cfg::model::bind::ServerTls;
+use proxy_io::lock::lock;
+use rustls::ServerConfig;
+use rustls::server::{ProducesTickets, ServerSessionMemoryCache, StoresServerSessions};
+
+/// Keys of tickets: the same for all listeners and generations, so that sessions outlive a reload. But only
+/// where nobody asks for certificates: a ticket would stand for one that was never shown.
+static TICKETS: LazyLock<Option<Arc<dyn ProducesTickets>>> = LazyLock::new(own);
+/// Sessions of clients without tickets, likewise.
+static KEPT: LazyLock<Arc<Aging<Cache>>> =
+    LazyLock::new(|| kept(|| ServerSessionMemoryCache::new(MOST.load(Ordering::Relaxed) as usize)));
+/// `tune.ssl.lifetime` in seconds.
+static LIFETIME: AtomicU32 = AtomicU32::new(300);
+/// `tune.ssl.cachesize`
+static MOST: AtomicU32 = AtomicU32::new(20_000);
+/// The same where clients show certificates, for each kind of [`rules`].
+const FEW: usize = 1024;
+/// Both where clients show certificates, by the [`rules`] for these. A `crt-list` may have thousands of lines with the
+/// same ones.
+static PRIVATE: LazyLock<Mutex<HashMap<Vec<u8>, Private>>> = LazyLock::new(Mutex::default);
+
+/// It is made for its first session: listeners are made before [`configure`] has told its size.
+type Cache = LazyLock<Arc<ServerSessionMemoryCache>>;
+/// Sessions in memory, and who makes tickets.
+type Private = (Arc<Aging<Cache>>, Option<Arc<dyn ProducesTickets>>);
+/// How a key is called in a ticket.
+const NAME: usize = 16;
+
+/// Takes over what `global` says.
+pub fn configure(global: &Global) {
+    let lifetime = global.tls.lifetime.map_or(300, |it| it.as_secs().clamp(1, 86400) as u32);
+    LIFETIME.store(lifetime, Ordering::Relaxed);
+    MOST.store(global.tls.sessions.unwrap_or(20_000), Ordering::Relaxed);
+}
+
+/// Which certificates of clients are good on a line.
+pub(super) fn rules(tls: &ServerTls) -> Digest {
+    let files = [&tls.authorities, &tls.unnamed_authorities, &tls.revoked];
+    let mut all = Context::new(&SHA256);
+    for file in files.map(|file| file.as_deref().unwrap_or_default()) {
+        all.update(digest(&SHA256, file).as_ref());
+    }
+    let ignored = (&tls.ignored_errors, &tls.ignored_ca_errors);
+    all.update(format!("{:?} {ignored:?}", tls.verify).as_bytes());
+    // An empty file is not the same as none.
+    all.update(&[u8::from(tls.revoked.is_some())]);
+    all.finish()
+}
+
+/// Who makes tickets, by the keys of a file if there are any. `rules`: clients show certificates. Their tickets
+/// are worth something only where the same [`rules`] count.
+pub(super) fn tickets(keys: &[Vec<u8>], rules: Option<&[u8]>) -> Option<Arc<dyn ProducesTickets>> {
+    match (keys, rules) {
+        ([], None) => TICKETS.clone(),
+        ([], Some(rules)) => private(rules).1,
+        _ => {
+            let rules = rules.unwrap_or_default();
+            let keys = keys.iter().filter_map(|it| Key::new(it, rules)).collect();
+            let tickets: Arc<dyn ProducesTickets> = Arc::new(Shared(keys));
+            Some(Arc::new(Aging(tickets)))
+        }
+    }
+}
+
+/// Where sessions without tickets are kept.
+pub(super) fn storage(rules: Option<&[u8]>) -> Arc<dyn StoresServerSessions> {
+    rules.map_or_else(|| Arc::clone(&KEPT), |rules| private(rules).0)
+}
+
+fn private(rules: &[u8]) -> Private {
+    let mut all = lock(&PRIVATE);
+    if !all.contains_key(rules) {
+        // Those of earlier configurations go.
+        all.retain(|_, (kept, _)| Arc::strong_count(kept) > 1);
+    }
+    all.entry(rules.to_vec())
+        .or_insert_with(|| (kept(|| ServerSessionMemoryCache::new(FEW)), own()))
+        .clone()
+}
+
+/// Keys that are made here, and often.
+fn own() -> Option<Arc<dyn ProducesTickets>> {
+    let tickets = rustls::crypto::aws_lc_rs::Ticketer::new().ok()?;
+    Some(Arc::new(Aging(tickets)))
+}
+
+fn kept(make: fn() -> Arc<ServerSessionMemoryCache>) -> Arc<Aging<Cache>> {
+    Arc::new(Aging(LazyLock::new(make)))
+}
+
+/// Notes when a session began, and forgets those that are too old.
+#[derive(Debug)]
+struct Aging<T>(T);
+
+fn now() -> u64 {
+    sys::clock::unix_now().as_secs()
+}
+
+fn stamped(session: &[u8]) -> Vec<u8> {
+    [&now().to_be_bytes(), session].concat()
+}
+
+fn fresh(stamped: &[u8]) -> Option<Vec<u8>> {
+    let (since, session) = stamped.split_first_chunk()?;
+    let age = now().checked_sub(u64::from_be_bytes(*since))?;
+    (age <= LIFETIME.load(Ordering::Relaxed).into()).then(|| session.to_vec())
+}
+
+impl ProducesTickets for Aging<Arc<dyn ProducesTickets>> {
+    fn enabled(&self) -> bool {
+        self.0.enabled()
+    }
+
+    fn lifetime(&self) -> u32 {
+        self.0.lifetime().min(LIFETIME.load(Ordering::Relaxed))
+    }
+
+    fn encrypt(&self, plain: &[u8]) -> Option<Vec<u8>> {
+        self.0.encrypt(&stamped(plain))
+    }
+
+    fn decrypt(&self, ticket: &[u8]) -> Option<Vec<u8>> {
+        fresh(&self.0.decrypt(ticket)?)
+    }
+}
+
+impl StoresServerSessions for Aging<Cache> {
+    fn put(&self, key: Vec<u8>, value: Vec<u8>) -> bool {
+        self.can_cache() && self.0.put(key, stamped(&value))
+    }
+
+    fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
+        fresh(&self.0.get(key)?)
+    }
+
+    fn take(&self, key: &[u8]) -> Option<Vec<u8>> {
+        fresh(&self.0.take(key)?)
+    }
+
+    fn can_cache(&self) -> bool {
+        MOST.load(Ordering::Relaxed) > 0
+    }
+}
+
+/// Settings for one handshake where clients show certificates. Who goes on with a session shows none, and gets a new
+/// ticket: that must be as old as the session, or a certificate would count for ever.
+pub(super) fn inheriting(config: &ServerConfig) -> ServerConfig {
+    let mut config = config.clone();
+    let (tickets, kept) = (config.ticketer, config.session_storage);
+    let heir = Arc::new(Heir { tickets, kept, shown: OnceLock::new() });
+    config.ticketer = Arc::clone(&heir) as _;
+    config.session_storage = heir;
+    config
+}
+
+/// Gives the session that a handshake leaves the age of the one that it has found.
+#[derive(Debug)]
+struct Heir {
+    tickets: Arc<dyn ProducesTickets>,
+    kept: Arc<dyn StoresServerSessions>,
+    /// When the certificate was shown.
+    shown: OnceLock<[u8; 8]>,
+}
+
+impl Heir {
+    fn left(&self, session: &[u8]) -> Vec<u8> {
+        self.shown.get().map_or_else(|| stamped(session), |shown| [shown, session].concat())
+    }
+
+    fn found(&self, stamped: &[u8]) -> Option<Vec<u8>> {
+        let (session, shown) = fresh(stamped).zip(stamped.first_chunk())?;
+        // A client may offer several, and the library takes one of them: all must be of one age.
+        (self.shown.get_or_init(|| *shown) == shown).then_some(session)
+    }
+}
+
+impl ProducesTickets for Heir {
+    fn enabled(&self) -> bool {
+        self.tickets.enabled()
+    }
+
+    fn lifetime(&self) -> u32 {
+        self.tickets.lifetime()
+    }
+
+    fn encrypt(&self, plain: &[u8]) -> Option<Vec<u8>> {
+        self.tickets.encrypt(&self.left(plain))
+    }
+
+    fn decrypt(&self, ticket: &[u8]) -> Option<Vec<u8>> {
+        self.found(&self.tickets.decrypt(ticket)?)
+    }
+}
+
+impl StoresServerSessions for Heir {
+    fn put(&self, key: Vec<u8>, value: Vec<u8>) -> bool {
+        self.kept.put(key, self.left(&value))
+    }
+
+    fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
+        self.found(&self.kept.get(key)?)
+    }
+
+    fn take(&self, key: &[u8]) -> Option<Vec<u8>> {
+        self.found(&self.kept.take(key)?)
+    }
+
+    fn can_cache(&self) -> bool {
+        self.kept.can_cache()
+    }
+}
+
+/// `tls-ticket-keys`: several nodes take each other's tickets.
+#[derive(Debug)]
+struct Shared(Vec<Key>);
+
+/// A line of that file.
+#[derive(Debug)]
+struct Key {
+    name: [u8; NAME],
+    cipher: RandomizedNonceKey,
+}
+
+impl Key {
+    /// From 48 or 80 bytes: a name, and secrets for OpenSSL's two ciphers, of which ours makes one.
+    fn new(bytes: &[u8], rules: &[u8]) -> Option<Self> {
+        let (name, secret) = bytes.split_first_chunk()?;
+        let secret = digest(&SHA256, &[secret, rules].concat());
+        let cipher = RandomizedNonceKey::new(&AES_256_GCM, secret.as_ref()).ok()?;
+        Some(Self { name: *name, cipher })
+    }
+}
+
+impl ProducesTickets for Shared {
+    fn enabled(&self) -> bool {
+        !self.0.is_empty()
+    }
+
+    fn lifetime(&self) -> u32 {
+        u32::MAX
+    }
+
+    /// By the last key but one: all nodes know the last one before anybody uses it.
+    fn encrypt(&self, plain: &[u8]) -> Option<Vec<u8>> {
+        let key = self.0.get(self.0.len().saturating_sub(2))?;
+        let mut sealed = plain.to_vec();
+        let nonce = key.cipher.seal_in_place_append_tag(Aad::from(key.name), &mut sealed).ok()?;
+        Some([&key.name[..], nonce.as_ref(), &sealed].concat())
+    }
+
+    fn decrypt(&self, ticket: &[u8]) -> Option<Vec<u8>> {
+        let (name, rest) = ticket.split_first_chunk::<NAME>()?;
+        let (nonce, sealed) = rest.split_first_chunk::<NONCE_LEN>()?;
+        let key = self.0.iter().find(|key| key.name == *name)?;
+        let mut plain = sealed.to_vec();
+        let nonce = Nonce::assume_unique_for_key(*nonce);
+        let length = key.cipher.open_in_place(nonce, Aad::from(*name), &mut plain).ok()?.len();
+        plain.truncate(length);
+        Some(plain)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_with_the_same_keys_take_each_others_tickets() {
+        let key = |byte: u8, length: usize| vec![byte; length];
+        let old = tickets(&[key(1, 80), key(2, 80), key(3, 80)], None).unwrap();
+        let new = tickets(&[key(2, 80), key(3, 80), key(4, 80)], None).unwrap();
+        let ticket = old.encrypt(b"session").unwrap();
+        assert_eq!(ticket[..NAME], [2; NAME], "the last key but one");
+        assert_eq!(new.decrypt(&ticket).as_deref(), Some(&b"session"[..]));
+        let other = tickets(&[key(5, 48), key(6, 48), key(7, 48)], None).unwrap();
+        assert_eq!(other.decrypt(&ticket), None);
+        let mut forged = ticket;
+        *forged.last_mut().unwrap() ^= 1;
+        assert_eq!(new.decrypt(&forged), None);
+        assert_eq!(new.decrypt(b"short"), None);
+    }
+
+    #[test]
+    fn tickets_are_worth_something_only_where_the_same_certificates_are_asked_for() {
+        use haproxy_cfg::model::bind::{PemFile, Verify};
+        let line = |verify, revoked: &[u8]| {
+            let revoked = Some(PemFile { path: "".into(), pem: revoked.into() });
+            let tls = ServerTls { verify, revoked, ..ServerTls::default() };
+            tickets(&[vec![1; 80]], Some(rules(&tls).as_ref())).unwrap()
+        };
+        let open = tickets(&[vec![1; 80]], None).unwrap();
+        let closed = line(Verify::Required, b"");
+        assert_eq!(closed.decrypt(&open.encrypt(b"x").unwrap()), None);
+        let ticket = closed.encrypt(b"x").unwrap();
+        assert_eq!(line(Verify::Required, b"").decrypt(&ticket).as_deref(), Some(&b"x"[..]));
+        for other in [line(Verify::Optional, b""), line(Verify::Required, b"list"), open] {
+            assert_eq!(other.decrypt(&ticket), None);
+        }
+        assert!(Arc::ptr_eq(&private(b"same").0, &private(b"same").0));
+        assert!(!Arc::ptr_eq(&private(b"same").0, &private(b"other").0));
+    }
+
+    #[test]
+    fn a_session_ends_after_its_lifetime() {
+        let at = |age: u64| [&(now() - age).to_be_bytes()[..], b"x"].concat();
+        assert_eq!(fresh(&at(10)).as_deref(), Some(&b"x"[..]));
+        assert_eq!(fresh(&at(301)), None);
+        assert_eq!(fresh(b"x"), None);
+    }
+}

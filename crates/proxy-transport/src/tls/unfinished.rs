@@ -1,0 +1,99 @@
+//! What is known of a handshake with a client before its end: `error-log-format` tells it if there is none.
+
+use std::cell::Cell;
+use std::io;
+use std::sync::Arc;
+
+use proxy_io::socket::Socket;
+use rustls::pki_types::CertificateDer;
+use rustls::{ProtocolVersion, ServerConfig, ServerConnection};
+use sample::handshake::{ClientHello, in_own_records};
+use sample::inputs::{Tls, Verified};
+use tokio::io::AsyncWriteExt as _;
+use tokio_rustls::StartHandshake;
+use tokio_rustls::server::TlsStream;
+use x509::Certificate;
+
+use super::{odd_name, txn};
+
+/// The most bytes that a record can carry.
+const FULL_RECORD: u16 = 16384;
+
+/// Certificates, and [`Tls::verified`] for them.
+type Refused = (Vec<Vec<u8>>, Verified);
+
+tokio::task_local! {
+    /// Of the handshake that is being computed. The library forgets them.
+    static REFUSED: Cell<Option<Refused>>;
+}
+
+/// What the hello says that a socket has heard: the name, and the newest version.
+pub(super) fn offered(socket: &Socket) -> Box<Tls> {
+    let newest = socket.heard_so_far().and_then(ClientHello::read).map(|hello| {
+        let has_13 = hello.versions.chunks(2).any(|version| version == [3, 4]);
+        if has_13 { 0x304 } else { hello.version }
+    });
+    let version = match newest {
+        Some(0x300) => "SSLv3",
+        Some(0x301) => "TLSv1",
+        Some(0x302) => "TLSv1.1",
+        Some(0x303) => "TLSv1.2",
+        Some(0x304) => "TLSv1.3",
+        _ => "",
+    };
+    let sni = odd_name::written(socket);
+    Box::new(Tls { version, cipher: "(NONE)".to_owned(), sni, ..Tls::default() })
+}
+
+/// The client has shown these certificates, and is refused for that flaw.
+pub(super) fn refuse(chain: &[CertificateDer<'_>], verified: Verified) {
+    // Anybody can make one, with names or dates that would write lines of their own into the log.
+    let is_harmless = |it: Certificate<'_>| {
+        let names = [it.subject.one_line(), it.issuer.one_line(), it.printed_names()];
+        !names.iter().flatten().chain(it.not_before).chain(it.not_after).any(u8::is_ascii_control)
+    };
+    let is_told = chain.first().and_then(|der| Certificate::parse(der)).is_some_and(is_harmless);
+    let chain = chain.iter().filter(|_| is_told).map(|der| der.to_vec()).collect();
+    // Nobody asks in QUIC.
+    let _ = REFUSED.try_with(|refused| refused.set(Some((chain, verified))));
+}
+
+/// Takes the answer to a hello from the library, if it is of TLS 1.2. The library would send its messages in one record,
+/// of which BusyBox reads only the first.
+fn take_answer(session: &mut ServerConnection, longest: u16) -> Option<Vec<u8>> {
+    if session.protocol_version() != Some(ProtocolVersion::TLSv1_2) {
+        return None;
+    }
+    let mut answer = Vec::<u8>::new();
+    while session.write_tls(&mut answer).is_ok_and(|written| written > 0) {}
+    Some(in_own_records(&answer, longest))
+}
+
+/// Answers the hello and does the rest. `known` gets what is agreed on, and a certificate that is refused.
+///
+/// # Errors
+/// The handshake failed.
+pub(super) async fn go_on(
+    start: StartHandshake<Socket>,
+    config: Arc<ServerConfig>,
+    longest_record: Option<u16>,
+    known: &mut Tls,
+) -> io::Result<TlsStream<Socket>> {
+    let rest = async {
+        let mut answer = None;
+        let mut begun = start.into_stream_with(config, |session| {
+            *known = Tls { sni: known.sni.take(), ..*txn(session) };
+            answer = take_answer(session, longest_record.unwrap_or(FULL_RECORD));
+        });
+        if let Some((answer, socket)) = answer.zip(begun.get_mut()) {
+            socket.write_all(&answer).await?;
+        }
+        // By reference, so that this future does not keep room for it twice.
+        let stream = (&mut begun).await;
+        if let Some(refused) = REFUSED.with(Cell::take) {
+            (known.peer, known.verified) = refused;
+        }
+        stream
+    };
+    REFUSED.scope(Cell::new(None), rest).await
+}

@@ -1,0 +1,49 @@
+//! What a TLS session began with, for expressions that ask: bytes that went in the clear, and secrets.
+
+use std::sync::{Arc, Mutex};
+
+use proxy_io::lock::lock;
+use proxy_io::socket::Heard;
+use rustls::KeyLog;
+use sample::handshake::{ClientHello, ServerHello};
+use sample::inputs::{Keys, Offer};
+use sample::xxh64;
+
+/// Secrets of one session, by their labels.
+#[derive(Default)]
+pub(super) struct Secrets(Mutex<Vec<(String, Vec<u8>)>>);
+
+impl std::fmt::Debug for Secrets {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("Secrets(…)")
+    }
+}
+
+impl KeyLog for Secrets {
+    fn log(&self, label: &str, _: &[u8], secret: &[u8]) {
+        lock(&self.0).push((label.to_owned(), secret.to_vec()));
+    }
+}
+
+/// What the client offered, up to so many bytes.
+pub(super) fn offer(heard: &Heard, most: usize) -> Option<Box<Offer>> {
+    let mut hello = ClientHello::read(&heard.read).filter(|_| most > 0)?;
+    let digest = xxh64(&hello.ciphers, 0);
+    hello.cut(most);
+    Some(Box::new(Offer { hello, digest }))
+}
+
+/// The name that the TLS library has put in lower case, as the client has `written` it: rules compare it with `Host`.
+#[cfg(feature = "http3")]
+pub(super) fn spelled(name: &str, written: Option<Vec<u8>>) -> String {
+    let written = written.and_then(|it| String::from_utf8(it).ok());
+    written.filter(|it| it.eq_ignore_ascii_case(name)).unwrap_or_else(|| name.to_owned())
+}
+
+/// Random values, the name and the secrets of a session. `heard`: by the client, then by the server.
+pub(super) fn keys([client, server]: [&[u8]; 2], secrets: &Arc<Secrets>) -> Option<Box<Keys>> {
+    let (client, server) = (ClientHello::read(client)?, ServerHello::read(server)?);
+    let secrets = std::mem::take(&mut *lock(&secrets.0));
+    let (client, session) = (client.random, server.session);
+    Some(Box::new(Keys { client, server: server.random, session, secrets }))
+}

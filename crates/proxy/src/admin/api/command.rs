@@ -1,0 +1,399 @@
+//! The list of commands: who may say them, and what help says of them.
+
+use std::sync::Arc;
+
+use Level::{Admin, Operator, User};
+use balance::health::Order;
+use certificates::Kind;
+use haproxy_cfg::model::Config;
+use haproxy_cfg::model::bind::Level;
+use proxy_core::state::World;
+
+use super::talk::{Session, Severity};
+use super::{
+    acme, backend, cookie, crt_list, dynamic, limit, ocsp, pattern, peers, pem_files, pem_texts,
+    process, server, sessions, show, sni, table, ticket_keys, variable, wait,
+};
+use crate::certificates;
+use crate::running::Running;
+
+/// A command that somebody has said.
+pub(super) struct Call<'a> {
+    /// What follows the command's own words.
+    pub(super) words: &'a [String],
+    pub(super) payload: Option<&'a str>,
+    pub(super) session: &'a mut Session,
+    pub(super) proxy: &'a dyn Running,
+    pub(super) world: Arc<World>,
+}
+
+impl Call<'_> {
+    /// The word at a place, or an empty one.
+    pub(super) fn word(&self, at: usize) -> &str {
+        self.words.get(at).map_or("", String::as_str)
+    }
+
+    /// Goes over to a configuration that was made from [`Self::world`].
+    pub(super) fn change(&self, config: Config) -> Result<(), String> {
+        match self.proxy.change(config, self.world.generation) {
+            true => Ok(()),
+            false => Err(OVERTAKEN.to_owned()),
+        }
+    }
+}
+
+/// Another order or a reload was faster. No client hears this: its command is run again.
+const OVERTAKEN: &str = "The configuration has changed.\n";
+
+/// What a client is told; the error is what was wrong with the order.
+pub(super) type Answer = Result<String, String>;
+
+/// What a session of too low a level hears.
+pub(super) const DENIED: &str = "Permission denied\n";
+/// What a command does.
+type Run = fn(&mut Call<'_>) -> Answer;
+
+/// One command.
+struct Command {
+    words: &'static str,
+    /// The least level that may say it.
+    level: Level,
+    run: Run,
+    /// As help shows it.
+    usage: &'static str,
+    about: &'static str,
+}
+
+const fn command(
+    words: &'static str,
+    level: Level,
+    run: Run,
+    usage: &'static str,
+    about: &'static str,
+) -> Command {
+    Command { words, level, run, usage, about }
+}
+
+#[rustfmt::skip]
+static COMMANDS: &[Command] = &[
+    command("add acl", Operator, pattern::add_acl, "[@<ver>] <acl> <pattern>", "add a pattern to a list"),
+    command("add map", Operator, pattern::add_map, "[@<ver>] <map> <key> <val>", "add a key and its value, or the lines of a payload"),
+    command("abort ssl ca-file", Admin, |call| pem_files::abort(call, Kind::Authorities), "<cafile>", "discard the staged CA file"),
+    command("abort ssl cert", Admin, |call| pem_files::abort(call, Kind::Certificate), "<certfile>", "discard the staged certificate"),
+    command("abort ssl crl-file", Admin, |call| pem_files::abort(call, Kind::Revocations), "<crlfile>", "discard the staged revocation list"),
+    command("add ssl ca-file", Admin, pem_files::add_authorities, "<cafile> <payload>", "append certificates to a CA file"),
+    command("add ssl crt-list", Admin, crt_list::add, "<list> <cert> [opts]*", "add a certificate to a crt-list"),
+    command("commit ssl ca-file", Admin, |call| pem_files::commit(call, Kind::Authorities), "<cafile>", "activate the staged CA file"),
+    command("commit ssl cert", Admin, |call| pem_files::commit(call, Kind::Certificate), "<certfile>", "activate the staged certificate"),
+    command("commit ssl crl-file", Admin, |call| pem_files::commit(call, Kind::Revocations), "<crlfile>", "activate the staged revocation list"),
+    command("del ssl ca-file", Admin, |call| pem_files::delete(call, Kind::Authorities), "<cafile>", "delete an unused CA file"),
+    command("del ssl cert", Admin, |call| pem_files::delete(call, Kind::Certificate), "<certfile>", "delete an unused certificate"),
+    command("del ssl crl-file", Admin, |call| pem_files::delete(call, Kind::Revocations), "<crlfile>", "delete an unused revocation list"),
+    command("del ssl crt-list", Admin, crt_list::delete, "<list> <cert[:line]>", "remove a certificate from a crt-list"),
+    command("new ssl ca-file", Admin, |call| pem_files::new(call, Kind::Authorities), "<cafile>", "create an empty CA file in memory"),
+    command("new ssl cert", Admin, |call| pem_files::new(call, Kind::Certificate), "<certfile>", "create an empty certificate in memory"),
+    command("new ssl crl-file", Admin, |call| pem_files::new(call, Kind::Revocations), "<crlfile>", "create an empty revocation list in memory"),
+    command("set ssl ca-file", Admin, |call| pem_files::set(call, Kind::Authorities), "<cafile> <payload>", "stage a CA file for 'commit'"),
+    command("set ssl cert", Admin, |call| pem_files::set(call, Kind::Certificate), "<certfile> <payload>", "stage a certificate for 'commit'"),
+    command("set ssl crl-file", Admin, |call| pem_files::set(call, Kind::Revocations), "<crlfile> <payload>", "stage a revocation list for 'commit'"),
+    command("show ssl ca-file", Operator, |call| pem_texts::show(call, Kind::Authorities), "[<cafile>[:<index>]]", "list the loaded CA files, or show one"),
+    command("show ssl cert", Operator, |call| pem_texts::show(call, Kind::Certificate), "[<certfile>]", "list the loaded certificates, or show one"),
+    command("show ssl crl-file", Operator, |call| pem_texts::show(call, Kind::Revocations), "[<crlfile[:<index>>]]", "list the loaded revocation lists, or show one"),
+    command("show ssl crt-list", Admin, crt_list::show, "[-n] [<list>]", "list the crt-lists, or show one"),
+    command("set ssl ocsp-response", Operator, ocsp::set, "<resp|payload>", "staple this response (DER in base64)"),
+    command("show ssl ocsp-response", User, ocsp::show, "[[text|base64] id]", "list the ids of the stapled responses, or show one"),
+    command("show ssl ocsp-updates", User, ocsp::show_updates, "", "show the update schedule and last result of each response"),
+    command("update ssl ocsp-response", Operator, ocsp::update, "<certfile>", "request a new OCSP response from the CA now"),
+    command("set ssl tls-key", Operator, ticket_keys::set, "[id|file] <key>", "add a new session ticket key"),
+    command("show tls-keys", User, ticket_keys::show, "[id|*]", "list the ticket key files, or show their keys"),
+    command("add server", Admin, dynamic::add, "<bk>/<srv>", "add a server to a backend, in maintenance mode"),
+    command("clear acl", Operator, pattern::clear_acl, "[@<ver>] <acl>", "empty a list"),
+    command("clear counters", Operator, limit::clear_counters, "[all]", "reset the maximum values, or all counters with 'all'"),
+    command("clear map", Operator, pattern::clear_map, "[@<ver>] <map>", "empty a map"),
+    command("clear table", Operator, table::clear, "<table> [<filter>]*", "delete all entries, or those that match"),
+    command("commit acl", Operator, pattern::commit_acl, "@<ver> <acl>", "activate a prepared list"),
+    command("commit map", Operator, pattern::commit_map, "@<ver> <map>", "activate a prepared map"),
+    command("del acl", Operator, pattern::delete_acl, "<acl> [<key>|#<ref>]", "remove a pattern from a list"),
+    command("del map", Operator, pattern::delete_map, "<map> [<key>|#<ref>]", "remove a key from a map"),
+    command("del server", Admin, dynamic::delete, "<bk>/<srv>", "remove a server from its backend"),
+    command("disable agent", Admin, |call| server::obey(call, Order::Agent(false)), "", "disable a server's agent checks"),
+    command("disable dynamic-cookie backend", Admin, cookie::disable, "<bk>", "stop generating cookies from server addresses"),
+    command("disable frontend", Admin, |call| limit::pause(call, true), "<frontend>", "stop accepting clients until 'enable frontend'"),
+    command("disable health", Admin, |call| server::obey(call, Order::Check(false)), "", "disable a server's health checks"),
+    command("disable server", Admin, |call| server::obey(call, Order::Maintain), "(DEPRECATED)", "the same as 'set server ... state maint'"),
+    command("dump ssl cert", Admin, pem_texts::dump, "<certfile>", "print the key and certificates of a file as PEM"),
+    command("echo", User, |call| Ok(call.words.join(" ")), "<text>", "print this text"),
+    command("enable agent", Admin, server::enable_agent, "", "enable a server's agent checks"),
+    command("enable dynamic-cookie backend", Admin, cookie::enable, "<bk>", "generate cookies from server addresses"),
+    command("enable frontend", Admin, |call| limit::pause(call, false), "<frontend>", "resume accepting clients"),
+    command("enable health", Admin, server::enable_health, "", "enable a server's health checks"),
+    command("enable server", Admin, |call| server::obey(call, Order::Ready), " (DEPRECATED)", "the same as 'set server ... state ready'"),
+    command("get acl", User, pattern::get_acl, "<acl> <value>", "match a value against a list"),
+    command("get map", User, pattern::get_map, "<acl> <value>", "look up a value in a map"),
+    command("get var", Operator, variable::get, "<name>", "show the value of a proc. variable"),
+    command("get weight", User, server::weight, "<bk>/<srv>", "show a server's current and configured weight"),
+    command("operator", Operator, |call| lower(call, Operator), "", "lower this connection's level to operator"),
+    command("prepare acl", Operator, pattern::prepare_acl, "<acl>", "create a list that replaces this one on 'commit acl'"),
+    command("prepare map", Operator, pattern::prepare_map, "<acl>", "create a map that replaces this one on 'commit map'"),
+    command("publish backend", Admin, |call| backend::publish(call, true), "<backend>", "let frontends select a backend"),
+    command("set dynamic-cookie-key backend", Admin, cookie::set_key, "<bk> <k>", "change the secret for dynamic cookies"),
+    command("set map", Operator, pattern::set_map, "<map> [<key>|#<ref>] <value>", "change the value of a key"),
+    command("set maxconn frontend", Admin, limit::maxconn_frontend, "<frontend> <value>", "set a frontend's connection limit"),
+    command("set maxconn global", Admin, limit::maxconn_global, "<value>", "set the process-wide connection limit"),
+    command("set maxconn server", Admin, server::set_maxconn, "<bk>/<srv>", "set a server's connection limit"),
+    command("set profiling", Admin, process::set_profiling, "<what> {auto|on|off}", "switch profiling on or off"),
+    command("set rate-limit", Admin, limit::rate, "<setting> <value>", "set a process-wide rate limit"),
+    command("set server", Admin, server::set, "<bk>/<srv> [opts]", "change a server's state, weight or address"),
+    command("set severity-output", User, severity, "[none|number|string]", "prefix responses with their severity"),
+    command("set table", Operator, table::set, "<table> key <k> [data.* <v>]*", "store values under a key"),
+    command("set timeout", User, limit::timeout, "[cli] <delay>", "set this connection's idle timeout"),
+    command("set weight", Admin, server::set_weight, "<bk>/<srv>  (DEPRECATED)", "the same as 'set server ... weight'"),
+    command("show acl", User, pattern::show_acl, "[@<ver>] <acl>]", "list the ACLs, or show the patterns of one"),
+    command("show activity", User, process::activity, "", "show per-thread counters"),
+    command("show backend", User, show::backends, "", "list the backends"),
+    command("show cache", Admin, show::caches, "", "show the cache contents"),
+    command("show cli level", User, show::level, "", "show this connection's privilege level"),
+    command("show cli sockets", User, show::sockets, "", "list the runtime API sockets"),
+    command("show env", Operator, show::environment, "[var]", "show the environment, or one variable"),
+    command("show errors", Operator, show::errors, "[<px>] [request|response]", "show the last malformed requests and responses"),
+    command("show events", User, show::events, "[<sink>] [-w] [-n]", "list the rings, or show the contents of one"),
+    command("show fd", Operator, process::descriptors, "[num]", "list the open file descriptors"),
+    command("show info", User, show::info, "[desc|json|typed|float]*", "show the version, limits and counters of the process"),
+    command("show libs", Operator, process::libraries, "", "list the loaded shared libraries"),
+    command("show map", User, pattern::show_map, "[@ver] [map]", "list the maps, or show the entries of one"),
+    command("show peers", User, peers::peers, "[dict|-] [section]", "show peer sessions and their shared tables"),
+    command("show pools", User, process::memory, "", "show memory usage"),
+    command("show profiling", Operator, process::profiling, "[<what>|<#lines>|byaddr]*", "show the profiling status"),
+    command("show resolvers", User, process::resolvers, "[id]", "show statistics for each nameserver"),
+    command("show schema json", User, show::schema, "", "show the JSON schema of 'show stat json'"),
+    command("show servers conn", User, show::connections, "[<backend>]", "show the used and idle connections of each server"),
+    command("show servers state", User, show::state, "[<backend>]", "dump the server states for a server-state-file"),
+    command("show sess", Operator, sessions::show, "[id|all] [<filter>]*", "list the sessions; filters: older, frontend, backend, server"),
+    command("show ssl providers", User, process::providers, "", "show the cryptography library"),
+    command("show ssl sni", User, sni::show, "[-f <frontend>] [-A] [-t <offset>]", "show the certificate and expiry date for each name"),
+    command("show startup-logs", Operator, show::startup, "", "show the startup warnings"),
+    command("show stat", User, show::statistics, "[domain <proxy|resolvers>] [desc|json|no-maint|typed|up]*", "show the statistics (CSV by default)"),
+    command("show table", User, table::show, "<table> [<filter>]*", "list the stick tables, or show the entries of one"),
+    command("show tasks", User, process::tasks, "", "always empty: running tasks are not listed here"),
+    command("show threads", User, process::threads, "", "list the worker threads"),
+    command("show trace", User, process::show_trace, "[<module>]", "always empty: traces are not supported"),
+    command("show version", User, show::version, "", "show the running version"),
+    command("shutdown frontend", Admin, limit::shutdown_frontend, "<frontend>", "close the sockets of a frontend"),
+    command("shutdown session", Admin, sessions::shutdown, "[id]", "terminate one session"),
+    command("shutdown sessions server", Admin, server::shutdown, "<bk>/<srv>", "terminate all sessions of a server"),
+    command("trace", Operator, process::trace, "[<module>|0] [cmd [args...]]", "traces are not supported: use 'standfast tail'"),
+    command("unpublish backend", Admin, |call| backend::publish(call, false), "<backend>", "make frontends skip a backend"),
+    command("user", User, |call| lower(call, User), "", "lower this connection's level to user"),
+    command("wait", User, wait::begin, "<delay> [srv-removable <bk>/<srv>]", "wait for a delay, or until a server can be deleted"),
+    command("acme renew", Admin, acme::renew, "<certfile>", "order a certificate now"),
+    command("acme status", Admin, acme::status, "", "show when each certificate expires and is renewed"),
+    command("acme challenge_ready", Admin, acme::ready, "<certfile> domain <domain>", "confirm that the TXT record exists, so that the CA can validate it"),
+    command("help", User, help, "[<command>]", "list all commands, or the matching ones"),
+    command("prompt", User, prompt, "", "toggle interactive mode, which keeps the connection open"),
+    command("quit", User, quit, "", "close this connection"),
+];
+
+/// Help does not speak of them.
+static MODES: &[Command] = &[
+    command("expert-mode", Admin, |call| mode(call, "expert"), "[on|off]", ""),
+    command("experimental-mode", Admin, |call| mode(call, "experimental"), "[on|off]", ""),
+];
+
+/// Commands that are told only to who asks for `experimental-mode`.
+static RESTRICTED: &[Command] = &[command(
+    "set var",
+    Admin,
+    variable::set,
+    "<name> {fmt <fmt>|<expr>}",
+    "set the value of a proc. variable",
+)];
+
+/// These end each list of help.
+const ALWAYS: [&str; 3] = ["help", "prompt", "quit"];
+
+/// Runs a command; returns its answer.
+pub(super) fn run(
+    words: &[String],
+    payload: Option<&str>,
+    session: &mut Session,
+    proxy: &dyn Running,
+) -> String {
+    let is_said = |command: &&Command| {
+        command
+            .words
+            .split(' ')
+            .enumerate()
+            .all(|(at, word)| words.get(at).is_some_and(|it| it == word))
+    };
+    let Some(command) = COMMANDS.iter().chain(RESTRICTED).chain(MODES).find(is_said) else {
+        let close = closest(words);
+        let list = list(&close);
+        let text = match close.is_empty() {
+            true => "Unknown command. Please enter one of the following commands only",
+            false => "Unknown command, but maybe one of the following ones is a better match",
+        };
+        return session.severity.mark(Some(6), format!("{text}:\n{list}"));
+    };
+    let own = command.words.split(' ').count();
+    let answer = if session.level < command.level {
+        Err(DENIED.to_owned())
+    } else if !session.experimental && RESTRICTED.iter().any(|it| it.words == command.words) {
+        Err("This command is restricted to experimental mode only.\n".to_owned())
+    } else {
+        loop {
+            let world = proxy.world();
+            // A script from before a reload belongs to the old generation.
+            if session.script.is_some_and(|loaded| loaded != world.loaded) {
+                break Ok(String::new());
+            }
+            let mut call = Call { words: &words[own..], payload, session, proxy, world };
+            match (command.run)(&mut call) {
+                Err(why) if why == OVERTAKEN => {}
+                answer => break answer,
+            }
+        }
+    };
+    match answer {
+        Ok(text) => session.severity.mark(importance(command.words), text),
+        Err(text) => session.severity.mark(Some(3), text),
+    }
+}
+
+/// Syslog's level of what a command says when all is well; `None`: that is data.
+fn importance(words: &str) -> Option<u8> {
+    match words {
+        "add server" | "del server" | "show version" | "show cli level" => Some(6),
+        // The Data Plane API counts the colons before the number of the version.
+        "prepare acl" | "prepare map" => Some(6),
+        "enable frontend" | "disable frontend" => Some(5),
+        "abort ssl ca-file" | "abort ssl cert" | "abort ssl crl-file" | "add ssl ca-file" => {
+            Some(5)
+        }
+        "del ssl ca-file" | "del ssl cert" | "del ssl crl-file" | "del ssl crt-list" => Some(5),
+        "new ssl ca-file" | "new ssl cert" | "new ssl crl-file" => Some(5),
+        "set ssl ca-file" | "set ssl cert" | "set ssl crl-file" => Some(5),
+        "set server" => Some(4),
+        _ => None,
+    }
+}
+
+/// Commands that begin like this, or nearly.
+fn closest(words: &[String]) -> Vec<&'static Command> {
+    let mut left: Vec<&Command> = COMMANDS.iter().collect();
+    for (at, word) in words.iter().enumerate() {
+        let next = |command: &&Command| command.words.split(' ').nth(at).map(str::to_owned);
+        let begins: Vec<_> = left
+            .iter()
+            .copied()
+            .filter(|it| next(it).is_some_and(|next| next.starts_with(&**word)))
+            .collect();
+        let near =
+            |it: &&Command| next(it).is_some_and(|next| strsim::jaro_winkler(&next, word) > 0.75);
+        let near: Vec<_> =
+            if begins.is_empty() { left.iter().copied().filter(near).collect() } else { begins };
+        if near.is_empty() {
+            return if at == 0 { Vec::new() } else { left };
+        }
+        left = near;
+    }
+    if left.len() == COMMANDS.len() { Vec::new() } else { left }
+}
+
+/// Commands as help lists them; without any, all.
+fn list(chosen: &[&Command]) -> String {
+    let all = COMMANDS.iter().filter(|it| {
+        let always = ALWAYS.contains(&it.words);
+        always || chosen.is_empty() || chosen.iter().any(|chosen| chosen.words == it.words)
+    });
+    all.map(|it| {
+        let usage = format!("{} {}", it.words, it.usage);
+        format!("  {:<40}: {}\n", usage.trim_end(), it.about)
+    })
+    .collect()
+}
+
+fn help(call: &mut Call<'_>) -> Answer {
+    let chosen = if call.words.is_empty() { Vec::new() } else { closest(call.words) };
+    let mut text = format!("The following commands are valid at this level:\n{}", list(&chosen));
+    for (words, about) in proxy_core::filters::script::command::help(&call.world) {
+        text.push_str(&format!("  {words:<40}: {about}\n"));
+    }
+    Ok(text)
+}
+
+fn prompt(call: &mut Call<'_>) -> Answer {
+    (call.session.interactive, call.session.prompt) = match call.word(0) {
+        "n" => (false, false),
+        "i" => (true, false),
+        "p" => (true, true),
+        _ => (!call.session.prompt, !call.session.prompt),
+    };
+    Ok(String::new())
+}
+
+fn quit(call: &mut Call<'_>) -> Answer {
+    call.session.over = true;
+    Ok(String::new())
+}
+
+/// `operator` and `user`: a session can only lose rights. `-`: a master says it for its client, who hears
+/// nothing of it.
+fn lower(call: &mut Call<'_>, level: Level) -> Answer {
+    call.session.bare = call.word(0) == "-";
+    call.session.level = call.session.level.min(level);
+    Ok(String::new())
+}
+
+/// `set severity-output`; `-` as for [`lower`].
+fn severity(call: &mut Call<'_>) -> Answer {
+    let wrong = "one of 'none', 'number', 'string' is a required argument\n";
+    call.session.severity = Severity::from_word(call.word(0)).ok_or(wrong)?;
+    call.session.bare = call.word(1) == "-";
+    Ok(String::new())
+}
+
+/// `expert-mode` and `experimental-mode`: the first changes nothing, since no command needs it.
+fn mode(call: &mut Call<'_>, name: &str) -> Answer {
+    call.session.bare = call.word(1) == "-";
+    match call.word(0) {
+        "on" => call.session.experimental = true,
+        "off" => call.session.experimental = false,
+        _ => {
+            let state = if call.session.experimental { "ON" } else { "OFF" };
+            return Ok(format!("{name}-mode is {state}\n"));
+        }
+    }
+    Ok(String::new())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn words(text: &str) -> Vec<String> {
+        text.split(' ').map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn unknown_commands_find_those_that_are_near() {
+        let near = |text| closest(&words(text)).iter().map(|it| it.words).collect::<Vec<_>>();
+        assert_eq!(near("show sta"), ["show startup-logs", "show stat"]);
+        assert_eq!(near("shwo stat"), ["show stat"]);
+        assert_eq!(
+            near("set maxconn foo"),
+            ["set maxconn frontend", "set maxconn global", "set maxconn server"]
+        );
+        assert!(near("qqqq").is_empty());
+    }
+
+    /// A line of HAProxy 2.6.12.
+    #[test]
+    fn help_looks_as_haproxys() {
+        let line =
+            "  set maxconn frontend <frontend> <value> : set a frontend's connection limit\n";
+        assert!(list(&[]).contains(line));
+        let line =
+            "  help [<command>]                        : list all commands, or the matching ones\n";
+        assert!(list(&[]).contains(line));
+    }
+}

@@ -1,0 +1,278 @@
+//! Servers that come and go while the proxy runs: `add server`, `del server`.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use balance::health::State;
+use balance::select::Algorithm;
+use haproxy_cfg::model::check::CheckKind;
+use haproxy_cfg::model::proxy::{Mode, ServerChoice};
+use haproxy_cfg::model::server::Server;
+use haproxy_cfg::model::{Global, Proxy};
+use haproxy_cfg::{Environment as _, HaproxyLevel, Memory, Options};
+use proxy_io::lock::lock;
+
+use super::command::{Answer, Call};
+use super::server::{Named, find};
+use crate::certificates::{self, Shelves};
+
+/// Options of a `server` line that need a file.
+const REFUSED: [&str; 8] = [
+    "fqdn",
+    "init-addr",
+    "namespace",
+    "redir",
+    "resolve-net",
+    "resolve-opts",
+    "resolve-prefer",
+    "resolvers",
+];
+
+/// `add server`: no `default-server` counts for it. It begins in maintenance, without checks.
+pub(super) fn add(call: &mut Call<'_>) -> Answer {
+    let Some((backend, name)) = call.word(0).split_once('/') else {
+        return Err("Require 'backend/server'.\n".to_owned());
+    };
+    let at = call.world.backends.get(backend).copied().ok_or("No such backend.\n")?;
+    let proxy = &call.world.proxies[at];
+    {
+        let pool = lock(&proxy.pool);
+        if pool.is_static() || pool.settings().algorithm == Algorithm::StaticRoundRobin {
+            let text = "Backend must use a dynamic load balancing to support dynamic servers.\n";
+            return Err(text.to_owned());
+        }
+    }
+    let words = &call.words[1..];
+    if let Some(word) = words.iter().skip(1).find(|word| REFUSED.contains(&word.as_str())) {
+        return Err(format!("'{word}' option is not accepted for dynamic server\n"));
+    }
+    let mut server = {
+        let mut shelves = Shelves::lock(&call.world.process);
+        // To collect the files of all lines takes time, and only these options name one.
+        let names_file = |word: &String| word == "crt" || word.ends_with("-file");
+        let mut library = match words.iter().any(names_file) {
+            true => certificates::library(&call.world.config, &mut shelves),
+            false => Memory::new(),
+        };
+        // No line of the file need have named them. In a `chroot`, files of other lines are all that is left.
+        if words.iter().any(|word| word == "@system-ca")
+            && let Some(pem) = library
+                .read(Path::new("@system-ca"))
+                .ok()
+                .or_else(|| haproxy_cfg::system_authorities(&haproxy_cfg::System))
+                .or_else(|| haproxy_cfg::system_authorities(&library))
+        {
+            library = library.with("@system-ca", pem);
+        }
+        let config = &call.world.config;
+        let mut server = read_line(&proxy.config, name, words, library, &config.global)?;
+        if let Some(own) = server.tls.as_mut().and_then(|tls| tls.certificate.as_mut()) {
+            let path = own.path.to_string_lossy().into_owned();
+            if let Some(pem) = certificates::current(config, &mut shelves, &path) {
+                own.pem = pem;
+            }
+        }
+        server
+    };
+    if !words.iter().any(|word| word == "id") {
+        server.id = 0;
+    }
+    if proxy.servers.iter().any(|it| *it.config.name == *name) {
+        return Err("Already exists a server with the same name in backend.\n".to_owned());
+    }
+    if proxy.config.mode == Mode::Tcp && server.protocol.as_deref().is_some_and(|it| it != "none") {
+        return Err("MUX protocol is not usable for server.\n".to_owned());
+    }
+    // One line that cannot be used would make each later change of a certificate fail.
+    if let Some(settings) = server.tls_in_use() {
+        proxy_transport::tls::connecting(settings).map_err(|error| error + "\n")?;
+    }
+    tracks(call, &server)?;
+    let others = &proxy.config.servers;
+    if server.id == 0 {
+        let mut used: Vec<_> = others.iter().map(|it| it.id).collect();
+        used.sort_unstable();
+        server.id = used.into_iter().fold(1, |free, id| free + u32::from(id == free));
+    } else if let Some(other) = others.iter().find(|it| it.id == server.id) {
+        let (id, other) = (server.id, &other.name);
+        return Err(format!("'id' : custom id {id} already used by 'server {other}'.\n"));
+    }
+    server.added = true;
+    server.disabled = !words.iter().any(|word| word == "enabled");
+    let mut config = (*call.world.config).clone();
+    let mut changed = (*config.proxies[at]).clone();
+    config.needs |= server.needs();
+    changed.servers.push(Arc::new(server));
+    config.proxies[at] = Arc::new(changed);
+    call.change(config)?;
+    log::info!("CLI : 'server {}/{name}' : New server registered.", proxy.config.name);
+    Ok("New server registered.\n".to_owned())
+}
+
+/// Whether the server that this one tracks can be tracked.
+fn tracks(call: &Call<'_>, server: &Server) -> Result<(), String> {
+    let Some((backend, name)) = &server.track else { return Ok(()) };
+    if server.check.enabled {
+        return Err("unable to enable checks and tracking at the same time!\n".to_owned());
+    }
+    let Some(back) = call.world.backend(backend) else {
+        return Err(format!("unable to find required proxy '{backend}' for tracking.\n"));
+    };
+    let Some(tracked) = back.server(name) else {
+        return Err(format!("unable to find required server '{name}' for tracking.\n"));
+    };
+    let config = &tracked.config;
+    let why = if config.added {
+        "is a dynamic server"
+    } else if !config.check.enabled && config.check.agent.is_none() && config.track.is_none() {
+        "does not have any check nor agent enabled"
+    } else {
+        return Ok(());
+    };
+    Err(format!("unable to use {backend}/{name} for tracking as it {why}.\n"))
+}
+
+/// Lines that stand for what a backend has, as far as the meaning of a `server` line or the verdict on it depends on that.
+fn surroundings(backend: &Proxy, words: &[String]) -> String {
+    let is_fcgi = |option: &str| words.windows(2).any(|it| it[0] == option && it[1] == "fcgi");
+    let checks_http = matches!(backend.checks.kind, CheckKind::Http(_));
+    let application = "use-fcgi-app app\nfcgi-app app\ndocroot /\n";
+    let all = [
+        (backend.mode == Mode::Udp, "mode udp\n"),
+        (backend.mode == Mode::Http, "mode http\n"),
+        (checks_http && is_fcgi("check-proto"), "option httpchk\n"),
+        (backend.application.is_some() && is_fcgi("proto"), application),
+    ];
+    all.into_iter().filter_map(|(has, lines)| has.then_some(lines)).collect()
+}
+
+/// Reads a `server` line that has no file; the error is what was found wrong.
+fn read_line(
+    backend: &Proxy,
+    name: &str,
+    words: &[String],
+    library: Memory,
+    global: &Global,
+) -> Result<Server, String> {
+    if words.is_empty() {
+        return Err("'server' expects <name> and <addr>[:<port>] as arguments.\n".to_owned());
+    }
+    // Whom it tracks is in the running configuration, and not in this line's.
+    let at = words.iter().skip(1).position(|word| word == "track").map(|at| at + 1);
+    let track = at.and_then(|at| words.get(at + 1));
+    let skipped = |place: &usize| at.is_some_and(|at| (at..at + 2).contains(place));
+    let plain = words.iter().enumerate().filter(|(place, _)| !skipped(place)).map(|(_, word)| word);
+    let quote = |word: &str| format!("'{}'", word.replace('\'', "'\\''"));
+    let quoted: Vec<_> = plain.map(|word| quote(word)).collect();
+    let bases = certificates::bases(global);
+    let (section, name) = (quote(&backend.name), quote(name));
+    let rest = surroundings(backend, words);
+    let text = format!("{bases}backend {section}\n    server {name} {}\n{rest}", quoted.join(" "));
+    let path = PathBuf::from("runtime API");
+    let here = library.with(&path, text);
+    let options = Options {
+        trusts_servers: global.trusts_servers,
+        written_for: Some(global.written_for),
+        checks_name_ports: backend.checks.name_all_ports(),
+        ..Options::default()
+    };
+    let loaded = haproxy_cfg::load(&[path], &options, &here);
+    let found = loaded.config.as_ref().and_then(|config| config.proxies.first()?.servers.first());
+    let mut server = (**found.ok_or_else(|| {
+        let errors = loaded.findings.iter().filter(|finding| finding.class == HaproxyLevel::Alert);
+        errors.map(|finding| format!("{}\n", finding.message)).collect::<String>()
+    })?)
+    .clone();
+    if backend.checks_of(&server).lack_authorities(&server, !global.trusts_servers) {
+        let text =
+            "verify is enabled by default but no CA file specified: checks have 'connect ssl'.\n";
+        return Err(text.to_owned());
+    }
+    let runs_program = matches!(backend.checks.kind, CheckKind::External { .. });
+    if runs_program
+        && server.check.enabled
+        && let Some(keyword) = global.missing_for_external_checks()
+    {
+        return Err(format!("'option external-check' needs '{keyword}' in the global section.\n"));
+    }
+    let has = |wanted: &str| words.iter().any(|word| word == wanted);
+    if let Some(tls) = &mut server.tls {
+        tls.versions.settle(&global.server_versions);
+        tls.no_tickets |= global.server_no_tickets && !has("tls-tickets");
+    }
+    // What checks take from traffic elsewhere must be written here.
+    server.check.send_proxy = has("check-send-proxy");
+    server.check.tls = Some(has("check-ssl"));
+    server.track = track.map(|track| {
+        let (proxy, server) = track.split_once('/').unwrap_or((&backend.name, track));
+        (proxy.into(), server.into())
+    });
+    Ok(server)
+}
+
+/// Whether requests keep a server from being deleted; the error is a reason that does not pass by itself.
+pub(super) fn is_busy(call: &Call<'_>, it: &Named) -> Result<bool, String> {
+    let (backend, name) = (&it.proxy.config.name, &it.server.config.name);
+    let is_tracked = call.world.proxies.iter().flat_map(|proxy| &proxy.servers).any(|other| {
+        let track = other.config.track.as_ref();
+        // A dynamic server that tracks this one would lose whom it follows.
+        track.is_some_and(|(proxy, server)| proxy == backend && server == name)
+    });
+    let is_named = call
+        .world
+        .config
+        .named_servers
+        .iter()
+        .any(|(proxy, server)| proxy == backend && server == name);
+    let is_chosen = it
+        .proxy
+        .config
+        .use_server
+        .iter()
+        .any(|(choice, _)| matches!(choice, ServerChoice::Known(place) if *place == it.place));
+    // Scripts for HAProxy before 2.8 count on finding a server of the file again.
+    let is_known = !call.world.config.global.written_for.is_at_least(2, 8)
+        && !it.server.config.added
+        && it.server.checks.read_by_scripts.load(Ordering::Relaxed) > call.world.loaded;
+    if is_tracked || is_named || is_chosen || is_known {
+        let text = "This server cannot be removed at runtime due to other configuration elements pointing to it.\n";
+        return Err(text.to_owned());
+    }
+    {
+        let health = lock(&it.server.health);
+        if !health.is_maintained() || health.state() != State::Stopped {
+            return Err("Only servers in maintenance mode can be deleted.\n".to_owned());
+        }
+    }
+    let pool = lock(&it.proxy.pool);
+    let place = pool.find(it.place, |other| other.is(&it.server));
+    // Sessions from before a reload may have their slots in another pool.
+    Ok(it.server.counters.sessions.load(Ordering::Relaxed) > 0
+        || place.is_some_and(|place| pool.served(place) > 0 || pool.queued_at(place) > 0))
+}
+
+/// `del server`
+pub(super) fn delete(call: &mut Call<'_>) -> Answer {
+    call.session.bare = true;
+    let it = find(call)?;
+    if is_busy(call, &it)? {
+        let text = "Server still has connections attached to it, cannot remove it.\n";
+        return Err(text.to_owned());
+    }
+    certificates::keep(&it.server.config, &mut Shelves::lock(&call.world.process));
+    let mut config = (*call.world.config).clone();
+    let mut proxy = (*config.proxies[it.at]).clone();
+    proxy.servers.remove(it.place);
+    for (choice, _) in &mut proxy.use_server {
+        if let ServerChoice::Known(place) = choice
+            && *place > it.place
+        {
+            *place -= 1;
+        }
+    }
+    config.proxies[it.at] = Arc::new(proxy);
+    call.change(config)?;
+    log::info!("Server deleted.");
+    Ok("Server deleted.\n".to_owned())
+}

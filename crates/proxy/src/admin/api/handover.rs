@@ -1,0 +1,52 @@
+//! `_getsocks`: gives all listening sockets to the process that comes after us (`haproxy -x`), as HAProxy
+//! does: how many there are, then up to 252 with each message, each described by namespace, interface and
+//! four bytes of zeros; the other side acknowledges each full message.
+
+use std::io;
+use std::os::fd::{AsFd as _, BorrowedFd};
+use std::time::Duration;
+
+use proxy_transport::listen::Listener;
+use tokio::net::UnixStream;
+
+use crate::running::Running;
+
+/// Descriptors in one message.
+const MOST: usize = 252;
+
+/// Sends them all. The other side is waited for on a thread of its own.
+pub(super) async fn give(stream: UnixStream, proxy: &dyn Running) -> io::Result<()> {
+    let listeners: Vec<Listener> = proxy.listeners().iter().cloned().collect();
+    let stream = stream.into_std()?;
+    let sent = sys::blocking::call(move || {
+        stream.set_nonblocking(false)?;
+        stream.set_write_timeout(Some(Duration::from_secs(1)))?;
+        stream.set_read_timeout(Some(Duration::from_secs(1)))?;
+        send(&stream, &listeners)
+    });
+    sent.await
+}
+
+fn send(stream: &std::os::unix::net::UnixStream, listeners: &[Listener]) -> io::Result<()> {
+    use std::io::{Read as _, Write as _};
+    let count = i32::try_from(listeners.len()).map_err(io::Error::other)?;
+    (&*stream).write_all(&count.to_ne_bytes())?;
+    for part in listeners.chunks(MOST) {
+        let mut about = Vec::with_capacity(part.len() * 8);
+        for listener in part {
+            for name in [&listener.network.namespace, &listener.network.interface] {
+                let name = name.as_deref().unwrap_or_default().as_bytes();
+                about.push(u8::try_from(name.len()).map_err(io::Error::other)?);
+                about.extend_from_slice(name);
+            }
+            about.extend_from_slice(&[0; 4]);
+        }
+        let descriptors: Vec<BorrowedFd<'_>> =
+            part.iter().map(|listener| listener.as_fd()).collect();
+        sys::channel::send_descriptors(stream, &about, &descriptors)?;
+        if part.len() == MOST {
+            (&*stream).read_exact(&mut [0; 4])?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,245 @@
+//! Commands on the process and on frontends: limits, counters, time-outs.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use haproxy_cfg::model::bind::Level;
+use proxy_core::body::compress::CompressionLimits;
+use proxy_core::state::{Counters, NOBODY, ProxyState};
+
+use super::command::{Answer, Call, DENIED};
+use crate::admin::watchers::Watchers;
+use crate::pause;
+
+/// Whether a word means the proxy or server with this number (`#3`) or name.
+pub(super) fn is_named(word: &str, id: u32, name: &str) -> bool {
+    word.strip_prefix('#').map_or(word == name, |number| number.parse() == Ok(id))
+}
+
+/// The frontend that a call names; the error is the answer.
+fn frontend(call: &Call<'_>) -> Result<Arc<ProxyState>, String> {
+    match call.word(0) {
+        "" => Err("A frontend name is expected.\n".to_owned()),
+        name => {
+            let mut fronts = call.world.proxies.iter().filter(|it| it.config.kind.is_frontend());
+            let found = fronts.find(|it| is_named(name, it.config.id, &it.config.name));
+            found.cloned().ok_or_else(|| "No such frontend.\n".to_owned())
+        }
+    }
+}
+
+/// `disable frontend` and `enable frontend`
+pub(super) fn pause(call: &Call<'_>, paused: bool) -> Answer {
+    let listeners = call.proxy.listeners();
+    match frontend(call) {
+        Ok(frontend) if frontend.config.binds.is_empty() => {
+            let order = if paused { "disable" } else { "enable" };
+            Err(format!("Frontend was previously shut down, cannot {order}.\n"))
+        }
+        Ok(frontend) if !pause::pause(&frontend, &call.world, &listeners, paused) => {
+            let state = if paused { "disabled" } else { "enabled" };
+            Ok(format!("All sockets are already {state}.\n"))
+        }
+        Ok(frontend) => {
+            call.world.process.extension::<Watchers>().tell();
+            call.world.log_pause(&frontend, paused);
+            call.world.process.events.tell_pause(&frontend, paused);
+            Ok(String::new())
+        }
+        Err(answer) => Err(answer),
+    }
+}
+
+/// `shutdown frontend`: its sockets go, so that another process may have them.
+pub(super) fn shutdown_frontend(call: &mut Call<'_>) -> Answer {
+    match frontend(call) {
+        Ok(frontend) if frontend.config.is_shut_down => {
+            Err("Frontend was already shut down.\n".to_owned())
+        }
+        Ok(frontend) => {
+            let (name, listeners) = (&frontend.config.name, call.proxy.listeners());
+            let closed = call.proxy.amend(&mut |config| {
+                let all = config.proxies.iter_mut();
+                for proxy in all.filter(|it| it.kind.is_frontend() && it.name == *name) {
+                    let proxy = Arc::make_mut(proxy);
+                    proxy.binds.clear();
+                    proxy.is_shut_down = true;
+                }
+            });
+            closed.map_err(|error| error + "\n")?;
+            pause::give_up(&frontend, &call.world, &listeners);
+            call.world.process.events.tell_shutdown(&frontend);
+            Ok(String::new())
+        }
+        Err(answer) => Err(answer),
+    }
+}
+
+/// `set maxconn frontend`
+pub(super) fn maxconn_frontend(call: &mut Call<'_>) -> Answer {
+    match frontend(call) {
+        Ok(frontend) => match call.word(1).parse::<u32>() {
+            Ok(NOBODY) => Err("Value out of range.\n".to_owned()),
+            Ok(maxconn) => {
+                frontend.maxconn.store(if maxconn == 0 { NOBODY } else { maxconn }, Relaxed);
+                call.world.process.room.notify_waiters();
+                Ok(String::new())
+            }
+            Err(_) => Err("Integer value expected.\n".to_owned()),
+        },
+        Err(answer) => Err(answer),
+    }
+}
+
+/// `set maxconn global`: never above what the process began with.
+pub(super) fn maxconn_global(call: &mut Call<'_>) -> Answer {
+    let hard = call.world.process.hard_maxconn.load(Relaxed);
+    let hard = call.world.config.global.maxconn.unwrap_or(hard).min(hard);
+    match call.word(0).parse::<u32>() {
+        Ok(0) => {
+            call.world.process.maxconn.store(hard, Relaxed);
+            call.world.process.room.notify_waiters();
+            Ok(String::new())
+        }
+        Ok(maxconn) if maxconn <= hard => {
+            call.world.process.maxconn.store(maxconn, Relaxed);
+            call.world.process.room.notify_waiters();
+            Ok(String::new())
+        }
+        Ok(_) => Err("Value out of range.\n".to_owned()),
+        Err(_) => Err("Expects an integer value.\n".to_owned()),
+    }
+}
+
+/// `set rate-limit`
+pub(super) fn rate(call: &mut Call<'_>) -> Answer {
+    let process = &call.world.process;
+    let limit = match (call.word(0), call.word(1)) {
+        ("connections", "global") => &process.rate_limits[0],
+        ("sessions", "global") => &process.rate_limits[1],
+        ("ssl-sessions", "global") => &process.rate_limits[2],
+        ("http-compression", "global") => &process.extension::<CompressionLimits>().most,
+        _ => {
+            return Err("'set rate-limit' only supports :\n   \
+                - 'connections global' to set the per-process maximum connection rate\n   \
+                - 'sessions global' to set the per-process maximum session rate\n   \
+                - 'ssl-sessions global' to set the per-process maximum SSL session rate\n   \
+                - 'http-compression global' to set the per-process maximum compression speed in kB/s\n"
+                .to_owned());
+        }
+    };
+    let Ok(most) = call.word(2).parse() else {
+        return Err("Expects an integer value.\n".to_owned());
+    };
+    limit.store(most, Relaxed);
+    process.room.notify_waiters();
+    Ok(String::new())
+}
+
+/// `set timeout cli`
+pub(super) fn timeout(call: &mut Call<'_>) -> Answer {
+    if call.word(0) != "cli" {
+        return Err("'set timeout' only supports 'cli'.\n".to_owned());
+    }
+    let timeout = time(call.word(1), "s")?;
+    if timeout.is_zero() {
+        return Err("Invalid timeout value.\n".to_owned());
+    }
+    call.session.timeout = timeout;
+    Ok(String::new())
+}
+
+/// Reads a time; a bare number has the unit `usual`.
+pub(super) fn time(text: &str, usual: &str) -> Result<Duration, String> {
+    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
+    let Ok(number) = text[..digits].parse::<u64>() else {
+        return Err("Expects an integer value.\n".to_owned());
+    };
+    Ok(match if digits == text.len() { usual } else { &text[digits..] } {
+        "s" => Duration::from_secs(number),
+        "ms" => Duration::from_millis(number),
+        "us" => Duration::from_micros(number),
+        "m" => Duration::from_secs(number.saturating_mul(60)),
+        "h" => Duration::from_secs(number.saturating_mul(3600)),
+        "d" => Duration::from_secs(number.saturating_mul(86400)),
+        _ => return Err("Invalid timeout value.\n".to_owned()),
+    })
+}
+
+/// `clear counters [all]`
+pub(super) fn clear_counters(call: &mut Call<'_>) -> Answer {
+    let all = call.word(0) == "all";
+    if all && call.session.level < Level::Admin {
+        return Err(DENIED.to_owned());
+    }
+    let process = &call.world.process;
+    for rate in [&process.connection_rate, &process.session_rate, &process.tls_rate] {
+        rate.forget_most();
+    }
+    for proxy in &call.world.proxies {
+        let servers = proxy.servers.iter().map(|server| &server.counters);
+        let sockets = proxy.listening.iter().map(|socket| &socket.counters);
+        for counters in [&proxy.front, &proxy.back].into_iter().chain(servers).chain(sockets) {
+            clear(counters, all);
+        }
+        if all {
+            proxy.outages.count.store(0, Relaxed);
+            for checks in proxy.servers.iter().map(|server| &server.checks) {
+                for count in [&checks.failures, &checks.traffic_failures, &checks.outages.count] {
+                    count.store(0, Relaxed);
+                }
+            }
+        }
+    }
+    Ok(String::new())
+}
+
+/// Forgets the highest values, or everything but what is going on now.
+fn clear(counters: &Counters, all: bool) {
+    counters.sessions_max.store(counters.sessions.load(Relaxed), Relaxed);
+    counters.queued_max.store(0, Relaxed);
+    for rate in [&counters.session_rate, &counters.connection_rate, &counters.request_rate] {
+        rate.forget_most();
+    }
+    for longest in &counters.times.longest {
+        longest.store(0, Relaxed);
+    }
+    if !all {
+        return;
+    }
+    let single = [
+        &counters.sessions_total,
+        &counters.bytes_in,
+        &counters.bytes_out,
+        &counters.denied_requests,
+        &counters.denied_responses,
+        &counters.request_errors,
+        &counters.connect_errors,
+        &counters.response_errors,
+        &counters.retries,
+        &counters.redispatches,
+        &counters.chosen,
+        &counters.connections_total,
+        &counters.requests_total,
+        &counters.client_aborts,
+        &counters.server_aborts,
+        &counters.intercepted,
+        &counters.denied_connections,
+        &counters.denied_sessions,
+        &counters.failed_rewrites,
+        &counters.internal_errors,
+        &counters.connects,
+        &counters.reuses,
+    ];
+    let many = counters
+        .responses
+        .iter()
+        .chain(&counters.compression)
+        .chain(&counters.times.sums)
+        .chain(&counters.tls);
+    for counter in single.into_iter().chain(many) {
+        counter.store(0, Relaxed);
+    }
+    counters.last_session.store(-1, Relaxed);
+}

@@ -1,0 +1,388 @@
+//! Commands on ACLs and maps: the lists behind them, by number or file, and versions of them that are
+//! prepared aside and come into force at once.
+
+use std::fmt::Write as _;
+use std::sync::{Arc, Mutex, Weak};
+
+use haproxy_cfg::model::Config;
+use proxy_io::lock::lock;
+use sample::pattern::{Method, Reference, Which};
+use sample::raw;
+
+use super::command::{Answer, Call};
+
+/// Keys, with values in maps.
+type Pairs = Vec<(String, Option<String>)>;
+
+/// Versions that are being prepared (`prepare map`), of all lists.
+#[derive(Debug, Default)]
+pub struct Drafts(Mutex<Vec<Versions>>);
+
+/// Those of one list.
+#[derive(Debug)]
+struct Versions {
+    list: Weak<Reference>,
+    /// Its file or number, until a list of a later configuration has taken its place.
+    name: Option<String>,
+    /// The version in force, and the last that was begun.
+    current: u32,
+    next: u32,
+    drafts: Vec<(u32, Pairs)>,
+}
+
+impl Versions {
+    /// The last version that a client may have filled in part. A reload drops it. If another client got its number then,
+    /// the first would add its rest there, and commit half a list. Otherwise scripts may count on version 1 after a reload.
+    fn unfinished(&self) -> u32 {
+        if self.current == 0 && self.drafts.is_empty() {
+            // Nothing was prepared since the last reload.
+            return self.next;
+        }
+        self.drafts.iter().rfind(|(_, pairs)| !pairs.is_empty()).map_or(0, |(number, _)| *number)
+    }
+}
+
+impl Drafts {
+    /// Looks at the versions of a list, or changes them.
+    fn with<T>(&self, list: &Arc<Reference>, act: impl FnOnce(&mut Versions) -> T) -> T {
+        let mut all = lock(&self.0);
+        // Lists of configurations that are no more.
+        all.retain_mut(|it| {
+            if it.list.strong_count() > 0 {
+                return true;
+            }
+            (it.next, it.current) = (it.unfinished(), 0);
+            it.drafts.clear();
+            it.next > 0 && it.name.is_some()
+        });
+        let found = all.iter().position(|it| it.list.as_ptr() == Arc::as_ptr(list));
+        let at = found.unwrap_or_else(|| {
+            let name = list.file.clone().or_else(|| list.id().map(|id| format!("#{id}")));
+            let mut next = 0;
+            if let Some(former) = all.iter_mut().find(|it| name.is_some() && it.name == name) {
+                former.name = None;
+                next = former.unfinished();
+            }
+            let list = Arc::downgrade(list);
+            all.push(Versions { list, name, current: 0, next, drafts: Vec::new() });
+            all.len() - 1
+        });
+        act(&mut all[at])
+    }
+}
+
+/// A list that was named, perhaps a version of it, and the words after it.
+struct Named<'a> {
+    list: Arc<Reference>,
+    /// `None`: the version in force.
+    version: Option<u32>,
+    words: &'a [String],
+    drafts: &'a Drafts,
+}
+
+impl Named<'_> {
+    /// For commands that know no versions: what is meant for a prepared one must not reach the one in force.
+    fn in_force(self, map: bool) -> Result<Self, String> {
+        if self.version.is_none() { Ok(self) } else { Err(unknown(map)) }
+    }
+}
+
+fn unknown(map: bool) -> String {
+    let kind = if map { "map" } else { "ACL" };
+    format!("Unknown {kind} identifier. Please use #<id> or <file>.\n")
+}
+
+/// `[@version] <file or #number> …`, of a map or of an ACL.
+fn find<'a>(call: &'a Call<'_>, map: bool) -> Result<Named<'a>, String> {
+    let named = find_any(call, map)?;
+    if named.list.is_among(map) { Ok(named) } else { Err(unknown(map)) }
+}
+
+/// Likewise for `add`, `get` and `set`, which also take a list of the other kind, as in HAProxy.
+fn find_any<'a>(call: &'a Call<'_>, map: bool) -> Result<Named<'a>, String> {
+    let (version, words) = match call.words {
+        [first, rest @ ..] if first.starts_with('@') => match first[1..].parse::<u32>() {
+            Ok(version) => (Some(version), rest),
+            Err(_) => return Err("Version number out of range.\n".to_owned()),
+        },
+        words => (None, words),
+    };
+    let [name, words @ ..] = words else { return Err(unknown(map)) };
+    let number = name.strip_prefix('#').and_then(|number| number.parse::<u32>().ok());
+    let is_named =
+        |it: &&Arc<Reference>| (number.is_some() && number == it.id()) || it.is_from(name);
+    let named = call.world.config.lists.iter().filter(is_named);
+    let list = named.min_by_key(|it| it.is_map != map).cloned();
+    let list = list.ok_or_else(|| unknown(map))?;
+    let drafts = call.world.process.extension::<Drafts>();
+    let (current, next) = drafts.with(&list, |it| (it.current, it.next));
+    match version {
+        Some(version) if version > next => {
+            Err("Version number in the future, please use 'prepare map' before.\n".to_owned())
+        }
+        Some(version) if version == current => Ok(Named { list, version: None, words, drafts }),
+        version => Ok(Named { list, version, words, drafts }),
+    }
+}
+
+/// The line that uses a list, as scripts look for it.
+fn place(config: &Config, list: usize) -> String {
+    let Some(&place) = config.list_places.get(list) else { return String::new() };
+    let place = config.sources.outermost(place);
+    let (file, line) = (config.sources.file(place.file), config.sources.location(place).line);
+    let link = if config.lists[list].file.is_some() { " at" } else { "" };
+    format!("{link} file '{}' line {line}", file.path().display())
+}
+
+fn show(call: &Call<'_>, map: bool) -> Answer {
+    let mut out = String::new();
+    if call.words.is_empty() {
+        out.push_str("# id (file) description\n");
+        let config = &call.world.config;
+        for (at, list) in config.lists.iter().enumerate().filter(|(_, it)| it.is_among(map)) {
+            let (current, next) =
+                call.world.process.extension::<Drafts>().with(list, |it| (it.current, it.next));
+            let (file, count) = (list.file.as_deref().unwrap_or_default(), list.entries().len());
+            // Writing to a string cannot fail.
+            let _ = writeln!(
+                out,
+                "{} ({file}) {}{}. curr_ver={current} next_ver={next} entry_cnt={count}",
+                list.id().unwrap_or_default(),
+                list.about,
+                place(config, at),
+            );
+        }
+        return Ok(out);
+    }
+    let named = find(call, map)?;
+    let mut line = |id: u64, key: &str, value: Option<&str>| {
+        let _ = match value {
+            Some(value) => writeln!(out, "{id:#x} {key} {value}"),
+            None => writeln!(out, "{id:#x} {key}"),
+        };
+    };
+    match named.version {
+        None => {
+            for entry in named.list.entries() {
+                let value = entry.value();
+                let value = value.as_deref().map(raw::hide);
+                line(entry.id, &entry.key, value.as_deref());
+            }
+        }
+        Some(version) => named.drafts.with(&named.list, |it| {
+            let draft = it.drafts.iter().find(|(number, _)| *number == version);
+            for (id, (key, value)) in (1..).zip(draft.map_or(&[][..], |(_, pairs)| pairs)) {
+                line(id, key, value.as_deref());
+            }
+        }),
+    }
+    Ok(out)
+}
+
+fn add(call: &Call<'_>, map: bool) -> Answer {
+    let usage = || match map {
+        true => {
+            "'add map' expects three parameters (map identifier, key and value) or one parameter (map \
+             identifier) and a payload\n"
+        }
+        false => "'add acl' expects two parameters: ACL identifier and pattern.\n",
+    };
+    if call.words.is_empty() {
+        return Err(usage().to_owned());
+    }
+    let named = find_any(call, map)?;
+    if named.list.is_map && !map {
+        let answer = "This ACL is shared with a map containing samples. You must use the command \
+                      'add map' to add values.\n";
+        return Err(answer.to_owned());
+    }
+    // As in HAProxy, what stands before a key without a value is added.
+    let mut incomplete = None;
+    let pairs: Pairs = match (call.payload, named.words) {
+        (Some(payload), []) => payload
+            .lines()
+            .map(str::trim_ascii)
+            .filter(|line| !line.is_empty())
+            .map_while(|line| match line.split_once([' ', '\t']) {
+                _ if !map => Some((line.to_owned(), None)),
+                Some((key, value)) => Some((key.to_owned(), Some(value.trim_ascii().to_owned()))),
+                None => {
+                    incomplete = Some(format!("Missing value for key '{line}'.\n"));
+                    None
+                }
+            })
+            .collect(),
+        (None, [key, value, ..]) if map => vec![(key.clone(), Some(value.clone()))],
+        (None, [key, ..]) if !map => vec![(key.clone(), None)],
+        _ => return Err(usage().to_owned()),
+    };
+    let wrong: Vec<String> = match named.version {
+        None => {
+            let added = pairs.iter().map(|(key, value)| named.list.add(key, value.as_deref()));
+            added.filter_map(Result::err).collect()
+        }
+        Some(version) => named.drafts.with(&named.list, |it| {
+            let found = it.drafts.iter_mut().find(|(number, _)| *number == version);
+            let (_, draft) = found.ok_or("Version number out of range.\n")?;
+            // One bad pattern in it would keep the whole version from being committed.
+            let added = pairs.into_iter().map(|it| {
+                named.list.check(&it.0)?;
+                named.list.check_value(it.1.as_deref()).map(|()| draft.push(it))
+            });
+            Ok::<_, &str>(added.filter_map(Result::err).collect())
+        })?,
+    };
+    let wrong: String = wrong.iter().map(|why| format!("{why}.\n")).collect();
+    let wrong = wrong.replace("..", ".") + &incomplete.unwrap_or_default();
+    if wrong.is_empty() { Ok(wrong) } else { Err(wrong) }
+}
+
+/// Which entries a word means: those with this key, or the one with the number that `show` gives (`#0x…`).
+fn meant(word: &str) -> Which<'_> {
+    let number = word.strip_prefix("#0x").and_then(|number| u64::from_str_radix(number, 16).ok());
+    number.map_or(Which::Key(word), Which::Id)
+}
+
+fn delete(call: &Call<'_>, map: bool) -> Answer {
+    if call.words.len() < 2 {
+        let kind = if map { "map" } else { "ACL" };
+        return Err(format!("This command expects two parameters: {kind} identifier and key.\n"));
+    }
+    let Named { list, words, .. } = find(call, map)?.in_force(map)?;
+    match words {
+        [key, ..] if list.remove(meant(key)) > 0 => Ok(String::new()),
+        _ => Err("Key not found.\n".to_owned()),
+    }
+}
+
+fn clear(call: &Call<'_>, map: bool) -> Answer {
+    if call.words.is_empty() {
+        return Err(format!("Missing {} identifier.\n", if map { "map" } else { "ACL" }));
+    }
+    match find(call, map) {
+        Ok(Named { list, version: None, .. }) => list.replace([]).map(|()| String::new()),
+        Ok(Named { list, version: Some(version), drafts, .. }) => {
+            drafts.with(&list, |it| {
+                let draft = it.drafts.iter_mut().find(|(number, _)| *number == version);
+                draft.into_iter().for_each(|(_, pairs)| pairs.clear());
+            });
+            Ok(String::new())
+        }
+        Err(answer) => Err(answer),
+    }
+}
+
+fn prepare(call: &Call<'_>, map: bool) -> Answer {
+    match find(call, map) {
+        Ok(named) => {
+            let version = named.drafts.with(&named.list, |it| {
+                it.next += 1;
+                it.drafts.push((it.next, Vec::new()));
+                it.next
+            });
+            Ok(format!("New version created: {version}\n"))
+        }
+        Err(answer) => Err(answer),
+    }
+}
+
+fn commit(call: &Call<'_>, map: bool) -> Answer {
+    if !call.word(0).starts_with('@') {
+        return Err("Missing version number.\n".to_owned());
+    }
+    let Named { list, version, drafts, .. } = match find(call, map) {
+        Ok(named) => named,
+        Err(answer) if answer.contains("future") => {
+            return Err("Version number out of range.\n".to_owned());
+        }
+        Err(answer) => return Err(answer),
+    };
+    let draft = drafts.with(&list, |it| {
+        let at = it.drafts.iter().position(|(number, _)| Some(*number) == version)?;
+        Some(it.drafts[at].clone())
+    });
+    let Some((version, pairs)) = draft else {
+        return Err("Version number out of range.\n".to_owned());
+    };
+    match list.replace(pairs) {
+        Ok(()) => {
+            drafts.with(&list, |it| {
+                it.current = version;
+                it.drafts.retain(|(number, _)| *number > version);
+            });
+            Ok(String::new())
+        }
+        Err(why) => Err(format!("{why}\n")),
+    }
+}
+
+fn get(call: &Call<'_>, map: bool) -> Answer {
+    let (kind, found) = if map { ("map", "found") } else { ("ACL", "match") };
+    if call.words.len() < 2 {
+        return Err(format!("Missing {kind} identifier and/or key.\n"));
+    }
+    let named = find_any(call, map)?.in_force(map)?;
+    let text = named.words.first().map_or("", String::as_str);
+    let mut out = String::new();
+    for (method, ignores_case, entry) in named.list.look(text) {
+        let case = if ignores_case { "insensitive" } else { "sensitive" };
+        // What HAProxy finds in a tree, and what it compares one by one.
+        let is_tree = matches!(method, Method::Str | Method::Beg | Method::Ip) && !ignores_case;
+        let index = if is_tree { "tree" } else { "list" };
+        let method = Method::ALL.iter().find(|(_, it)| *it == method).map_or("", |(word, _)| word);
+        let _ = write!(out, "type={method}, case={case}, {found}=");
+        let _ = match entry {
+            None => write!(out, "no"),
+            Some(entry) if map => {
+                let value = entry.value().unwrap_or_default();
+                let value = raw::hide(&value);
+                write!(
+                    out,
+                    "yes, idx={index}, key=\"{}\", value=\"{value}\", type=\"str\"",
+                    entry.key
+                )
+            }
+            Some(entry) => write!(out, "yes, idx={index}, pattern=\"{}\"", entry.key),
+        };
+        out.push('\n');
+    }
+    Ok(out)
+}
+
+/// `set map`
+pub(super) fn set_map(call: &mut Call<'_>) -> Answer {
+    if call.words.len() < 3 {
+        return Err(
+            "'set map' expects three parameters: map identifier, key and value.\n".to_owned()
+        );
+    }
+    let Named { list, words, .. } = find_any(call, true)?.in_force(true)?;
+    list.check_value(words.get(1).map(String::as_str)).map_err(|why| why + ".\n")?;
+    match words {
+        [key, value, ..] if list.set(value, meant(key)) > 0 => Ok(String::new()),
+        _ => Err("entry not found.\n".to_owned()),
+    }
+}
+
+/// The same command for ACLs and for maps.
+macro_rules! both {
+    ($($acl:ident $map:ident $run:ident),+ $(,)?) => {$(
+        pub(super) fn $acl(call: &mut Call<'_>) -> Answer {
+            $run(call, false)
+        }
+
+        pub(super) fn $map(call: &mut Call<'_>) -> Answer {
+            $run(call, true)
+        }
+    )+};
+}
+
+both! {
+    show_acl show_map show,
+    add_acl add_map add,
+    delete_acl delete_map delete,
+    clear_acl clear_map clear,
+    prepare_acl prepare_map prepare,
+    commit_acl commit_map commit,
+    get_acl get_map get,
+}

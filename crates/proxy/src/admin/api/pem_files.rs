@@ -1,0 +1,235 @@
+//! Commands that replace certificates, authorities and revocation lists: what a client sends is kept until
+//! it says `commit`, and then the running configuration gets it as by a reload.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use haproxy_cfg::model::bind::Certificate;
+use rustls::pki_types::PrivateKeyDer;
+use rustls::pki_types::pem::PemObject as _;
+use x509::tidy_pem;
+
+use super::command::{Answer, Call};
+use crate::acme::stapling::Stapling;
+use crate::certificates::{Draft, Kind, Shelves, Words, ocsp, replace, used};
+
+/// `new ssl cert` and its siblings
+pub(super) fn new(call: &mut Call<'_>, kind: Kind) -> Answer {
+    let name = call.word(0).to_owned();
+    let Words { command, plain, .. } = kind.words();
+    if name.is_empty() {
+        return Err(format!("'new ssl {command}' expects a filename\n"));
+    }
+    let mut shelves = Shelves::lock(&call.world.process);
+    let shelf = shelves.of(kind);
+    if shelf.unused.contains_key(&name) || used(&call.world.config, kind).contains_key(&name) {
+        let plain = if kind == Kind::Certificate { "Certificate" } else { plain };
+        return Err(format!("{plain} '{name}' already exists!\n"));
+    }
+    let said = match kind {
+        Kind::Certificate => format!("New empty certificate store '{name}'!\n"),
+        _ => format!("New {plain} created '{name}'!\n"),
+    };
+    shelf.unused.insert(name, Arc::from([]));
+    Ok(said)
+}
+
+/// `set ssl cert` and its siblings. A part may come alone, by the name of its certificate with `.key`, `.ocsp` or
+/// `.issuer` behind it or in place of its ending.
+pub(super) fn set(call: &mut Call<'_>, kind: Kind) -> Answer {
+    let name = call.word(0).to_owned();
+    let Words { command, plain, transaction } = kind.words();
+    let Some(payload) = call.payload.filter(|_| !name.is_empty()) else {
+        let what = if kind == Kind::Certificate { "a certificate" } else { "CAs" };
+        return Err(format!("'set ssl {command} expects a filename and {what} as a payload\n"));
+    };
+    let fails = |why: &str| Err(format!("{why}\nCan't update {name}!\n"));
+    let mut shelves = Shelves::lock(&call.world.process);
+    let shelf = shelves.of(kind);
+    let known = used(&call.world.config, kind);
+    let find = |name: &str| known.get(name).or_else(|| shelf.unused.get(name)).cloned();
+    let beside = || {
+        let (stem, part) = name.rsplit_once('.').filter(|_| kind == Kind::Certificate)?;
+        let mut paths = known.keys().chain(shelf.unused.keys()).map(String::as_str);
+        let path = match find(stem) {
+            Some(_) => stem,
+            None => paths.find(|path| Path::new(path).with_extension("") == *stem)?,
+        };
+        matches!(part, "key" | "ocsp" | "issuer").then_some((path.to_owned(), find(path)?, part))
+    };
+    let whole = find(&name).map(|pem| (name.clone(), pem, ""));
+    let Some((path, before, part)) = whole.or_else(beside) else {
+        return fails(&format!(
+            "Can't replace a {plain} which is not referenced by the configuration!"
+        ));
+    };
+    let mut response = None;
+    let pem = &tidy_pem(payload.as_bytes())[..];
+    let before = shelf.drafts.get(&path).map_or(before, |draft| Arc::clone(&draft.pem));
+    let new: Vec<u8> = if part == "ocsp" {
+        response = ocsp::read(payload);
+        if response.is_none() {
+            return fails("Unable to parse OCSP response.");
+        }
+        before.to_vec()
+    } else if part == "issuer" {
+        // It counts only for what it has signed, so it need not wait for `commit`.
+        call.world.process.extension::<Stapling>().add_issuer(pem.into());
+        before.to_vec()
+    } else if part == "key" {
+        if PrivateKeyDer::from_pem_slice(pem).is_err() {
+            return fails(&format!(
+                "unable to load private key from file '{name}'.\nCan't load the payload"
+            ));
+        }
+        [&without_keys(&before), pem].concat()
+    } else if !kind.reads(pem) {
+        return fails(&match kind {
+            Kind::Certificate => {
+                format!("unable to load certificate from file '{name}'.\nCan't load the payload")
+            }
+            _ => "Invalid payload".to_owned(),
+        });
+    } else if kind == Kind::Certificate {
+        let extras = &call.world.config.global.tls.extras;
+        extras
+            .skipped(pem)
+            .into_iter()
+            .for_each(|it| call.world.process.extension::<Stapling>().add_issuer(it));
+        extras.complete(pem.to_vec())
+    } else {
+        pem.to_vec()
+    };
+    let (draft, done) = shelf.draft(&path, before);
+    draft.pem = new.into();
+    draft.response = response.or(draft.response.take());
+    Ok(format!("{} {path}!\n", transaction.replace("%d", done)))
+}
+
+/// `add ssl ca-file`: as `set`, but the authorities of the draft stay, or without one those of the file.
+pub(super) fn add_authorities(call: &mut Call<'_>) -> Answer {
+    let (kind, name) = (Kind::Authorities, call.word(0));
+    let Some(more) = call.payload.filter(|more| kind.reads(&tidy_pem(more.as_bytes()))) else {
+        // It says what is wrong.
+        return set(call, kind);
+    };
+    let before = {
+        let mut shelves = Shelves::lock(&call.world.process);
+        let shelf = shelves.of(kind);
+        let known = used(&call.world.config, kind);
+        let drafted = shelf.drafts.get(name).map(|draft| &draft.pem);
+        drafted.or(known.get(name)).or(shelf.unused.get(name)).cloned().unwrap_or_default()
+    };
+    let all = format!("{}\n{more}", String::from_utf8_lossy(&before));
+    let (words, proxy, world) = (call.words, call.proxy, Arc::clone(&call.world));
+    set(&mut Call { words, payload: Some(&all), session: call.session, proxy, world }, kind)
+}
+
+/// The certificates of a file.
+fn without_keys(pem: &[u8]) -> Vec<u8> {
+    let text = String::from_utf8_lossy(pem);
+    let mut kept = String::new();
+    let mut inside = false;
+    for line in text.lines() {
+        inside |= line.starts_with("-----BEGIN") && line.ends_with("PRIVATE KEY-----");
+        if !inside {
+            kept.push_str(line);
+            kept.push('\n');
+        }
+        inside &= !line.starts_with("-----END");
+    }
+    kept.into_bytes()
+}
+
+/// `commit ssl cert` and its siblings
+pub(super) fn commit(call: &mut Call<'_>, kind: Kind) -> Answer {
+    let name = call.word(0).to_owned();
+    if name.is_empty() {
+        return Err(format!("'commit ssl {} expects a filename\n", kind.words().command));
+    }
+    let fails = |why: &str| Err(format!("{why}\nCan't commit {name}!\n"));
+    let mut shelves = Shelves::lock(&call.world.process);
+    let shelf = shelves.of(kind);
+    let Some(Draft { pem, response }) = shelf.drafts.get(&name) else {
+        return fails(&match shelf.drafts.keys().next() {
+            None => "No ongoing transaction! !".to_owned(),
+            Some(other) => format!(
+                "The ongoing transaction is about '{other}' but you are trying to set '{name}'"
+            ),
+        });
+    };
+    if kind == Kind::Certificate {
+        if PrivateKeyDer::from_pem_slice(pem).is_err() {
+            return fails("The transaction must contain at least a certificate and a private key!");
+        }
+        if proxy_transport::tls::check_pair(pem).is_err() {
+            return fails(&format!(
+                "inconsistencies between private key and certificate loaded '{name}'."
+            ));
+        }
+    }
+    let mut count = 0;
+    if used(&call.world.config, kind).contains_key(&name) {
+        let changed = call.proxy.amend(&mut |config| {
+            count = replace(config, kind, &name, pem);
+            if kind == Kind::Certificate {
+                // A response that still fits the certificate gives way only to another one that does.
+                let is_it = |it: &Certificate| {
+                    let serves = |der: &[u8]| ocsp::serves(der, it);
+                    it.path.to_string_lossy() == name
+                        && (response.as_deref().is_some_and(serves)
+                            || !it.response.as_deref().is_some_and(serves))
+                };
+                ocsp::replace(config, response.as_ref(), is_it);
+            }
+        });
+        if let Err(error) = changed {
+            return fails(&error);
+        }
+    }
+    if let Some(unused) = shelf.unused.get_mut(&name) {
+        *unused = Arc::clone(pem);
+        shelf.responses.insert(name.clone(), response.clone());
+    }
+    shelf.drafts.remove(&name);
+    Ok(format!("Committing {name}{}\nSuccess!\n", ".".repeat(count)))
+}
+
+/// `abort ssl cert` and its siblings
+pub(super) fn abort(call: &mut Call<'_>, kind: Kind) -> Answer {
+    let name = call.word(0);
+    if name.is_empty() {
+        return Err(format!("'abort ssl {}' expects a filename\n", kind.words().command));
+    }
+    let mut shelves = Shelves::lock(&call.world.process);
+    let shelf = shelves.of(kind);
+    match (shelf.drafts.remove(name), shelf.drafts.keys().next()) {
+        (Some(_), _) => Ok(format!("Transaction aborted for certificate '{name}'!\n")),
+        (None, None) => Err("No ongoing transaction!\n".to_owned()),
+        (None, Some(other)) => Err(format!(
+            "The ongoing transaction is about '{other}' but you are trying to abort a transaction for '{name}'\n"
+        )),
+    }
+}
+
+/// `del ssl cert` and its siblings
+pub(super) fn delete(call: &mut Call<'_>, kind: Kind) -> Answer {
+    let name = call.word(0);
+    let Words { command, plain, .. } = kind.words();
+    if name.is_empty() {
+        let article = if kind == Kind::Certificate { "certificate" } else { plain };
+        return Err(format!("'del ssl {command}' expects a {article} name\n"));
+    }
+    let mut shelves = Shelves::lock(&call.world.process);
+    if used(&call.world.config, kind).contains_key(name) {
+        let what = format!("{plain} '{name}' in use, can't be deleted!");
+        return Err(format!("Can't remove the {plain}: {what}\n\n"));
+    }
+    shelves.of(kind).responses.remove(name);
+    shelves.of(kind).ocsp_updates.remove(name);
+    match shelves.of(kind).unused.remove(name) {
+        Some(_) if kind == Kind::Certificate => Ok(format!("Certificate '{name}' deleted!\n")),
+        Some(_) => Ok(format!("{plain} '{name}' deleted!\n")),
+        None => Err(format!("Can't remove the {plain}: {plain} '{name}' doesn't exist!\n\n")),
+    }
+}

@@ -1,0 +1,166 @@
+//! Commands that look at the process itself. HAProxy shows its own inside here, for its developers;
+//! ours are about the same things, in lines that a person can read.
+
+use std::fmt::Write as _;
+use std::os::fd::AsRawFd as _;
+use std::sync::atomic::Ordering::Relaxed;
+
+use proxy_core::state::World;
+use proxy_transport::listen::address;
+
+use super::command::{Answer, Call};
+use crate::admin::stats::name_servers;
+
+/// `show profiling`
+pub(super) fn profiling(call: &mut Call<'_>) -> Answer {
+    Ok(proxy_io::profile::text(call.word(0) != "status"))
+}
+
+/// `set profiling`
+pub(super) fn set_profiling(call: &mut Call<'_>) -> Answer {
+    match (call.word(0), call.word(1)) {
+        ("tasks", "on") => proxy_io::profile::measure(true),
+        ("tasks", "auto" | "off") => proxy_io::profile::measure(false),
+        ("tasks", _) => return Err("Expects 'on', 'auto', or 'off'.\n".to_owned()),
+        ("memory", _) => return Err("Memory profiling not compiled in.\n".to_owned()),
+        _ => return Err("Expects either 'tasks' or 'memory'.\n".to_owned()),
+    }
+    Ok(String::new())
+}
+
+/// `show resolvers`
+pub(super) fn resolvers(call: &mut Call<'_>) -> Answer {
+    let wanted = call.word(0);
+    let all = &call.world.config.resolvers;
+    let shown: Vec<_> = all.iter().filter(|it| wanted.is_empty() || it.name == wanted).collect();
+    if shown.is_empty() && !wanted.is_empty() {
+        return Err("Can't find that resolvers section\n".to_owned());
+    }
+    let mut out = String::new();
+    for section in shown {
+        // Writing to a string cannot fail.
+        let _ = writeln!(out, "Resolvers section {}", section.name);
+        for server in name_servers::all(&call.world, |name| name == section.name) {
+            let _ = writeln!(out, " nameserver {}:", server.name);
+            for (what, number) in server.counters {
+                let what = if what == "send_error" { "snd_error:" } else { &format!("{what}:") };
+                let _ = writeln!(out, "  {what:<12} {number}");
+            }
+        }
+    }
+    Ok(out)
+}
+
+/// `show threads`
+pub(super) fn threads(call: &mut Call<'_>) -> Answer {
+    let seats = call.proxy.threads();
+    Ok((1..)
+        .zip(seats)
+        .map(|(number, seat)| format!("  Thread {number:<3}: connections={seat}\n"))
+        .collect())
+}
+
+/// `show tasks`: what is running while somebody asks.
+pub(super) fn tasks(call: &mut Call<'_>) -> Answer {
+    let threads = call.proxy.threads().len();
+    Ok(format!(
+        "Running tasks: 0 ({threads} threads)\n  function                     places     %    lat_tot   lat_avg\n"
+    ))
+}
+
+/// `show libs`: the files whose code is in memory.
+pub(super) fn libraries(_: &mut Call<'_>) -> Answer {
+    let maps = std::fs::read_to_string("/proc/self/maps").unwrap_or_default();
+    let mut all: Vec<(u64, u64, &str)> = Vec::new();
+    for line in maps.lines() {
+        let range = line.split_once(' ').and_then(|(range, _)| range.split_once('-'));
+        let number = |text: &str| u64::from_str_radix(text, 16).ok();
+        let (Some((from, to)), Some(at)) = (range, line.find('/')) else { continue };
+        let (Some(from), Some(to)) = (number(from), number(to)) else { continue };
+        match all.last_mut().filter(|(.., path)| *path == &line[at..]) {
+            Some(last) => last.1 = to,
+            None => all.push((from, to, &line[at..])),
+        }
+    }
+    let line =
+        |(from, to, path)| format!("{from:#018x}-{:#018x} ({:#09x}) {path}\n", to - 1, to - from);
+    Ok(all.into_iter().map(line).collect())
+}
+
+/// `show ssl providers`
+pub(super) fn providers(_: &mut Call<'_>) -> Answer {
+    Ok("Loaded providers : \n\t- aws-lc\n".to_owned())
+}
+
+/// Nothing here can be traced from outside: `standfast try` shows what a request meets.
+const NO_SOURCES: &str = "Supported trace sources and states (.=stopped, w=waiting, R=running) :\n";
+
+/// `show trace`
+pub(super) fn show_trace(call: &mut Call<'_>) -> Answer {
+    match call.word(0) {
+        "" => Ok(NO_SOURCES.to_owned()),
+        _ => Err("No such trace source\n".to_owned()),
+    }
+}
+
+/// `trace`
+pub(super) fn trace(call: &mut Call<'_>) -> Answer {
+    match call.word(0) {
+        "" => Ok(format!(
+            "{NO_SOURCES} [.] 0          : not a source, will immediately stop all traces\n"
+        )),
+        "0" => Ok("All traces now stopped\n".to_owned()),
+        _ => Err("No such trace source\n".to_owned()),
+    }
+}
+
+/// `show activity`: each line has the sum, and what each thread has.
+pub(super) fn activity(call: &mut Call<'_>) -> Answer {
+    let seats = call.proxy.threads();
+    let process = &call.world.process;
+    let each: Vec<_> = seats.iter().map(ToString::to_string).collect();
+    Ok(format!(
+        "threads: {}\nconnections: {} [ {} ]\naccepted: {}\nrequests: {}\n",
+        seats.len(),
+        seats.iter().sum::<u32>(),
+        each.join(" "),
+        process.connections_total.load(Relaxed),
+        process.requests.load(Relaxed),
+    ))
+}
+
+/// `show pools`
+pub(super) fn memory(call: &mut Call<'_>) -> Answer {
+    Ok(usage(&call.world))
+}
+
+/// What the process uses its memory for.
+pub fn usage(world: &World) -> String {
+    let idle = world.proxies.iter().flat_map(|proxy| &proxy.servers);
+    let idle: u32 = idle.map(|server| server.idle.count()).sum();
+    let sessions = world.process.connections.load(Relaxed);
+    let peak = sys::memory::peak().map_or_else(|| "unknown".to_owned(), |peak| peak.to_string());
+    format!(
+        "Process memory:\n  - client connections : {sessions}\n  - idle server connections : {idle}\nTotal: {peak} bytes at most.\n"
+    )
+}
+
+/// `show fd`: sockets that listen; those of connections are in `show sess`.
+pub(super) fn descriptors(call: &mut Call<'_>) -> Answer {
+    let wanted = call.word(0).parse::<i32>().ok();
+    let listeners = call.proxy.listeners();
+    let mut out = String::new();
+    for listener in listeners.iter() {
+        let number = listener.socket.as_raw_fd();
+        if wanted.is_some_and(|wanted| wanted != number) {
+            continue;
+        }
+        let has = |binds: &[haproxy_cfg::model::bind::Bind]| {
+            binds.iter().any(|bind| bind.endpoints.contains(&listener.endpoint))
+        };
+        let front = call.world.proxies.iter().find(|proxy| has(&proxy.config.binds));
+        let front = front.map_or("GLOBAL", |front| &front.config.name);
+        let _ = writeln!(out, "{number:>7} : listener fe={front} {}", address(&listener.endpoint));
+    }
+    Ok(out)
+}

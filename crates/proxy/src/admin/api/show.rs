@@ -1,0 +1,382 @@
+//! Commands that only look.
+
+use std::fmt::Write as _;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use balance::Time;
+use balance::health::{Outcome, Verdict};
+use haproxy_cfg::model::bind::{Endpoint, Level};
+use haproxy_cfg::model::server::Host;
+use proxy_core::build::restore::{configured, configured_checks};
+use proxy_core::build::{first_port, is_service};
+use proxy_core::state::log::Logger;
+use proxy_core::state::{ProxyState, ServerState, World};
+use proxy_io::lock::lock;
+use proxy_transport::listen::address;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+
+use super::command::{Answer, Call, DENIED};
+use super::limit::is_named;
+use super::talk::write;
+use crate::admin::stats::object::{Selection, objects};
+use crate::admin::stats::output::{self, Form};
+use crate::admin::stats::view::PoolView;
+use crate::admin::stats::{VERSION, name_servers};
+use crate::running::Notices;
+
+/// The form that the words of `show info` and `show stat` ask for, and whether with explanations.
+fn form(words: &[String]) -> (Form, bool) {
+    let has = |wanted: &str| words.iter().any(|word| word == wanted);
+    let form = match (has("json"), has("typed")) {
+        (true, _) => Form::Json,
+        (false, true) => Form::Typed,
+        (false, false) => Form::Plain,
+    };
+    (form, has("desc"))
+}
+
+/// `show info`
+pub(super) fn info(call: &mut Call<'_>) -> Answer {
+    let (form, about) = form(call.words);
+    let precise = call.words.iter().any(|word| word == "float");
+    Ok(output::info(&call.world, form, about, precise))
+}
+
+/// `show stat [domain {proxy|resolvers}] [{iid|proxy} type sid] …`
+pub(super) fn statistics(call: &mut Call<'_>) -> Answer {
+    let words = match call.words {
+        [domain, name, rest @ ..] if domain == "domain" => match &**name {
+            "proxy" => rest,
+            "resolvers" => return Ok(name_servers::show(&call.world, form(rest).0)),
+            _ => return Err("Invalid statistics domain.\n".to_owned()),
+        },
+        [domain] if domain == "domain" => return Err("Invalid statistics domain.\n".to_owned()),
+        words => words,
+    };
+    let has = |wanted: &str| words.iter().any(|word| word == wanted);
+    let mut selection = Selection {
+        up: has("up"),
+        no_maintenance: has("no-maint"),
+        open: call.session.level > Level::User,
+        ..Selection::default()
+    };
+    if let [proxy, kinds, server, ..] = words {
+        selection.proxy = match (proxy.parse::<i64>(), proxy.strip_prefix('#')) {
+            (Ok(id), _) => u32::try_from(id).ok(),
+            (_, Some(id)) => id.parse().ok(),
+            _ => match call.world.proxies.iter().find(|it| *it.config.name == **proxy) {
+                Some(it) => Some(it.config.id),
+                None => return Err("No such proxy.\n".to_owned()),
+            },
+        };
+        // −1: all of them.
+        selection.kinds = kinds.parse::<i64>().map_or(0, |kinds| (kinds & 0xff) as u8);
+        selection.server = server.parse::<i64>().ok().and_then(|id| u32::try_from(id).ok());
+    }
+    let (form, about) = form(words);
+    Ok(output::objects(objects(&call.world, &selection), form, about))
+}
+
+/// `show version`
+pub(super) fn version(_: &mut Call<'_>) -> Answer {
+    Ok(format!("{VERSION}\n"))
+}
+
+/// `show backend`
+pub(super) fn backends(call: &mut Call<'_>) -> Answer {
+    let backends = call.world.proxies.iter().filter(|proxy| proxy.config.kind.is_backend());
+    Ok(backends.fold("# name\n".to_owned(), |out, proxy| out + &proxy.config.name + "\n"))
+}
+
+/// `show cache`
+pub(super) fn caches(call: &mut Call<'_>) -> Answer {
+    let caches = call.world.config.caches.iter();
+    Ok(caches.filter_map(|it| Some(call.world.caches.get(&it.name)?.show())).collect())
+}
+
+/// `show cli level`
+pub(super) fn level(call: &mut Call<'_>) -> Answer {
+    Ok(format!("{}\n", call.session.level.word()))
+}
+
+/// `show cli sockets`
+pub(super) fn sockets(call: &mut Call<'_>) -> Answer {
+    let mut out = "# socket lvl processes\n".to_owned();
+    for bind in &call.world.config.global.api {
+        for endpoint in &bind.endpoints {
+            let family = match endpoint {
+                Endpoint::Ip(std::net::SocketAddr::V4(_)) => "ipv4@",
+                Endpoint::Ip(std::net::SocketAddr::V6(_)) => "ipv6@",
+                Endpoint::Unix(_) => "unix@",
+                _ => "",
+            };
+            // Writing to a string cannot fail.
+            let _ = writeln!(out, "{family}{} {} all", address(endpoint), bind.level.word());
+        }
+    }
+    Ok(out)
+}
+
+/// `show errors`
+pub(super) fn errors(call: &mut Call<'_>) -> Answer {
+    let (mut name, mut side) = (call.word(0), call.word(1));
+    if matches!(name, "request" | "response") {
+        (name, side) = ("", name);
+    }
+    // −1 is all, as when none is named.
+    if name == "-1" {
+        name = "";
+    }
+    let proxies = &call.world.proxies;
+    let wanted = |proxy: &&Arc<ProxyState>| {
+        name.is_empty() || *proxy.config.name == *name || proxy.config.id.to_string() == name
+    };
+    if !name.is_empty() && !proxies.iter().any(|proxy| wanted(&proxy)) {
+        return Err("No such proxy.\n".to_owned());
+    }
+    let side = (!side.is_empty()).then_some(side == "response");
+    Ok(proxy_core::state::errors::show(proxies.iter().filter(wanted), side))
+}
+
+/// `show env`
+pub(super) fn environment(call: &mut Call<'_>) -> Answer {
+    let wanted = call.word(0);
+    let all = call.world.config.environment.all(std::env::vars_os());
+    let shown = all.iter().filter(|(name, _)| wanted.is_empty() || *name == wanted);
+    let lines: String =
+        shown.map(|(name, value)| format!("{}={}\n", name.display(), value.display())).collect();
+    match lines.is_empty() && !wanted.is_empty() {
+        true => Err("Variable not found\n".to_owned()),
+        false => Ok(lines),
+    }
+}
+
+/// Whether a word of `show events` has this flag: they may stand together, as in `-nw`.
+pub(super) fn has_flag(word: &str, flag: char) -> bool {
+    word.starts_with('-') && word.contains(flag)
+}
+
+/// `show events`: rings that logs go to.
+pub(super) fn events(call: &mut Call<'_>) -> Answer {
+    match call.word(0) {
+        "" => {
+            let head = "Supported events sinks are listed below.\n".to_owned();
+            let names = call.world.logger().rings();
+            Ok(names
+                .iter()
+                .fold(head, |out, name| out + &format!("    {name:<10} : type=buffer\n")))
+        }
+        // Lines have addresses of clients, queries and captured fields.
+        _ if call.session.level < Level::Operator => Err(DENIED.to_owned()),
+        name => match call.world.logger().ring(name, 0) {
+            // `-n`: what is there already is not wanted.
+            Some(_) if call.words.iter().any(|word| has_flag(word, 'n')) => Ok(String::new()),
+            Some((lines, _)) => Ok(String::from_utf8_lossy(&lines).into_owned()),
+            None => Err("No such event sink\n".to_owned()),
+        },
+    }
+}
+
+/// `show events <ring> -w`: writes what comes into a ring until the client says something or goes.
+pub(super) async fn follow<S: AsyncRead + AsyncWrite + Unpin>(
+    stream: &mut S,
+    logger: &Logger,
+    words: &[String],
+    timeout: Duration,
+) -> io::Result<()> {
+    let Some(name) = words.get(2) else { return Ok(()) };
+    let old = words.iter().any(|word| has_flag(word, 'n'));
+    let mut next = if old { logger.ring(name, usize::MAX).map_or(0, |(_, next)| next) } else { 0 };
+    loop {
+        let news = logger.ring_news().notified();
+        tokio::pin!(news);
+        news.as_mut().enable();
+        let Some((lines, after)) = logger.ring(name, next) else {
+            return stream.write_all(b"No such event sink\n").await;
+        };
+        next = after;
+        write(stream, &lines, timeout).await?;
+        tokio::select! {
+            () = news => {}
+            _ = stream.read_u8() => return Ok(()),
+        }
+    }
+}
+
+/// `show startup-logs`
+pub(super) fn startup(call: &mut Call<'_>) -> Answer {
+    Ok(format!("{}\n", lock(&call.world.process.extension::<Notices>().startup)))
+}
+
+/// `show schema json`: what `show info json` and `show stat json` give.
+pub(super) fn schema(_: &mut Call<'_>) -> Answer {
+    Ok(format!("{}\n", output::schema()))
+}
+
+/// Backends of a command that may name one.
+fn chosen<'a>(call: &'a Call<'_>) -> Result<Vec<&'a ProxyState>, String> {
+    let wanted = call.word(0);
+    let is_chosen = |proxy: &&ProxyState| {
+        proxy.config.kind.is_backend()
+            && (wanted.is_empty() || is_named(wanted, proxy.config.id, &proxy.config.name))
+    };
+    let found: Vec<_> = call.world.proxies.iter().map(|it| &**it).filter(is_chosen).collect();
+    if found.is_empty() && !wanted.is_empty() {
+        Err("Can't find backend.\n".to_owned())
+    } else {
+        Ok(found)
+    }
+}
+
+/// The header of `show servers state` and of `server-state-file`.
+pub(crate) const STATE_HEADER: &str = "# be_id be_name srv_id srv_name srv_addr srv_op_state srv_admin_state \
+    srv_uweight srv_iweight srv_time_since_last_change srv_check_status srv_check_result srv_check_health \
+    srv_check_state srv_agent_state bk_f_forced_id srv_f_forced_id srv_fqdn srv_port srvrecord srv_use_ssl \
+    srv_check_port srv_check_addr srv_agent_addr srv_agent_port";
+
+/// `show servers state`
+pub(super) fn state(call: &mut Call<'_>) -> Answer {
+    let proxies = chosen(call)?;
+    let now = Time::from_millis(proxy_io::clock::tick());
+    let mut out = format!("1\n{STATE_HEADER}\n");
+    for proxy in proxies {
+        for (place, server) in proxy.servers.iter().enumerate() {
+            let seat = PoolView::of_server(proxy, place);
+            state_line(&mut out, proxy, server, place_of(server), seat.user_weight, now);
+        }
+    }
+    Ok(out)
+}
+
+/// What a process knows of its servers, for the next one: see [`proxy_core::build::restore`].
+pub(crate) fn states(world: &World) -> String {
+    let mut out = format!(
+        "1\n{STATE_HEADER} configured own configured_port ordered_ssl backup checks host\n"
+    );
+    for proxy in &world.proxies {
+        out.extend(haproxy_cfg::publication_line(&proxy.config));
+        for (place, server) in proxy.servers.iter().enumerate() {
+            let seat = PoolView::of_server(proxy, place);
+            // An offset would look like a port that was ordered.
+            let at = (place_of(server).0, server.port().into());
+            // Without the time, which changes always.
+            state_line(&mut out, proxy, server, at, seat.user_weight, Time::default());
+            out.pop();
+            let own = lock(&server.health).own_bits();
+            let port = first_port(&server.config);
+            let tls = u8::from(server.config.is_tls_ordered);
+            let backup = u8::from(server.config.backup);
+            let host = server.config.renamed_from.as_deref().unwrap_or("-");
+            let checks = server.config.check.moved_from.map(|_| configured_checks(&server.config));
+            let (checks, address) = (checks.as_deref().unwrap_or("-"), configured(&server.config));
+            // Writing to a string cannot fail.
+            let _ = writeln!(out, " {address} {own} {port} {tls} {backup} {checks} {host}");
+        }
+    }
+    out
+}
+
+/// The address of a server, or a dash, and its port or offset. HAProxy writes a negative one without its sign too.
+fn place_of(server: &ServerState) -> (String, u32) {
+    let ip = server.own_address().map_or_else(|| "-".to_owned(), |at| at.ip().to_string());
+    (ip, server.port_or_offset().cast_unsigned())
+}
+
+fn state_line(
+    out: &mut String,
+    proxy: &ProxyState,
+    server: &ServerState,
+    (ip, port): (String, u32),
+    weight: u32,
+    now: Time,
+) {
+    let config = &server.config;
+    let health = lock(&server.health).clone();
+    let (status, result) = lock(&server.checks.check).as_ref().map_or((1, 0), numbers);
+    let (check, agent) = health.check_bits();
+    // A server that the file has taken out of service is paused, with checks or without.
+    let check = check | if health.is_maintained() && health.admin() & 4 != 0 { 8 } else { 0 };
+    // `_http._tcp.example.com` stands for the servers of an SRV record.
+    let target = lock(&server.target).clone();
+    let target = target.filter(|host| !host.is_empty() && server.address().is_some());
+    let (name, record) = match &config.address.host {
+        Host::Name(name, _) if is_service(name) => (target.as_deref().unwrap_or("-"), &**name),
+        Host::Name(name, _) => (&**name, "-"),
+        _ => ("-", "-"),
+    };
+    let or_dash =
+        |ip: Option<std::net::IpAddr>| ip.map_or_else(|| "-".to_owned(), |ip| ip.to_string());
+    let told = config.check.agent.as_ref();
+    let tls = match &config.tls {
+        _ if config.no_tls => -1,
+        Some(tls) if tls.traffic => 1,
+        _ => 0,
+    };
+    // Writing to a string cannot fail.
+    let _ = writeln!(
+        out,
+        "{} {} {} {} {ip} {} {} {weight} {} {} {status} {result} {} {check} {agent} {} {} {name} {port} {record} {tls} \
+         {} {} {} {}",
+        proxy.config.id,
+        proxy.config.name,
+        config.id,
+        config.name,
+        health.state() as u8,
+        health.admin(),
+        config.weight,
+        now.since(health.changed()).as_secs(),
+        health.check().number(),
+        u8::from(proxy.config.id_is_given),
+        u8::from(config.id_is_given),
+        config.check.port.unwrap_or(0),
+        or_dash(config.check.address),
+        or_dash(told.and_then(|agent| agent.address)),
+        told.map_or(0, |agent| agent.port),
+    );
+}
+
+/// HAProxy's numbers of a verdict: `srv_check_status`, `srv_check_result`.
+fn numbers(verdict: &Verdict) -> (u8, u8) {
+    let result = match verdict.status.outcome() {
+        None => 1,
+        Some(Outcome::Failed) => 2,
+        Some(Outcome::Passed) => 3,
+        Some(Outcome::Stopping) => 4,
+    };
+    (verdict.status.number(), result)
+}
+
+/// `show servers conn`
+pub(super) fn connections(call: &mut Call<'_>) -> Answer {
+    use std::sync::atomic::Ordering::Relaxed;
+    let proxies = chosen(call)?;
+    // Idle connections are counted for the process, not for each thread.
+    let threads = call.proxy.threads().len();
+    let others = " 0".repeat(threads.saturating_sub(1));
+    let mut out = format!(
+        "# bkname/svname bkid/svid addr port - purge_delay used_cur used_max need_est unsafe_nb \
+         safe_nb idle_lim idle_cur idle_per_thr[{threads}]\n"
+    );
+    for proxy in proxies {
+        for server in &proxy.servers {
+            let config = &server.config;
+            let (ip, port) = place_of(server);
+            let idle = server.idle.count();
+            let _ = writeln!(
+                out,
+                "{}/{} {}/{} {ip} {port} - {} {} {most} {most} 0 {idle} {} {idle} {idle}{others}",
+                proxy.config.name,
+                config.name,
+                proxy.config.id,
+                config.id,
+                config.pool_purge.as_millis(),
+                server.counters.sessions.load(Relaxed),
+                config.pool_max,
+                most = server.counters.sessions_max.load(Relaxed),
+            );
+        }
+    }
+    Ok(out)
+}

@@ -1,0 +1,269 @@
+//! Commands on stick tables.
+
+use std::fmt::Write as _;
+use std::sync::Arc;
+
+use balance::Time;
+use balance::hash::digest;
+use balance::stick::{Data, Key, KeyType, Removed, Row, Shown, Table};
+use haproxy_cfg::model::bind::Level;
+
+use super::command::{Answer, Call, DENIED};
+
+/// Which entries are meant.
+enum Filter {
+    All,
+    Key(Key),
+    /// Entries of which all of these hold.
+    Data(Vec<(Data, u32, Compare, i64)>),
+}
+
+#[derive(Clone, Copy)]
+enum Compare {
+    Equal,
+    NotEqual,
+    LessOrEqual,
+    GreaterOrEqual,
+    Less,
+    Greater,
+}
+
+impl Compare {
+    fn parse(word: &str) -> Option<Self> {
+        Some(match word {
+            "eq" => Self::Equal,
+            "ne" => Self::NotEqual,
+            "le" => Self::LessOrEqual,
+            "ge" => Self::GreaterOrEqual,
+            "lt" => Self::Less,
+            "gt" => Self::Greater,
+            _ => return None,
+        })
+    }
+
+    fn holds(self, left: u64, right: i64) -> bool {
+        let (left, right) = (i128::from(left), i128::from(right));
+        match self {
+            Self::Equal => left == right,
+            Self::NotEqual => left != right,
+            Self::LessOrEqual => left <= right,
+            Self::GreaterOrEqual => left >= right,
+            Self::Less => left < right,
+            Self::Greater => left > right,
+        }
+    }
+}
+
+/// `data.gpc0`, `data.gpc[3]` or `data.gpc(3)`, `data.http_req_rate`: what, and its number.
+fn data(word: &str) -> Option<(Data, u32)> {
+    let word = word.strip_prefix("data.")?;
+    let (name, index) =
+        match word.strip_suffix([']', ')']).and_then(|word| word.split_once(['[', '('])) {
+            Some((name, index)) => (name, index.parse().ok()?),
+            None => (word, 0),
+        };
+    Data::from_word(name).map(|data| (data, index))
+}
+
+impl Filter {
+    fn parse(table: &Table, words: &[String]) -> Result<Self, String> {
+        let only = "Optional argument only supports \"data.<store_data_type>\" <operator> <value> and key <key>\n";
+        match words {
+            [] => Ok(Self::All),
+            [word, rest @ ..] if word == "key" => match rest.first() {
+                Some(key) => Self::key(table, key).map(Self::Key),
+                None => Err("Showing a table by key requires a key\n".to_owned()),
+            },
+            [word, ..] if word.starts_with("data.") => {
+                let mut conditions = Vec::new();
+                for (number, part) in (1..).zip(words.chunks(3)) {
+                    let wrong = |why: &str| Err(format!("Filter entry #{number}: {why}\n"));
+                    let Some((data, index)) = data(&part[0]) else {
+                        return wrong("Unknown data type");
+                    };
+                    if !table.settings().store.iter().any(|store| store.data == data) {
+                        return wrong("Data type not stored in this table");
+                    }
+                    let Some(compare) = part.get(1).and_then(|word| Compare::parse(word)) else {
+                        return wrong(
+                            "Require and operator among \"eq\", \"ne\", \"le\", \"ge\", \"lt\", \"gt\"",
+                        );
+                    };
+                    let Some(value) = part.get(2).and_then(|value| value.parse().ok()) else {
+                        return wrong("Require a valid integer value to compare against");
+                    };
+                    conditions.push((data, index, compare, value));
+                }
+                Ok(Self::Data(conditions))
+            }
+            _ => Err(only.to_owned()),
+        }
+    }
+
+    fn key(table: &Table, text: &str) -> Result<Key, String> {
+        let bytes = sample::raw::show(text.as_bytes());
+        let key = match table.settings().kind {
+            // As in rules, what follows the address does not count: a mask, or a port from a log.
+            KeyType::Ip => sample::Value::Text(bytes).key(KeyType::Ip),
+            // As `show table` prints it.
+            KeyType::Binary(length) => sample::from_hex(&bytes)
+                .filter(|key| key.len() == length)
+                .map(|key| Key::Binary(key.into())),
+            kind => Key::from_bytes(kind, &bytes),
+        };
+        key.ok_or_else(|| "Invalid key\n".to_owned())
+    }
+
+    fn rows<'a>(&'a self, table: &'a Table, now: Time) -> Box<dyn Iterator<Item = Row> + 'a> {
+        match self {
+            Self::All => Box::new(table.rows(now, |_| true)),
+            Self::Key(key) => Box::new(table.row_of(key, now).into_iter()),
+            Self::Data(conditions) => {
+                let holds = move |row: &Row| {
+                    conditions.iter().all(|(data, index, compare, value)| {
+                        let shown =
+                            row.values.iter().find(|it| it.data == *data && it.index == *index);
+                        shown.is_some_and(|shown| compare.holds(shown.value, *value))
+                    })
+                };
+                Box::new(table.rows(now, holds))
+            }
+        }
+    }
+}
+
+/// `show table`
+pub(super) fn show(call: &mut Call<'_>) -> Answer {
+    let now = Time::from_millis(proxy_io::clock::tick());
+    let head = |name: &str, table: &Table| {
+        let settings = table.settings();
+        let (kind, size) = (settings.kind.word(), settings.size);
+        format!("# table: {name}, type: {kind}, size:{size}, used:{}\n", table.len(now))
+    };
+    let name = call.word(0);
+    if name.is_empty() {
+        let mut tables: Vec<_> = call.world.tables.iter().collect();
+        tables.sort_by_key(|(name, _)| *name);
+        return Ok(tables.into_iter().map(|(name, table)| head(name, table)).collect());
+    }
+    let Some(table) = call.world.tables.get(name) else { return Err("No such table\n".to_owned()) };
+    let filter = Filter::parse(table, &call.words[1..])?;
+    // Keys are addresses of clients, their cookies and their tokens.
+    if call.session.level < Level::Operator {
+        return match filter {
+            Filter::Key(_) => Err(DENIED.to_owned()),
+            Filter::All | Filter::Data(_) => {
+                Ok(head(name, table) + "# contents not dumped due to insufficient privileges\n")
+            }
+        };
+    }
+    let mut rows = filter.rows(table, now).peekable();
+    if matches!(filter, Filter::Key(_)) && rows.peek().is_none() {
+        return Ok(String::new());
+    }
+    let mut out = head(name, table);
+    let has_shard = call.world.config.global.written_for.is_at_least(2, 7);
+    for row in rows {
+        line(&mut out, &row, has_shard);
+    }
+    Ok(out)
+}
+
+fn line(out: &mut String, row: &Row, has_shard: bool) {
+    // HAProxy begins with the entry's place in memory; ours is a number that stays with the key.
+    let place = digest(&row.key) >> 16;
+    let expires = row.expires.map_or(0, |left| left.as_millis());
+    // Writing to a string cannot fail.
+    let _ = write!(out, "{place:#x}: key={} use={} exp={expires}", row.key, row.uses);
+    // Scripts count the columns.
+    if has_shard {
+        out.push_str(" shard=0");
+    }
+    for Shown { data, index, period, value, name } in &row.values {
+        // Those of an array are called as if each stood alone: `gpc2`, `gpc2_rate(10000)`.
+        let _ = match data {
+            Data::GpcRate => write!(out, " gpc{index}_rate"),
+            _ if data.is_array() => write!(out, " {}{index}", data.word()),
+            _ => write!(out, " {}", data.word()),
+        };
+        if !period.is_zero() {
+            let _ = write!(out, "({})", period.as_millis());
+        }
+        let _ = match (data, name) {
+            (Data::ServerKey, name) => write!(out, "={}", name.as_deref().unwrap_or("-")),
+            _ => write!(out, "={value}"),
+        };
+    }
+    out.push('\n');
+}
+
+/// The table that a call names, with its words after the name.
+fn named<'a>(call: &'a Call<'_>, usage: &str) -> Result<(Arc<Table>, &'a [String]), String> {
+    match call.words {
+        [] => Err(format!("Required arguments: {usage}\n")),
+        [name, rest @ ..] => match call.world.tables.get(&**name) {
+            Some(table) => Ok((Arc::clone(table), rest)),
+            None => Err("No such table\n".to_owned()),
+        },
+    }
+}
+
+/// `clear table`
+pub(super) fn clear(call: &mut Call<'_>) -> Answer {
+    let usage = "<table> \"data.<store_data_type>\" <operator> <value> or <table> key <key>";
+    let (table, words) = named(call, usage)?;
+    let now = Time::from_millis(proxy_io::clock::tick());
+    match Filter::parse(&table, words) {
+        Ok(Filter::Key(key)) => match table.remove(&key) {
+            Removed::InUse => Err("Entry currently in use, cannot remove\n".to_owned()),
+            Removed::Gone | Removed::Missing => Ok(String::new()),
+        },
+        Ok(filter) => {
+            for row in filter.rows(&table, now) {
+                if row.uses == 0 {
+                    table.remove(&row.key);
+                }
+            }
+            Ok(String::new())
+        }
+        Err(answer) => Err(answer),
+    }
+}
+
+/// `set table`
+pub(super) fn set(call: &mut Call<'_>) -> Answer {
+    let usage = "<table> key <key> [data.<store_data_type> <value>]*";
+    let (table, words) = named(call, usage)?;
+    let now = Time::from_millis(proxy_io::clock::tick());
+    let (key, values) = match words {
+        [] => return Ok(String::new()),
+        [word, key, values @ ..] if word == "key" => match Filter::key(&table, key) {
+            Ok(key) => (key, values),
+            Err(answer) => return Err(answer),
+        },
+        _ => return Err(format!("Required arguments: {usage}\n")),
+    };
+    // As in HAProxy, what stands before a wrong word counts: a script that bans may never have read the answer.
+    let no_room = || Err("Unable to allocate a new entry\n".to_owned());
+    if !table.touch(&key, now) {
+        return no_room();
+    }
+    for pair in values.chunks(2) {
+        let Some((data, index)) = data(&pair[0]) else {
+            return match pair[0].starts_with("data.") {
+                true => Err("Unknown data type\n".to_owned()),
+                false => Err("\"data.<type>\" followed by a value expected\n".to_owned()),
+            };
+        };
+        if !table.settings().store.iter().any(|store| store.data == data) {
+            return Err("Data type not stored in this table\n".to_owned());
+        }
+        let Some(value) = pair.get(1).and_then(|value| value.parse().ok()) else {
+            return Err("Require a valid integer value to store\n".to_owned());
+        };
+        if !table.set(&key, data, index, value, now) {
+            return no_room();
+        }
+    }
+    Ok(String::new())
+}

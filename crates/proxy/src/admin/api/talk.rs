@@ -1,0 +1,445 @@
+//! How a client and the runtime API talk: a line for each connection, or many after `prompt`; commands
+//! separated by `;`; payloads after `<<`; an empty line after each answer.
+
+use std::io;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use haproxy_cfg::model::bind::{Bind, Level};
+use proxy_core::filters::script;
+use proxy_core::state::Awaited;
+use sample::raw;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::{TcpStream, UnixStream};
+use tokio::sync::mpsc;
+
+use super::wait::Wait;
+use super::{command, handover, show};
+use crate::running::Running;
+
+/// The longest command or line of a payload, and the longest payload.
+const LONGEST_LINE: usize = 64 << 10;
+const LONGEST_PAYLOAD: usize = 64 << 20;
+/// Bytes that are read at once.
+const PIECE: usize = 16 << 10;
+/// A client that says nothing for so long behind a `;` waits for its answers.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// A client's connection.
+pub(super) enum Client {
+    Unix(UnixStream),
+    Tcp(TcpStream),
+}
+
+/// What a client has chosen so far.
+#[derive(Debug)]
+pub(super) struct Session {
+    pub(super) level: Level,
+    /// For a script, the `World::loaded` of its files.
+    pub(super) script: Option<u64>,
+    /// `prompt`: the connection stays open.
+    pub(super) interactive: bool,
+    /// `> ` follows each answer, but after `prompt i`.
+    pub(super) prompt: bool,
+    /// `wait`: what has to come before its answer.
+    pub(super) wait: Option<Wait>,
+    /// `quit`
+    pub(super) over: bool,
+    /// `set timeout cli`
+    pub(super) timeout: Duration,
+    /// `set severity-output`
+    pub(super) severity: Severity,
+    /// `experimental-mode on`
+    pub(super) experimental: bool,
+    /// No empty line follows this answer, as in HAProxy.
+    pub(super) bare: bool,
+    /// The generation of the first reload since it connected.
+    pub(super) replaced: Arc<OnceLock<u64>>,
+}
+
+impl Session {
+    /// What a client has at the start.
+    pub(super) fn new(level: Level, timeout: Duration) -> Self {
+        Self {
+            level,
+            script: None,
+            interactive: false,
+            prompt: false,
+            wait: None,
+            over: false,
+            timeout,
+            severity: Severity::None,
+            experimental: false,
+            bare: false,
+            replaced: Arc::default(),
+        }
+    }
+}
+
+/// `severity-output`: how answers say what they are.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Severity {
+    #[default]
+    None,
+    /// `[3]: `
+    Number,
+    /// `[err]: `
+    Word,
+}
+
+impl Severity {
+    pub(super) fn from_word(word: &str) -> Option<Self> {
+        Some(match word {
+            "none" => Self::None,
+            "number" => Self::Number,
+            "string" => Self::Word,
+            _ => return None,
+        })
+    }
+
+    /// Marks an answer with its importance, as syslog counts. Data has none.
+    pub(super) fn mark(self, importance: Option<u8>, text: String) -> String {
+        let Some(number) = importance.filter(|_| !text.is_empty()) else { return text };
+        let word = match number {
+            3 => "err",
+            4 => "warning",
+            5 => "notice",
+            _ => "info",
+        };
+        match self {
+            Self::None => text,
+            Self::Number => format!("[{number}]: {text}"),
+            Self::Word => format!("[{word}]: {text}"),
+        }
+    }
+}
+
+/// Answers a client until it or we have had enough. A soft stop waits for that, but not for one who sits at the prompt or
+/// follows a ring: that may last for ever.
+pub(super) async fn talk(
+    client: Client,
+    awaited: Awaited,
+    bind: &Bind,
+    proxy: &dyn Running,
+) -> io::Result<()> {
+    let timeout = proxy.world().config.global.api_timeout.unwrap_or(Duration::from_secs(10));
+    let word = bind.severity.as_deref().unwrap_or_default();
+    let severity = Severity::from_word(word).unwrap_or_default();
+    let replaced = Arc::clone(&proxy.world().replaced);
+    let session = Session { severity, replaced, ..Session::new(bind.level, timeout) };
+    match client {
+        Client::Unix(mut stream) => {
+            let mut input = Input::default();
+            let line = input.commands(&mut stream, timeout).await?;
+            if line.as_deref() == Some("_getsocks") && bind.expose_listeners {
+                return handover::give(stream, proxy).await;
+            }
+            converse(&mut stream, input, line, session, Some(awaited), bind, proxy).await
+        }
+        Client::Tcp(mut stream) => {
+            let mut input = Input::default();
+            let line = input.commands(&mut stream, timeout).await?;
+            converse(&mut stream, input, line, session, Some(awaited), bind, proxy).await
+        }
+    }
+}
+
+async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
+    stream: &mut S,
+    mut input: Input,
+    mut next: Option<String>,
+    mut session: Session,
+    mut awaited: Option<Awaited>,
+    bind: &Bind,
+    proxy: &dyn Running,
+) -> io::Result<()> {
+    'lines: while let Some(line) = next.take().filter(|line| !is_http(line)) {
+        // A prompt outlasts reloads, and its orders count for the new configuration.
+        if session.interactive {
+            let Some(level) = level_now(bind, proxy) else { break };
+            session.level = session.level.min(level);
+        }
+        awaited.get_or_insert_with(|| Awaited::begin(&proxy.world().process));
+        // A payload belongs to the last command of its line.
+        let (commands, payload) = match with_payload(&line) {
+            Some((commands, end)) => {
+                let payload = input.payload(stream, end, session.timeout).await?;
+                (commands.to_owned(), Some(payload))
+            }
+            None => (line, None),
+        };
+        let mut commands = split(&commands, [';']).peekable();
+        while let Some(one) = commands.next() {
+            // A blank at its end may be escaped.
+            let one = one.trim_matches('\r');
+            let words: Vec<_> = split(one, [' ', '\t']).filter(|word| !word.is_empty()).collect();
+            let words: Vec<_> = words.iter().map(|word| unescape(word)).collect();
+            let payload = if commands.peek().is_none() { payload.as_deref() } else { None };
+            let verb = words.first().map_or("", String::as_str);
+            if verb == "show" || words.iter().take(2).eq(["del", "server"]) {
+                catch_up(proxy).await;
+            }
+            // Who follows a ring or waits is not to keep a configuration alive that a reload replaces meanwhile.
+            let mut answer = match words.as_slice() {
+                [] if session.interactive => String::new(),
+                words if follows(one) && session.level >= Level::Operator => {
+                    awaited = None;
+                    let process = Arc::clone(&proxy.world().process);
+                    show::follow(stream, &process.logger, words, session.timeout).await?;
+                    String::new()
+                }
+                words if let Some(name) = script::command::find(&proxy.world(), words) => {
+                    script::command::run(&proxy.world(), &name, words).await
+                }
+                words => command::run(words, payload, &mut session, proxy),
+            };
+            // Each thread accepts with the old certificates until it has taken the new ones from its orders.
+            if matches!(verb, "add" | "commit" | "del" | "set")
+                && words.get(1).is_some_and(|word| word == "ssl")
+            {
+                catch_up(proxy).await;
+            }
+            if let Some(wait) = session.wait.take() {
+                answer = wait.end(&mut session, proxy).await;
+            }
+            if session.over {
+                break 'lines;
+            }
+            if !answer.is_empty() && !answer.ends_with('\n') {
+                answer.push('\n');
+            }
+            if !std::mem::take(&mut session.bare) {
+                answer.push('\n');
+            }
+            // In one piece with the answer: some clients take an empty line at the end of what they have read for its end.
+            if session.prompt {
+                answer.push_str("> ");
+            }
+            match write(stream, &raw::show(answer.as_bytes()), session.timeout).await {
+                // Scripts send orders and close. But who leaves while it looks or waits wants nothing more.
+                Err(error) if has_left(&error) && !matches!(verb, "show" | "wait") => {}
+                written => written?,
+            }
+        }
+        // Without a prompt only those lines count that came with the first one.
+        if !session.interactive && !input.has_more(stream).await {
+            break;
+        }
+        awaited.take_if(|_| session.interactive && input.bytes.is_empty());
+        next = input.commands(stream, session.timeout).await?;
+    }
+    drop(awaited);
+    // Whatever the client still sends would turn the end of our answer into a reset.
+    stream.shutdown().await?;
+    let mut rest = [0; 4096];
+    let drain = async { while stream.read(&mut rest).await.is_ok_and(|length| length > 0) {} };
+    // A client that neither reads nor closes is left alone.
+    let _ = tokio::time::timeout(Duration::from_secs(1), drain).await;
+    Ok(())
+}
+
+/// What the configuration in force allows at the sockets of this line. `None`: it has none of them.
+fn level_now(bind: &Bind, proxy: &dyn Running) -> Option<Level> {
+    // The master's clients come by no line.
+    if bind.endpoints.is_empty() {
+        return Some(bind.level);
+    }
+    let is_there = |line: &&Bind| {
+        line.network == bind.network && line.endpoints.iter().any(|it| bind.endpoints.contains(it))
+    };
+    proxy.world().config.global.api.iter().filter(is_there).map(|line| line.level).max()
+}
+
+fn has_left(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset)
+}
+
+/// A thread counts a request after it has sent the answer. Whoever has that answer and asks here next is to find it
+/// counted, and its server free; but a thread that hangs must not keep an operator waiting.
+async fn catch_up(proxy: &dyn Running) {
+    const PATIENCE: Duration = Duration::from_millis(100);
+    let (token, mut dropped) = mpsc::channel(1);
+    proxy.catch_up(token);
+    let _ = tokio::time::timeout(PATIENCE, dropped.recv()).await;
+}
+
+/// Whether the answer to a command goes on until the client says something: `show events <ring> -w`.
+pub fn follows(command: &str) -> bool {
+    let mut words = command.split_ascii_whitespace();
+    words.next() == Some("show")
+        && words.next() == Some("events")
+        && words.skip(1).any(|word| show::has_flag(word, 'w'))
+}
+
+/// Sends an answer to a client who may read slowly, but reads.
+pub(super) async fn write<S: AsyncWrite + Unpin>(
+    stream: &mut S,
+    mut text: &[u8],
+    timeout: Duration,
+) -> io::Result<()> {
+    while !text.is_empty() {
+        match tokio::time::timeout(timeout, stream.write(text)).await?? {
+            0 => return Err(io::ErrorKind::WriteZero.into()),
+            written => text = &text[written..],
+        }
+    }
+    Ok(())
+}
+
+/// Whether a line begins a request of HTTP. It ends the session: any web page can make a browser send one, and the
+/// lines of its body would be commands.
+pub fn is_http(line: &str) -> bool {
+    let method = line.split_once(" /").map_or("", |(method, _)| method);
+    !method.is_empty() && method.bytes().all(|byte| byte.is_ascii_uppercase())
+}
+
+/// The commands of a line that a payload follows, and the line that ends that. `<<` within a word is a part of it.
+pub fn with_payload(line: &str) -> Option<(&str, &str)> {
+    let (commands, end) = line.rsplit_once("<<")?;
+    let end = end.trim();
+    let is_word = commands.ends_with([' ', '\t']) && !end.contains(' ');
+    (end.is_empty() || is_word).then_some((commands, end))
+}
+
+/// Parts between separators that no backslash escapes.
+pub fn split<const N: usize>(text: &str, separators: [char; N]) -> impl Iterator<Item = &str> {
+    let mut escaped = false;
+    text.split(move |c| {
+        let is_border = separators.contains(&c) && !escaped;
+        escaped = c == '\\' && !escaped;
+        is_border
+    })
+}
+
+/// The place of the last `;` that no backslash escapes.
+pub fn last_border(text: &[u8]) -> Option<usize> {
+    let escapes = |at: usize| text[..at].iter().rev().take_while(|byte| **byte == b'\\').count();
+    (0..text.len()).rfind(|at| text[*at] == b';' && escapes(*at) % 2 == 0)
+}
+
+/// A word without the backslashes that escape.
+fn unescape(word: &str) -> String {
+    let mut out = String::with_capacity(word.len());
+    let mut chars = word.chars();
+    while let Some(c) = chars.next() {
+        out.extend(if c == '\\' { chars.next() } else { Some(c) });
+    }
+    out
+}
+
+/// What a client has sent and nobody has read yet.
+#[derive(Debug, Default)]
+struct Input {
+    bytes: Vec<u8>,
+    ended: bool,
+}
+
+impl Input {
+    /// The next line of commands. A `;` ends a command too: of a line that is very long or does not go on, those
+    /// that are whole.
+    async fn commands<S: AsyncRead + Unpin>(
+        &mut self,
+        stream: &mut S,
+        timeout: Duration,
+    ) -> io::Result<Option<String>> {
+        while !self.bytes.contains(&b'\n') {
+            let is_long = self.bytes.len() > LONGEST_LINE;
+            // Something of a long line stays, by which it is known that more is to come.
+            let end = last_border(&self.bytes[..self.bytes.len() - usize::from(is_long)]);
+            if !self.ended && !is_long {
+                let patience = if end.is_some() { PAUSE } else { timeout };
+                if let Ok(filled) = tokio::time::timeout(patience, self.fill(stream)).await {
+                    filled?;
+                    continue;
+                }
+            }
+            let Some(end) = end else {
+                return if is_long { Err(io::ErrorKind::InvalidData.into()) } else { Ok(None) };
+            };
+            let whole: Vec<u8> = self.bytes.drain(..=end).collect();
+            return Ok(Some(raw::hide(&whole[..end])));
+        }
+        self.line(stream, timeout).await
+    }
+
+    /// The next line without its end. `None`: the client has ended, or has said nothing for too long.
+    async fn line<S: AsyncRead + Unpin>(
+        &mut self,
+        stream: &mut S,
+        timeout: Duration,
+    ) -> io::Result<Option<String>> {
+        loop {
+            if let Some(end) = self.bytes.iter().position(|&byte| byte == b'\n') {
+                let line: Vec<u8> = self.bytes.drain(..=end).collect();
+                let line = raw::hide(&line);
+                return Ok(Some(line.trim_end_matches(['\r', '\n']).to_owned()));
+            }
+            // Half a line is no command: `…/s1` may be the begin of `…/s10`.
+            if self.ended {
+                return Ok(None);
+            }
+            if self.bytes.len() > LONGEST_LINE {
+                return Err(io::Error::from(io::ErrorKind::InvalidData));
+            }
+            match tokio::time::timeout(timeout, self.fill(stream)).await {
+                Ok(filled) => filled?,
+                Err(_) => return Ok(None),
+            }
+        }
+    }
+
+    /// Whether the client has sent more by now. What was read last may have ended just where a line does.
+    async fn has_more<S: AsyncRead + Unpin>(&mut self, stream: &mut S) -> bool {
+        if self.bytes.is_empty() {
+            // The thread looks at its sockets before it comes back here.
+            tokio::task::yield_now().await;
+            tokio::select! {
+                biased;
+                _ = self.fill(stream) => {}
+                () = std::future::ready(()) => {}
+            }
+        }
+        !self.bytes.is_empty()
+    }
+
+    /// Waits for more bytes, or for their end.
+    async fn fill<S: AsyncRead + Unpin>(&mut self, stream: &mut S) -> io::Result<()> {
+        self.bytes.reserve(PIECE);
+        self.ended = stream.read_buf(&mut self.bytes).await? == 0;
+        Ok(())
+    }
+
+    /// Lines until one that is `end`. What is cut off before it is no payload.
+    async fn payload<S: AsyncRead + Unpin>(
+        &mut self,
+        stream: &mut S,
+        end: &str,
+        timeout: Duration,
+    ) -> io::Result<String> {
+        let mut payload = String::new();
+        loop {
+            let line = self.line(stream, timeout).await?;
+            let line = line.ok_or(io::ErrorKind::UnexpectedEof)?;
+            if line == end {
+                return Ok(payload);
+            }
+            if payload.len() + line.len() > LONGEST_PAYLOAD {
+                return Err(io::Error::from(io::ErrorKind::InvalidData));
+            }
+            payload.push_str(&line);
+            payload.push('\n');
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn words_and_commands_are_split_where_no_backslash_stands() {
+        assert_eq!(split(r"a b;c\;d", [';']).collect::<Vec<_>>(), ["a b", r"c\;d"]);
+        assert_eq!(split("a\\ b\tc", [' ', '\t']).map(unescape).collect::<Vec<_>>(), ["a b", "c"]);
+        assert_eq!(unescape(r"\\x"), r"\x");
+    }
+}

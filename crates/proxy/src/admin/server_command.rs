@@ -1,0 +1,63 @@
+//! What operators may do to a server, over the runtime API and on the statistics page.
+
+use balance::health::{Event, Order as HealthOrder};
+use proxy_core::state::{ProxyState, ServerState, World, health};
+use proxy_io::lock::lock;
+
+/// An order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Order {
+    /// For its health.
+    Health(HealthOrder),
+    /// All its sessions end.
+    Shutdown,
+}
+
+impl Order {
+    /// Orders of the statistics page: the value of `action`, the order, and the words for people.
+    pub(crate) const FORM: [(&'static str, Self, &'static str); 13] = [
+        ("ready", Self::Health(HealthOrder::Ready), "put in service (READY)"),
+        ("drain", Self::Health(HealthOrder::Drain), "drain: no new clients (DRAIN)"),
+        ("maint", Self::Health(HealthOrder::Maintain), "take out of service (MAINT)"),
+        ("dhlth", Self::Health(HealthOrder::Check(false)), "disable health checks"),
+        ("ehlth", Self::Health(HealthOrder::Check(true)), "enable health checks"),
+        ("hrunn", Self::Health(HealthOrder::Up), "force UP until the next check"),
+        ("hnolb", Self::Health(HealthOrder::Stopping), "force NOLB until the next check"),
+        ("hdown", Self::Health(HealthOrder::Down), "force DOWN until the next check"),
+        ("dagent", Self::Health(HealthOrder::Agent(false)), "disable agent checks"),
+        ("eagent", Self::Health(HealthOrder::Agent(true)), "enable agent checks"),
+        ("arunn", Self::Health(HealthOrder::AgentUp), "force agent UP"),
+        ("adown", Self::Health(HealthOrder::AgentDown), "force agent DOWN"),
+        ("shutdown", Self::Shutdown, "terminate all sessions"),
+    ];
+
+    /// The order of a form.
+    pub(crate) fn from_form(action: &str) -> Option<Self> {
+        match action {
+            // As old pages and scripts say it.
+            "disable" | "enable" => {
+                Some(Self::Health(HealthOrder::Maintained(action == "disable")))
+            }
+            "stop" | "start" => Some(Self::Health(HealthOrder::Drained(action == "stop"))),
+            _ => Self::FORM.iter().find(|(word, ..)| *word == action).map(|(_, order, _)| *order),
+        }
+    }
+
+    /// Whether it has anything to do for a server.
+    pub(crate) fn concerns(self, server: &ServerState) -> bool {
+        match self {
+            Self::Health(order) => lock(&server.health).heeds(order),
+            Self::Shutdown => true,
+        }
+    }
+}
+
+/// Carries out an order for a server of a proxy.
+pub(crate) fn carry_out(world: &World, proxy: &ProxyState, server: &ServerState, order: Order) {
+    match order {
+        Order::Health(order) => {
+            health::tell(world, proxy, server, Event::Order(order), None);
+        }
+        Order::Shutdown => world.process.clients.cut_with(server, b'K'),
+    }
+}

@@ -1,0 +1,294 @@
+//! Statistics: what the page under `stats uri`, `;csv` and its like, and the exporter for Prometheus
+//! answer. The runtime API shows the same objects (`api`).
+//!
+//! | file | what it holds |
+//! |---|---|
+//! | `column` | each column: for which objects it is, where it comes from, what it means |
+//! | `object` | frontends, servers and backends |
+//! | `info` | numbers of the process |
+//! | `output` | CSV, typed lines, JSON |
+//! | `page` | the page for people |
+//! | `prometheus` | metrics |
+//! | `report` | how long answers are written piece by piece |
+
+mod column;
+pub(crate) mod info;
+pub(crate) mod name_servers;
+pub(crate) mod object;
+pub(crate) mod output;
+mod page;
+mod prometheus;
+pub(crate) mod report;
+mod value;
+pub(crate) mod view;
+
+use std::sync::Arc;
+
+use haproxy_cfg::model::Proxy;
+use haproxy_cfg::model::proxy::Stats;
+use http::{Head, Version};
+use proxy_core::state::World;
+use proxy_core::state::control::{LocalBody, LocalResponse};
+
+use self::object::Selection;
+use self::output::Form;
+use self::report::Report;
+use super::server_command::{self, Order};
+
+pub(crate) use self::info::VERSION;
+pub(crate) use self::value::Value;
+
+/// An answer of our own: status, header fields, body. `content-length` is up to the session.
+#[derive(Debug)]
+pub(crate) struct Answer {
+    /// Its status.
+    pub status: u16,
+    /// Names in lower case.
+    pub headers: Vec<(&'static str, String)>,
+    /// Its body.
+    pub body: Body,
+}
+
+/// Of an [`Answer`].
+#[derive(Debug)]
+pub(crate) enum Body {
+    /// A refusal, or nothing.
+    Short(&'static str),
+    /// It has yet to be written.
+    Report(Report),
+}
+
+impl Answer {
+    fn new(status: u16, kind: &str, body: Body) -> Self {
+        let headers =
+            vec![("cache-control", "no-cache".to_owned()), ("content-type", kind.to_owned())];
+        Self { status, headers, body }
+    }
+
+    fn with(mut self, name: &'static str, value: String) -> Self {
+        self.headers.push((name, value));
+        self
+    }
+}
+
+impl From<Answer> for LocalResponse {
+    fn from(answer: Answer) -> Self {
+        let mut head = Head::default();
+        head.begin_response(answer.status, http::reason(answer.status).as_bytes(), Version::Http11);
+        for (name, value) in &answer.headers {
+            head.add(name.as_bytes(), value.as_bytes());
+        }
+        let body = match answer.body {
+            Body::Short(text) => LocalBody::Short(text),
+            Body::Report(report) => LocalBody::Report(Box::new(report)),
+        };
+        Self { head, body }
+    }
+}
+
+/// Answers a request for which [`is_wanted`] and [`is_authorized`] hold. `body` is that of a POST, if it is whole;
+/// `admin` says whether one of the conditions of `stats admin` holds.
+pub(crate) fn answer(
+    world: &World,
+    proxy: &Arc<Proxy>,
+    head: &Head,
+    body: Option<&[u8]>,
+    admin: bool,
+) -> Option<Answer> {
+    let settings = proxy.stats.as_ref()?;
+    let target = String::from_utf8_lossy(head.path_and_query()).into_owned();
+    let wanted = Wanted::parse(target.strip_prefix(&settings.uri).unwrap_or_default());
+    if head.method() == b"POST" {
+        // A browser brings its user's address and password to the forms of any page.
+        let is_allowed = admin && !http::url::is_foreign(head);
+        let outcome = match body {
+            _ if !is_allowed => "DENY",
+            Some(form) => orders(world, settings, proxy, form),
+            // A part of a form is no order: `s=web1` may be the begin of `s=web10`.
+            None => "EXCD",
+        };
+        let place = format!("{};st={outcome}{}", settings.uri, wanted.suffix());
+        return Some(Answer::new(303, "text/plain", Body::Short("")).with("location", place));
+    }
+    if wanted.schema {
+        return Some(Answer::new(200, "application/json", Body::Report(Report::Schema)));
+    }
+    let mut selection = Selection {
+        up: wanted.up,
+        no_maintenance: wanted.no_maintenance,
+        open: settings.legends,
+        proxies: scope(settings, proxy),
+        ..Selection::default()
+    };
+    if !wanted.scope.is_empty() {
+        let names = world.proxies.iter().map(|it| it.config.name.to_string());
+        let allowed =
+            |name: &String| selection.proxies.is_empty() || selection.proxies.contains(name);
+        let part = wanted.scope.to_ascii_lowercase();
+        let mut found: Vec<_> = names
+            .filter(|name| name.to_ascii_lowercase().contains(&part) && allowed(name))
+            .collect();
+        if found.is_empty() {
+            // No proxy has an empty name.
+            found.push(String::new());
+        }
+        selection.proxies = found;
+    }
+    let refresh = settings.refresh.filter(|_| !wanted.no_refresh);
+    let (kind, report) = match wanted.form {
+        Some(Form::Json) => ("application/json", Report::Objects(selection, Form::Json)),
+        Some(form) => ("text/plain", Report::Objects(selection, form)),
+        None => ("text/html", Report::Page { proxy: Arc::clone(proxy), wanted, selection, admin }),
+    };
+    let mut answer = Answer::new(200, kind, Body::Report(report));
+    if let Some(refresh) = refresh {
+        answer = answer.with("refresh", refresh.as_secs().to_string());
+    }
+    Some(answer)
+}
+
+/// Answers a scrape of `use-service prometheus-exporter`.
+pub(crate) fn prometheus(head: &Head) -> Answer {
+    match prometheus::Query::parse(head.query().unwrap_or_default()) {
+        Some(query) => {
+            Answer::new(200, "text/plain; version=0.0.4", Body::Report(Report::Metrics(query)))
+        }
+        None => {
+            let page = "<html><body><h1>400 Bad request</h1>\n\
+                        Your browser sent an invalid request.\n</body></html>\n";
+            Answer::new(400, "text/html", Body::Short(page))
+        }
+    }
+}
+
+/// `stats scope`: names of proxies; empty: all.
+fn scope(settings: &Stats, proxy: &Proxy) -> Vec<String> {
+    let name = |name: &String| if name == "." { proxy.name.to_string() } else { name.clone() };
+    settings.scope.iter().map(name).collect()
+}
+
+/// What follows `stats uri`: `;csv`, `;up`, `;norefresh`, `;st=DONE`, `;scope=be`, also `?scope=be`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Wanted {
+    form: Option<Form>,
+    /// `;json-schema`: what `;json` looks like.
+    schema: bool,
+    up: bool,
+    no_maintenance: bool,
+    no_refresh: bool,
+    scope: String,
+    /// Outcome of the order before.
+    outcome: String,
+}
+
+impl Wanted {
+    fn parse(suffix: &str) -> Self {
+        let mut wanted = Self::default();
+        for word in suffix.split([';', '?', '&']) {
+            // Tools add a slash to the URL that they are given.
+            let word = word.trim_end_matches('/');
+            match word.split_once('=').unwrap_or((word, "")) {
+                (form, _) if form.starts_with("csv") => wanted.form = Some(Form::Plain),
+                ("typed", _) => wanted.form = Some(Form::Typed),
+                ("json", _) => wanted.form = Some(Form::Json),
+                ("json-schema", _) => wanted.schema = true,
+                ("up", _) => wanted.up = true,
+                ("no-maint", _) => wanted.no_maintenance = true,
+                ("norefresh", _) => wanted.no_refresh = true,
+                ("scope", scope) => wanted.scope = scope.to_owned(),
+                ("st", outcome) => wanted.outcome = outcome.to_owned(),
+                _ => {}
+            }
+        }
+        wanted
+    }
+
+    /// The same view again, as it stands in links.
+    fn suffix(&self) -> String {
+        let mut suffix = String::new();
+        for (set, word) in
+            [(self.up, ";up"), (self.no_maintenance, ";no-maint"), (self.no_refresh, ";norefresh")]
+        {
+            if set {
+                suffix.push_str(word);
+            }
+        }
+        if !self.scope.is_empty() {
+            suffix.push_str(";scope=");
+            suffix.push_str(&self.scope);
+        }
+        suffix
+    }
+}
+
+/// Carries out the orders of the form `s=server&s=…&action=…&b=backend`; returns the word for `st=`.
+fn orders(world: &World, settings: &Stats, proxy: &Proxy, body: &[u8]) -> &'static str {
+    let (mut servers, mut action, mut backend) = (Vec::new(), None, None);
+    for field in body.split(|&byte| byte == b'&') {
+        let Some(equals) = field.iter().position(|&byte| byte == b'=') else { continue };
+        let value = unescape(&field[equals + 1..]);
+        match &field[..equals] {
+            b"s" => servers.push(value),
+            b"action" => action = Some(Order::from_form(&value)),
+            b"b" => {
+                let id = value.strip_prefix('#').and_then(|id| id.parse::<u32>().ok());
+                let found = world.proxies.iter().position(|it| match id {
+                    Some(id) => it.config.id == id,
+                    None => *it.config.name == *value && it.config.kind.is_backend(),
+                });
+                backend = Some(found);
+            }
+            _ => {}
+        }
+    }
+    let allowed = scope(settings, proxy);
+    let visible = |index: &usize| {
+        allowed.is_empty()
+            || allowed.iter().any(|name| **name == *world.proxies[*index].config.name)
+    };
+    // What is not said is no mistake, and changes nothing.
+    let (Some(action), Some(backend)) = (action, backend) else { return "NONE" };
+    let (Some(action), Some(backend)) = (action, backend.filter(visible)) else { return "ERRP" };
+    let state = &world.proxies[backend];
+    let (mut done, mut failed) = (0, 0);
+    for name in &servers {
+        let server = state.servers.iter().find(|server| *server.config.name == **name);
+        match server {
+            Some(server) if !action.concerns(server) => {}
+            Some(server) => {
+                server_command::carry_out(world, state, server, action);
+                done += 1;
+            }
+            None => failed += 1,
+        }
+    }
+    match (done, failed) {
+        (0, 0) => "NONE",
+        (0, _) => "ERRP",
+        (_, 0) => "DONE",
+        _ => "PART",
+    }
+}
+
+/// A value of a form, without `+` and `%xx`.
+fn unescape(value: &[u8]) -> String {
+    let mut out = Vec::with_capacity(value.len());
+    let mut rest = value;
+    while let [first, tail @ ..] = rest {
+        let digits = tail.get(..2).and_then(|digits| std::str::from_utf8(digits).ok());
+        let byte = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
+        rest = tail;
+        match (first, byte) {
+            (b'%', Some(byte)) => {
+                out.push(byte);
+                rest = &tail[2..];
+            }
+            (b'+', _) => out.push(b' '),
+            (byte, _) => out.push(*byte),
+        }
+    }
+    String::from_utf8_lossy(&out).into_owned()
+}
+
+#[cfg(test)]
+mod tests;

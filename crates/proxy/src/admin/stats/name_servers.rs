@@ -1,0 +1,100 @@
+//! Counters of name servers: `show resolvers`, and `show stat domain resolvers`.
+
+use std::fmt::Write as _;
+use std::sync::atomic::Ordering::Relaxed;
+
+use proxy_core::state::World;
+
+use super::output::{Form, tags};
+use crate::dns::tally::{Tallies, Tally};
+
+/// A name server and its counters by name. Tools look for all names of HAProxy.
+pub(crate) struct NameServer<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) section: &'a str,
+    pub(crate) counters: [(&'static str, u64); 15],
+}
+
+/// The name servers of the sections that are wanted.
+pub(crate) fn all<'a>(
+    world: &'a World,
+    is_wanted: impl Fn(&str) -> bool,
+) -> impl Iterator<Item = NameServer<'a>> {
+    let sections = world.config.resolvers.iter().filter(move |section| is_wanted(&section.name));
+    sections.flat_map(|section| {
+        section.servers.iter().map(|server| {
+            let name = &server.name;
+            let counters = counters(&world.process.extension::<Tallies>().of(&section.name, name));
+            NameServer { name, section: &section.name, counters }
+        })
+    })
+}
+
+fn counters(tally: &Tally) -> [(&'static str, u64); 15] {
+    [
+        ("sent", tally.sent.load(Relaxed)),
+        ("send_error", 0),
+        ("valid", tally.valid.load(Relaxed)),
+        ("update", 0),
+        ("cname", 0),
+        ("cname_error", 0),
+        ("any_err", 0),
+        ("nx", tally.missing.load(Relaxed)),
+        ("timeout", tally.timeouts.load(Relaxed)),
+        ("refused", tally.refused.load(Relaxed)),
+        ("other", tally.other.load(Relaxed)),
+        ("invalid", 0),
+        ("too_big", 0),
+        ("truncated", 0),
+        ("outdated", 0),
+    ]
+}
+
+/// `show stat domain resolvers`
+pub(crate) fn show(world: &World, form: Form) -> String {
+    let servers: Vec<_> = all(world, |_| true).collect();
+    // Writing to a string cannot fail.
+    match form {
+        Form::Plain => {
+            let names = counters(&Tally::default()).map(|(name, _)| name).join(",");
+            let line = |mut out: String, it: &NameServer<'_>| {
+                let _ = write!(out, "{},{},", it.name, it.section);
+                for (_, number) in it.counters {
+                    let _ = write!(out, "{number},");
+                }
+                out + "\n"
+            };
+            servers.iter().fold(format!("# id,pid,{names},\n"), line)
+        }
+        Form::Typed => {
+            let mut out = String::new();
+            for it in &servers {
+                let _ = writeln!(out, "N.0.id:CGP:str:{}\nN.1.pid:CGP:str:{}", it.name, it.section);
+                for (position, (name, number)) in (2..).zip(it.counters) {
+                    let _ = writeln!(out, "N.{position}.{name}:MGP:u64:{number}");
+                }
+            }
+            out
+        }
+        Form::Json => {
+            let fact = |position: usize, name: &str, letters, kind, value: serde_json::Value| {
+                serde_json::json!({
+                    "field": { "pos": position, "name": name },
+                    "tags": tags(letters),
+                    "value": { "type": kind, "value": value },
+                })
+            };
+            let object = |it: &NameServer<'_>| -> serde_json::Value {
+                let names = [("id", it.name), ("pid", it.section)];
+                let names = (0..)
+                    .zip(names)
+                    .map(|(at, (name, value))| fact(at, name, "CGP", "str", value.into()));
+                let counters = (2..)
+                    .zip(it.counters)
+                    .map(|(at, (name, number))| fact(at, name, "MGP", "u64", number.into()));
+                names.chain(counters).collect()
+            };
+            format!("{}\n", servers.iter().map(object).collect::<serde_json::Value>())
+        }
+    }
+}

@@ -1,0 +1,373 @@
+//! One object of the statistics (a frontend, a server, a backend), and which are wanted.
+
+use std::borrow::Cow;
+use std::cell::OnceCell;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+use balance::health::State;
+use haproxy_cfg::model::bind::Endpoint;
+use haproxy_cfg::model::proxy::Mode;
+use haproxy_cfg::model::server::{Host, Server};
+use proxy_core::state::{Counters, Listening, NOBODY, ProxyState, ServerState, World};
+use proxy_core::txn::time;
+use proxy_io::lock::lock;
+
+use super::column::{B, F, L, S};
+use super::value::{Value, count, number, of, some, text};
+use super::view::{CheckView, HealthView, PoolView, seconds};
+
+/// The kind of an object, with its number in column `type`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Frontend = 0,
+    Backend = 1,
+    Server = 2,
+    Listener = 3,
+}
+
+impl Kind {
+    pub(super) fn bit(self) -> u8 {
+        [F, B, S, L][self as usize]
+    }
+
+    pub(super) fn letter(self) -> char {
+        ['F', 'B', 'S', 'L'][self as usize]
+    }
+
+    pub(super) fn word(self) -> &'static str {
+        ["Frontend", "Backend", "Server", "Listener"][self as usize]
+    }
+}
+
+/// An object with everything that its columns show. What takes a lock is read when a column first asks for it:
+/// metrics visit each object once for each column.
+pub(crate) struct Object<'a> {
+    pub(crate) kind: Kind,
+    world: &'a World,
+    pub(crate) proxy: &'a ProxyState,
+    pub(crate) counters: &'a Counters,
+    pub(crate) server: Option<&'a ServerState>,
+    /// Of the server in its backend.
+    place: usize,
+    pub(crate) listening: Option<&'a Listening>,
+    health: OnceCell<Box<HealthView>>,
+    pool: OnceCell<PoolView>,
+    /// Addresses, cookies and algorithms are shown.
+    open: bool,
+}
+
+/// Which objects are wanted.
+#[derive(Clone, Debug)]
+pub(crate) struct Selection {
+    /// These proxies by name; empty: all.
+    pub(crate) proxies: Vec<String>,
+    /// The proxy of this number.
+    pub(crate) proxy: Option<u32>,
+    /// Kinds: 1 frontends, 2 backends, 4 servers, 8 listeners.
+    pub(crate) kinds: u8,
+    /// The server of this number.
+    pub(crate) server: Option<u32>,
+    /// Without servers that are down.
+    pub(crate) up: bool,
+    /// Without servers in maintenance.
+    pub(crate) no_maintenance: bool,
+    /// With addresses, cookies and algorithms.
+    pub(crate) open: bool,
+    /// With proxies that are `disabled`.
+    pub(crate) disabled: bool,
+}
+
+impl Default for Selection {
+    fn default() -> Self {
+        Self {
+            proxies: Vec::new(),
+            proxy: None,
+            kinds: F | B | S | L,
+            server: None,
+            up: false,
+            no_maintenance: false,
+            open: false,
+            disabled: false,
+        }
+    }
+}
+
+impl Selection {
+    fn has_proxy(&self, proxy: &ProxyState) -> bool {
+        let config = &proxy.config;
+        (self.disabled || !config.disabled)
+            && (self.proxies.is_empty() || self.proxies.iter().any(|name| **name == *config.name))
+            && self.proxy.is_none_or(|id| id == config.id)
+    }
+
+    fn has_server(&self, server: &ServerState) -> bool {
+        self.server.is_none_or(|id| id == server.config.id)
+            && !(self.up && lock(&server.health).state() == State::Stopped)
+            && !(self.no_maintenance && lock(&server.health).is_maintained())
+    }
+}
+
+/// The objects that are wanted, in the order of the file.
+pub(crate) fn objects<'a>(
+    world: &'a World,
+    wanted: &Selection,
+) -> impl Iterator<Item = Object<'a>> {
+    proxy_io::clock::tick();
+    world.proxies.iter().flat_map(move |proxy| objects_of(world, proxy, wanted))
+}
+
+/// Those of one proxy: frontend, listeners, servers, backend.
+pub(super) fn objects_of<'a>(
+    world: &'a World,
+    proxy: &'a ProxyState,
+    wanted: &Selection,
+) -> impl Iterator<Item = Object<'a>> {
+    let config = &proxy.config;
+    let kinds = if wanted.has_proxy(proxy) { wanted.kinds } else { 0 };
+    let in_front = |kind: u8| config.kind.is_frontend() && kinds & kind != 0;
+    let in_back = |kind: u8| config.kind.is_backend() && kinds & kind != 0;
+    let object = move |kind, counters: &'a Counters| Object {
+        kind,
+        world,
+        proxy,
+        counters,
+        server: None,
+        place: 0,
+        listening: None,
+        health: OnceCell::new(),
+        pool: OnceCell::new(),
+        open: wanted.open,
+    };
+    let sockets =
+        if in_front(L) && config.options.socket_stats { &proxy.listening[..] } else { &[] };
+    let sockets = sockets.iter().filter(|it| wanted.server.is_none_or(|id| id == it.id));
+    let sockets = sockets
+        .map(move |it| Object { listening: Some(it), ..object(Kind::Listener, &it.counters) });
+    let servers = if in_back(S) { &proxy.servers[..] } else { &[] };
+    let servers = servers.iter().enumerate().filter(|(_, it)| wanted.has_server(it));
+    let servers = servers.map(move |(place, it)| Object {
+        server: Some(it),
+        place,
+        ..object(Kind::Server, &it.counters)
+    });
+    let front = in_front(F).then(|| object(Kind::Frontend, &proxy.front));
+    let back = in_back(B).then(|| object(Kind::Backend, &proxy.back));
+    front.into_iter().chain(sockets).chain(servers).chain(back)
+}
+
+/// How many sessions a frontend may have.
+pub(crate) fn frontend_limit(world: &World, proxy: &ProxyState) -> u32 {
+    match proxy.maxconn.load(Relaxed) {
+        0 => proxy.config.maxconn.unwrap_or_else(|| world.process.hard_maxconn.load(Relaxed)),
+        NOBODY => 0,
+        limit => limit,
+    }
+}
+
+/// Where a server is, as statistics show it.
+pub(crate) fn address(server: &ServerState) -> String {
+    let port = server.port_or_offset();
+    match (&server.config.address.host, server.own_address().map(|at| at.ip())) {
+        (Host::Unix(_) | Host::Abstract(_), _) => "unix".to_owned(),
+        (_, Some(ip)) if ip.is_ipv6() => format!("[{ip}]:{port}"),
+        (_, Some(ip)) => format!("{ip}:{port}"),
+        (_, None) => String::new(),
+    }
+}
+
+impl Object<'_> {
+    /// Its name in column `svname`.
+    pub(crate) fn name(&self) -> Cow<'_, str> {
+        match (self.server, self.listening, self.kind) {
+            (Some(server), ..) => Cow::Borrowed(&server.config.name),
+            (_, Some(socket), _) => socket.title(),
+            (.., Kind::Frontend) => Cow::Borrowed("FRONTEND"),
+            _ => Cow::Borrowed("BACKEND"),
+        }
+    }
+
+    /// Of a server.
+    pub(crate) fn health(&self) -> Option<&HealthView> {
+        let server = self.server?;
+        Some(self.health.get_or_init(|| Box::new(HealthView::of(server, time()))))
+    }
+
+    /// Of a backend or a server.
+    pub(crate) fn pool(&self) -> &PoolView {
+        self.pool.get_or_init(|| match self.kind {
+            Kind::Server => PoolView::of_server(self.proxy, self.place),
+            _ => PoolView::of_backend(self.proxy),
+        })
+    }
+
+    /// `status`
+    pub(crate) fn status(&self) -> &str {
+        let is_paused = self.proxy.paused.load(Relaxed);
+        let is_full = || self.limit().is_some_and(|most| self.counters.places_taken() >= most);
+        match self.kind {
+            Kind::Frontend if self.proxy.config.is_shut_down || self.proxy.config.disabled => {
+                "STOP"
+            }
+            Kind::Frontend if is_paused => "PAUSED",
+            Kind::Frontend if is_full() => "FULL",
+            Kind::Listener if is_paused => "WAITING",
+            Kind::Listener if self.limit() != Some(0) && is_full() => "FULL",
+            Kind::Frontend | Kind::Listener => "OPEN",
+            Kind::Backend if self.proxy.servers.is_empty() => "UP",
+            Kind::Backend if self.pool().active + self.pool().backup > 0 => "UP",
+            Kind::Backend => "DOWN",
+            Kind::Server => self.health().map_or("", |health| &health.status),
+        }
+    }
+
+    /// `slim`
+    pub(super) fn limit(&self) -> Option<u32> {
+        match self.kind {
+            Kind::Frontend => Some(frontend_limit(self.world, self.proxy)),
+            Kind::Listener => self.listening.map(|it| it.limit.unwrap_or(0)),
+            Kind::Backend => Some(self.pool().limit),
+            Kind::Server => Some(self.pool().limit).filter(|limit| *limit > 0),
+        }
+    }
+
+    /// `lastchg`
+    pub(crate) fn changed(&self) -> u32 {
+        match self.health() {
+            Some(health) => health.changed,
+            None => seconds(time().since(self.proxy.outages.changed())),
+        }
+    }
+
+    /// Connections to a server that wait for requests.
+    pub(super) fn idle(&self) -> u32 {
+        self.server.map_or(0, |server| server.idle.count())
+    }
+
+    /// Of a server or a listener.
+    pub(crate) fn address(&self) -> String {
+        match self.listening.map(|it| &it.endpoint) {
+            Some(Endpoint::Ip(address)) => address.to_string(),
+            Some(_) => "unix".to_owned(),
+            None => self.server.map(address).unwrap_or_default(),
+        }
+    }
+
+    /// The name of a backend's cookie, or the value that stands for a server.
+    pub(super) fn cookie(&self) -> Cow<'_, str> {
+        let cookie = match (self.server, &self.proxy.config.cookie) {
+            (Some(server), Some(settings)) => server.cookie(settings),
+            (Some(server), None) => server.config.cookie.as_deref().map(Cow::Borrowed),
+            (None, settings) => settings.as_ref().map(|it| Cow::Borrowed(&*it.name)),
+        };
+        cookie.unwrap_or_default()
+    }
+
+    /// `sid`
+    pub(super) fn id(&self) -> u32 {
+        let socket = self.listening.map_or(0, |socket| socket.id);
+        self.server.map_or(socket, |server| server.config.id)
+    }
+
+    pub(super) fn http(&self) -> bool {
+        self.proxy.config.mode == Mode::Http
+    }
+
+    /// A counter that only HTTP has.
+    pub(super) fn if_http(&self, counter: &AtomicU64) -> Value {
+        if self.http() { number(counter) } else { Value::None }
+    }
+
+    /// A counter of HTTP/1, which is nothing in TCP mode.
+    pub(super) fn h1(&self, counter: fn(&Counters) -> u64) -> Value {
+        Value::Number(if self.http() { counter(self.counters) as i64 } else { 0 })
+    }
+
+    /// The health of all servers of its backend.
+    pub(super) fn servers(&self) -> Vec<HealthView> {
+        self.proxy.servers.iter().map(|server| HealthView::of(server, time())).collect()
+    }
+
+    /// Something of a server's configuration.
+    pub(super) fn server(&self, read: fn(&Server) -> Value) -> Value {
+        self.server.map_or(Value::None, |server| read(&server.config))
+    }
+
+    /// Something that only a server with checks has.
+    pub(super) fn checked(&self, read: fn(&HealthView) -> u32) -> Value {
+        match (self.server, self.health()) {
+            (Some(server), Some(health)) if server.config.check.enabled => of(read(health)),
+            _ => Value::None,
+        }
+    }
+
+    /// Something of the last check.
+    pub(super) fn check(&self, read: fn(&CheckView) -> Value) -> Value {
+        self.health().and_then(|health| health.check.as_ref()).map_or(Value::None, read)
+    }
+
+    /// Something of the agent's last answer.
+    pub(super) fn agent(&self, read: fn(&CheckView) -> Value) -> Value {
+        self.health().and_then(|health| health.agent.as_ref()).map_or(Value::None, read)
+    }
+
+    /// Text that not everybody may see.
+    pub(super) fn open_text(&self, shown: &str) -> Value {
+        if self.open && !shown.is_empty() { text(shown) } else { Value::None }
+    }
+}
+
+/// `downtime`
+pub(super) fn downtime(object: &Object<'_>) -> Value {
+    match object.kind {
+        Kind::Server => object.checked(|health| health.downtime),
+        _ if object.proxy.servers.is_empty() => Value::None,
+        _ => of(seconds(object.proxy.outages.total(time()))),
+    }
+}
+
+/// `chkdown`
+pub(super) fn times_down(object: &Object<'_>) -> Value {
+    match object.kind {
+        Kind::Backend => of(object.proxy.outages.count.load(Relaxed)),
+        _ => object.checked(|health| health.times_down),
+    }
+}
+
+/// `hanafail`: only with `observe`.
+pub(super) fn traffic_failures(object: &Object<'_>) -> Value {
+    let observed = object.server.is_some_and(|server| server.config.observe.is_some());
+    if observed { object.checked(|health| health.traffic_failures) } else { Value::None }
+}
+
+/// `req_tot`: also frontends in TCP mode have the column.
+pub(super) fn requests(object: &Object<'_>) -> Value {
+    match object.kind {
+        Kind::Frontend => number(&object.counters.requests_total),
+        _ => object.if_http(&object.counters.requests_total),
+    }
+}
+
+/// `tracked`
+pub(super) fn tracked(server: &Server) -> Value {
+    match &server.track {
+        Some((backend, server)) => Value::Text(format!("{backend}/{server}")),
+        None => Value::None,
+    }
+}
+
+/// `lastsess`: seconds, or −1.
+pub(super) fn last_session(object: &Object<'_>) -> Value {
+    match object.counters.last_session.load(Relaxed) {
+        ..0 => of(-1),
+        last => count(time().as_millis().saturating_sub(last.unsigned_abs()) / 1000),
+    }
+}
+
+/// `qtime`, `ctime`, `rtime`, `ttime`: the average over about 1024 sessions, or over all if there were fewer.
+pub(super) fn average(object: &Object<'_>, which: usize) -> Value {
+    let counters = object.counters;
+    let sum = counters.times.sums[which].load(Relaxed);
+    let all = if object.http() { &counters.requests_total } else { &counters.sessions_total };
+    some(u32::try_from(sum.div_ceil(all.load(Relaxed).clamp(1, 1024))).ok())
+}

@@ -1,0 +1,270 @@
+//! `;csv`, `;typed` and `;json`, and the forms of `show info`.
+
+use std::fmt::Write as _;
+
+use proxy_core::state::World;
+
+use super::column::{COLUMNS, Column, MODULES, numbered};
+use super::info::{FACTS, Info};
+use super::object::{Object, Selection};
+use super::value::Value;
+
+/// How statistics are written.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Form {
+    /// A line for each object (`;csv`), or for each fact of the process.
+    #[default]
+    Plain,
+    /// A line for each value, with its type and tags.
+    Typed,
+    /// JSON.
+    Json,
+}
+
+/// The header of `;csv`.
+pub(super) fn header() -> String {
+    let names = |columns: &[Column]| -> String {
+        columns.iter().flat_map(|column| [column.name, ","]).collect()
+    };
+    format!("# {}-,{}\n", names(&COLUMNS), names(&MODULES))
+}
+
+/// Objects in one of the forms; `about`: with the meaning of each value, in the typed form.
+pub(crate) fn objects<'a>(
+    objects: impl Iterator<Item = Object<'a>>,
+    form: Form,
+    about: bool,
+) -> String {
+    let mut out = String::new();
+    let mut listing = Listing::begin(&mut out, form, about);
+    objects.for_each(|object| listing.add(&mut out, &object));
+    listing.end(&mut out);
+    out
+}
+
+/// Writes [`objects`] one by one.
+pub(super) struct Listing {
+    form: Form,
+    about: bool,
+    is_empty: bool,
+}
+
+impl Listing {
+    pub(super) fn begin(out: &mut String, form: Form, about: bool) -> Self {
+        match form {
+            Form::Plain => out.push_str(&header()),
+            Form::Typed => {}
+            Form::Json => out.push('['),
+        }
+        Self { form, about, is_empty: true }
+    }
+
+    pub(super) fn add(&mut self, out: &mut String, object: &Object<'_>) {
+        match self.form {
+            Form::Plain => csv(out, object),
+            Form::Typed => typed(out, object, self.about),
+            Form::Json => {
+                out.push_str(if self.is_empty { "[" } else { ",[" });
+                json(out, object);
+                out.push(']');
+            }
+        }
+        self.is_empty = false;
+    }
+
+    pub(super) fn end(self, out: &mut String) {
+        if self.form == Form::Json {
+            out.push_str("]\n");
+        }
+    }
+}
+
+fn csv(out: &mut String, object: &Object<'_>) {
+    for (columns, behind) in [(&COLUMNS[..], "-,"), (&MODULES, "\n")] {
+        for column in columns {
+            column.value(object).csv(out);
+            out.push(',');
+        }
+        out.push_str(behind);
+    }
+}
+
+/// The columns in which an object has a value, with their numbers.
+fn values(object: &Object<'_>) -> impl Iterator<Item = (usize, &'static Column, Value)> {
+    let all = numbered().map(|(position, column)| (position, column, column.value(object)));
+    all.filter(|(.., value)| *value != Value::None)
+}
+
+fn typed(out: &mut String, object: &Object<'_>, about: bool) {
+    let (letter, proxy, id) = (object.kind.letter(), object.proxy.config.id, object.id());
+    for (position, column, value) in values(object) {
+        let (name, tags, kind) = (column.name, column.tags_of(object), column.kind);
+        let _ = write!(out, "{letter}.{proxy}.{id}.{position}.{name}.1:{tags}:{kind}:{value}");
+        end(out, column.about, about);
+    }
+}
+
+fn json(out: &mut String, object: &Object<'_>) {
+    let (word, proxy, id) = (object.kind.word(), object.proxy.config.id, object.id());
+    let head = format!(r#"{{"objType":"{word}","proxyId":{proxy},"id":{id},"field""#);
+    let mut separator = "";
+    for (position, column, value) in values(object) {
+        let [origin, nature, scope] = tag_words(column.tags_of(object));
+        let (name, kind, value) = (column.name, column.kind, value.json());
+        let _ = write!(
+            out,
+            "{separator}{head}:{{\"pos\":{position},\"name\":\"{name}\"}},\"processNum\":1,\
+             \"tags\":{{\"origin\":\"{origin}\",\"nature\":\"{nature}\",\"scope\":\"{scope}\"}},\
+             \"value\":{{\"type\":\"{kind}\",\"value\":{value}}}}}"
+        );
+        separator = ",";
+    }
+}
+
+/// What the statistics have of one object. `kind`: its number in column `type`; `name`: of a server or a
+/// listener.
+pub(crate) fn one(
+    world: &World,
+    proxy: &str,
+    kind: i64,
+    name: &str,
+) -> Option<Vec<(&'static str, Value)>> {
+    let proxies = vec![proxy.to_owned()];
+    let wanted = Selection { proxies, open: true, disabled: true, ..Selection::default() };
+    let all = super::object::objects(world, &wanted);
+    let is_named = |object: &Object<'_>| {
+        let server = object.server.map(|server| &*server.config.name);
+        server
+            .or(object.listening.map(|socket| socket.name.as_deref().map_or("", String::as_str)))
+            .is_none_or(|own| own == name)
+    };
+    let object = all.filter(|object| object.kind as i64 == kind).find(is_named)?;
+    Some(COLUMNS.iter().map(|column| (column.name, column.value(&object))).collect())
+}
+
+/// What `show info` has, by name.
+pub(crate) fn txn(world: &World) -> Vec<(&'static str, Value)> {
+    let info = Info::of(world);
+    FACTS.iter().map(|fact| (fact.name, (fact.read)(&info))).collect()
+}
+
+/// `show info`
+pub(crate) fn info(world: &World, form: Form, about: bool, precise: bool) -> String {
+    let info = Info::of(world);
+    let mut out = String::new();
+    let mut list = Vec::new();
+    for fact in FACTS {
+        let value = (fact.read)(&info);
+        let (position, name, kind) = (fact.position, fact.name, fact.kind);
+        if matches!(value, Value::None) {
+            continue;
+        }
+        match form {
+            Form::Json => list.push(serde_json::json!({
+                "field": { "pos": position, "name": name },
+                "processNum": 1,
+                "tags": tags(fact.tags),
+                "value": { "type": kind, "value": value.json() },
+            })),
+            Form::Typed => {
+                let _ = write!(out, "{position}.{name}.1:{}:{kind}:{value}", fact.tags);
+                end(&mut out, fact.about, about);
+            }
+            Form::Plain => {
+                let _ = match name {
+                    "Uptime_sec" if precise => {
+                        write!(
+                            out,
+                            "{name}: {:.5}",
+                            proxy_io::clock::start().elapsed().as_secs_f64()
+                        )
+                    }
+                    _ => write!(out, "{name}: {value}"),
+                };
+                end(&mut out, fact.about, about);
+            }
+        }
+    }
+    if form == Form::Json { format!("{}\n", serde_json::Value::from(list)) } else { out }
+}
+
+fn end(out: &mut String, about: &str, wanted: bool) {
+    let _ = if wanted { writeln!(out, ":\"{about}\"") } else { writeln!(out) };
+}
+
+/// The letters of a typed line as JSON names them.
+pub(super) fn tags(letters: &str) -> serde_json::Value {
+    let [origin, nature, scope] = tag_words(letters);
+    serde_json::json!({ "origin": origin, "nature": nature, "scope": scope })
+}
+
+fn tag_words(letters: &str) -> [&'static str; 3] {
+    let mut letters = letters.chars();
+    let origin = match letters.next() {
+        Some('S') => "Status",
+        Some('K') => "Key",
+        Some('C') => "Config",
+        Some('P') => "Product",
+        _ => "Metric",
+    };
+    let nature = match letters.next() {
+        Some('A') => "Age",
+        Some('a') => "Avg",
+        Some('C') => "Counter",
+        Some('D') => "Duration",
+        Some('L') => "Limit",
+        Some('M') => "Max",
+        Some('m') => "Min",
+        Some('N') => "Name",
+        Some('O') => "Output",
+        Some('R') => "Rate",
+        _ => "Gauge",
+    };
+    let scope = match letters.next() {
+        Some('C') => "Cluster",
+        Some('S') => "Service",
+        _ => "Process",
+    };
+    [origin, nature, scope]
+}
+
+/// What [`Form::Json`] looks like, as a schema.
+pub(crate) fn schema() -> serde_json::Value {
+    let words = |words: &[&str]| serde_json::json!({ "type": "string", "enum": words });
+    let number = serde_json::json!({ "type": "integer" });
+    let object = |properties: serde_json::Value| {
+        let names: Vec<_> = properties.as_object().into_iter().flat_map(|it| it.keys()).collect();
+        let names = serde_json::json!(names);
+        serde_json::json!({ "type": "object", "required": names, "properties": properties })
+    };
+    let value = |kinds: &[&str], is: &str| {
+        object(serde_json::json!({ "type": words(kinds), "value": { "type": is } }))
+    };
+    let fact = serde_json::json!({
+        "field": object(serde_json::json!({ "pos": number, "name": { "type": "string" } })),
+        "processNum": number,
+        "tags": object(serde_json::json!({
+            "origin": words(&["Metric", "Status", "Key", "Config", "Product"]),
+            "nature": words(&[
+                "Gauge", "Limit", "Min", "Max", "Rate", "Counter", "Duration", "Age", "Name", "Output", "Avg",
+            ]),
+            "scope": words(&["Cluster", "Process", "Service"]),
+        })),
+        "value": { "oneOf": [
+            value(&["s32", "s64", "u32", "u64"], "integer"),
+            value(&["str"], "string"),
+        ] },
+    });
+    let mut of_object = fact.clone();
+    of_object["objType"] = words(&["Frontend", "Backend", "Listener", "Server"]);
+    of_object["proxyId"] = number.clone();
+    of_object["id"] = number;
+    let list = |title: &str, items: serde_json::Value| serde_json::json!({ "title": title, "type": "array", "items": items });
+    serde_json::json!({
+        "$schema": "http://json-schema.org/draft-04/schema#",
+        "oneOf": [
+            list("Info", object(fact)),
+            list("Stat", list("Object", object(of_object))),
+        ],
+    })
+}

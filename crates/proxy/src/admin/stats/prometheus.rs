@@ -1,0 +1,436 @@
+//! The exporter for Prometheus (`use-service prometheus-exporter`), with HAProxy's names.
+
+use std::borrow::Cow;
+use std::collections::HashMap;
+use std::fmt::{Display, Write as _};
+use std::io;
+
+use proxy_core::state::World;
+
+use super::column::{B, COLUMNS, Column, F, L, S, counted_modules};
+use super::info::{FACTS, Info};
+use super::name_servers;
+use super::object::{Kind, Object, Selection, objects};
+use super::report::Pieces;
+use super::value::Value;
+
+const GAUGE: &str = "gauge";
+const COUNTER: &str = "counter";
+
+/// One family of metrics of proxies and servers.
+#[derive(Clone, Copy)]
+struct Metric {
+    /// After `haproxy_server_` and the like.
+    name: &'static str,
+    kind: &'static str,
+    of: u8,
+    /// The column that it shows.
+    column: &'static str,
+    /// What it means; empty: as the column says.
+    about: &'static str,
+}
+
+const fn metric(
+    name: &'static str,
+    kind: &'static str,
+    of: u8,
+    column: &'static str,
+    about: &'static str,
+) -> Metric {
+    Metric { name, kind, of, column, about }
+}
+
+#[rustfmt::skip]
+static METRICS: &[Metric] = &[
+    metric("current_queue", GAUGE, B | S, "qcur", ""),
+    metric("max_queue", GAUGE, B | S, "qmax", ""),
+    metric("current_sessions", GAUGE, F | B | S | L, "scur", ""),
+    metric("max_sessions", GAUGE, F | B | S | L, "smax", ""),
+    metric("limit_sessions", GAUGE, F | B | S | L, "slim", ""),
+    metric("sessions_total", COUNTER, F | B | S | L, "stot", ""),
+    metric("bytes_in_total", COUNTER, F | B | S | L, "bin", ""),
+    metric("bytes_out_total", COUNTER, F | B | S | L, "bout", ""),
+    metric("requests_denied_total", COUNTER, F | B | L, "dreq", ""),
+    metric("responses_denied_total", COUNTER, F | B | S | L, "dresp", ""),
+    metric("request_errors_total", COUNTER, F | L, "ereq", ""),
+    metric("connection_errors_total", COUNTER, B | S, "econ", ""),
+    metric("response_errors_total", COUNTER, B | S, "eresp", ""),
+    metric("retry_warnings_total", COUNTER, B | S, "wretr", ""),
+    metric("redispatch_warnings_total", COUNTER, B | S, "wredis", ""),
+    metric("status", GAUGE, F | B | S | L, "status", "1 for the current state, 0 for the others"),
+    metric("weight", GAUGE, B | S, "weight", ""),
+    metric("active_servers", GAUGE, B, "act", ""),
+    metric("backup_servers", GAUGE, B, "bck", ""),
+    metric("active", GAUGE, S, "act", "1 if the server is not a backup"),
+    metric("backup", GAUGE, S, "bck", "1 if the server is a backup"),
+    metric("check_failures_total", COUNTER, S, "chkfail", ""),
+    metric("check_up_down_total", COUNTER, B | S, "chkdown", ""),
+    metric("check_last_change_seconds", GAUGE, B | S, "lastchg", ""),
+    metric("downtime_seconds_total", COUNTER, B | S, "downtime", ""),
+    metric("queue_limit", GAUGE, S, "qlimit", ""),
+    metric("current_throttle", GAUGE, S, "throttle", ""),
+    metric("loadbalanced_total", COUNTER, B | S, "lbtot", ""),
+    metric("current_session_rate", GAUGE, F | B | S, "rate", ""),
+    metric("limit_session_rate", GAUGE, F, "rate_lim", ""),
+    metric("max_session_rate", GAUGE, F | B | S, "rate_max", ""),
+    metric("check_status", GAUGE, S, "check_status", "1 for the result of the last check, 0 for the others"),
+    metric("check_code", GAUGE, S, "check_code", ""),
+    metric("check_duration_seconds", GAUGE, S, "check_duration", "Duration of the last check, in seconds"),
+    metric("http_responses_total", COUNTER, F | B | S, "hrsp_1xx", ""),
+    metric("http_requests_rate_max", GAUGE, F, "req_rate_max", ""),
+    metric("http_requests_total", COUNTER, F | B | S, "req_tot", ""),
+    metric("client_aborts_total", COUNTER, B | S, "cli_abrt", ""),
+    metric("server_aborts_total", COUNTER, B | S, "srv_abrt", ""),
+    metric("http_comp_bytes_in_total", COUNTER, F | B, "comp_in", ""),
+    metric("http_comp_bytes_out_total", COUNTER, F | B, "comp_out", ""),
+    metric("http_comp_bytes_bypassed_total", COUNTER, F | B, "comp_byp", ""),
+    metric("http_comp_responses_total", COUNTER, F | B, "comp_rsp", ""),
+    metric("last_session_seconds", GAUGE, B | S, "lastsess", ""),
+    metric("queue_time_average_seconds", GAUGE, B | S, "qtime", "Recent average queue time, in seconds"),
+    metric("connect_time_average_seconds", GAUGE, B | S, "ctime", "Recent average connect time, in seconds"),
+    metric("response_time_average_seconds", GAUGE, B | S, "rtime", "Recent average response time, in seconds"),
+    metric("total_time_average_seconds", GAUGE, B | S, "ttime", "Recent average total request time, in seconds"),
+    metric("connections_rate_max", GAUGE, F, "conn_rate_max", ""),
+    metric("connections_total", COUNTER, F, "conn_tot", ""),
+    metric("intercepted_requests_total", COUNTER, F, "intercepted", ""),
+    metric("denied_connections_total", COUNTER, F | L, "dcon", ""),
+    metric("denied_sessions_total", COUNTER, F | L, "dses", ""),
+    metric("failed_header_rewriting_total", COUNTER, F | B | S | L, "wrew", ""),
+    metric("connection_attempts_total", COUNTER, B | S, "connect", ""),
+    metric("connection_reuses_total", COUNTER, B | S, "reuse", ""),
+    metric("http_cache_lookups_total", COUNTER, F | B, "cache_lookups", ""),
+    metric("http_cache_hits_total", COUNTER, F | B, "cache_hits", ""),
+    metric("idle_connections_current", GAUGE, S, "srv_icur", ""),
+    metric("idle_connections_limit", GAUGE, S, "src_ilim", ""),
+    metric("max_queue_time_seconds", GAUGE, B | S, "qtime_max", "Maximum queue time, in seconds"),
+    metric("max_connect_time_seconds", GAUGE, B | S, "ctime_max", "Maximum connect time, in seconds"),
+    metric("max_response_time_seconds", GAUGE, B | S, "rtime_max", "Maximum response time, in seconds"),
+    metric("max_total_time_seconds", GAUGE, B | S, "ttime_max", "Maximum total request time, in seconds"),
+    metric("internal_errors_total", COUNTER, F | B | S | L, "eint", ""),
+    metric("unsafe_idle_connections_current", GAUGE, S, "idle_conn_cur", ""),
+    metric("safe_idle_connections_current", GAUGE, S, "safe_conn_cur", ""),
+    metric("used_connections_current", GAUGE, S, "used_conn_cur", ""),
+    metric("need_connections_current", GAUGE, S, "need_conn_est", ""),
+    metric("uweight", GAUGE, B | S, "uweight", ""),
+    metric("agg_server_status", GAUGE, B, "agg_server_status", ""),
+    metric("agg_server_check_status", GAUGE, B, "agg_server_check_status", ""),
+    metric("agg_check_status", GAUGE, B, "agg_check_status", ""),
+];
+
+const SERVER_STATES: [&str; 5] = ["DOWN", "UP", "MAINT", "DRAIN", "NOLB"];
+const CHECK_STATES: [&str; 16] = [
+    "HANA", "SOCKERR", "L4OK", "L4TOUT", "L4CON", "L6OK", "L6TOUT", "L6RSP", "L7TOUT", "L7RSP",
+    "L7OK", "L7OKC", "L7STS", "PROCERR", "PROCTOUT", "PROCOK",
+];
+const CODES: [&str; 6] = ["1xx", "2xx", "3xx", "4xx", "5xx", "other"];
+
+/// Scopes beside the kinds of objects, as further bits.
+const PROCESS: u8 = 16;
+const TABLES: u8 = 32;
+const NAME_SERVERS: u8 = 64;
+
+/// What a scrape asks for: its query.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Query {
+    scopes: u8,
+    no_maintenance: bool,
+    /// `extra-counters`: those of modules too.
+    modules: bool,
+    /// `metrics=`: whether a metric is wanted, by its name.
+    named: HashMap<String, bool>,
+    /// Some are named as wanted, so the others are not.
+    only_named: bool,
+}
+
+impl Query {
+    /// `scope=global|frontend|listener|backend|server|sticktable|resolver|*` and `metrics=[-]NAME,…`, repeated,
+    /// `no-maint` and `extra-counters`. `None`: another scope, which is answered with 400.
+    pub(super) fn parse(query: &[u8]) -> Option<Self> {
+        let mut wanted = Self::default();
+        let mut scopes = None;
+        // Prometheus sends `*` as `%2A`.
+        for part in query.split(|&byte| byte == b'&').map(super::unescape) {
+            match part.split_once('=').map_or((&*part, None), |(key, value)| (key, Some(value))) {
+                ("scope", Some("")) => scopes = Some(0),
+                ("scope", name) => *scopes.get_or_insert(0) |= scope(name?)?,
+                ("metrics", Some(names)) => {
+                    for name in names.split(',').filter(|name| !name.is_empty()) {
+                        let unwanted = name.strip_prefix('-');
+                        wanted.only_named |= unwanted.is_none();
+                        wanted.named.insert(unwanted.unwrap_or(name).into(), unwanted.is_none());
+                    }
+                }
+                ("no-maint", _) => wanted.no_maintenance = true,
+                ("extra-counters", _) => wanted.modules = true,
+                _ => {}
+            }
+        }
+        Some(Self { scopes: scopes.unwrap_or(u8::MAX), ..wanted })
+    }
+
+    fn wants(&self, metric: &str) -> bool {
+        self.named.get(metric).copied().unwrap_or(!self.only_named)
+    }
+}
+
+fn scope(name: &str) -> Option<u8> {
+    Some(match name {
+        "*" => u8::MAX,
+        "global" => PROCESS,
+        "frontend" => F,
+        "listener" => L,
+        "backend" => B,
+        "server" => S,
+        "sticktable" => TABLES,
+        "resolver" => NAME_SERVERS,
+        _ => return None,
+    })
+}
+
+/// All metrics that a scrape asks for.
+pub(super) async fn write(out: &mut Pieces, world: &World, query: &Query) -> io::Result<()> {
+    if query.scopes & PROCESS != 0 {
+        process(&mut out.text, world, query);
+    }
+    let mut all = METRICS.to_vec();
+    for column in counted_modules().filter(|_| query.modules) {
+        let kind = if column.tags == "MGP" { GAUGE } else { COUNTER };
+        all.push(metric(column.name, kind, column.of, column.name, ""));
+    }
+    for kind in [Kind::Frontend, Kind::Listener, Kind::Backend, Kind::Server] {
+        let (kinds, no_maintenance) = (query.scopes & kind.bit(), query.no_maintenance);
+        let selection = Selection { kinds, no_maintenance, ..Selection::default() };
+        for metric in all.iter().filter(|metric| metric.of & kinds != 0) {
+            let family = Family::new(kind, *metric).filter(|it| query.wants(&it.name));
+            let Some(mut family) = family else { continue };
+            for object in objects(world, &selection) {
+                family.add(&mut out.text, &object);
+                out.pass_on().await?;
+            }
+        }
+    }
+    if query.scopes & NAME_SERVERS != 0 {
+        resolvers(&mut out.text, world, query);
+    }
+    if query.scopes & TABLES != 0 {
+        tables(&mut out.text, world, query);
+    }
+    Ok(())
+}
+
+fn head(out: &mut String, name: &str, kind: &str, about: &str) {
+    // Writing to a string cannot fail.
+    let _ = writeln!(out, "# HELP {name} {about}\n# TYPE {name} {kind}");
+}
+
+fn process(out: &mut String, world: &World, query: &Query) {
+    let info = Info::of(world);
+    for fact in FACTS {
+        let (name, counts) = fact.metric;
+        if name.is_empty() {
+            continue;
+        }
+        let name = format!("haproxy_process_{name}");
+        if !query.wants(&name) {
+            continue;
+        }
+        head(out, &name, if counts { COUNTER } else { GAUGE }, fact.about);
+        let _ = match (fact.read)(&info) {
+            Value::Text(version) => writeln!(out, "{name}{{version=\"{}\"}} 1", escape(&version)),
+            Value::None => writeln!(out, "{name} NaN"),
+            value => writeln!(out, "{name} {value}"),
+        };
+    }
+}
+
+fn resolvers(out: &mut String, world: &World, query: &Query) {
+    let servers: Vec<_> = name_servers::all(world, |_| true).collect();
+    let Some(first) = servers.first() else { return };
+    for (place, (counter, _)) in first.counters.iter().enumerate() {
+        let name = format!("haproxy_resolver_{counter}");
+        if !query.wants(&name) {
+            continue;
+        }
+        head(out, &name, GAUGE, &format!("The {counter} counter of 'show resolvers'"));
+        for it in &servers {
+            let (section, server) = (escape(it.section), escape(it.name));
+            let value = it.counters[place].1;
+            let _ =
+                writeln!(out, "{name}{{resolver=\"{section}\",nameserver=\"{server}\"}} {value}");
+        }
+    }
+}
+
+fn tables(out: &mut String, world: &World, query: &Query) {
+    let now = balance::Time::from_millis(proxy_io::clock::tick());
+    let mut tables: Vec<_> = world.tables.iter().collect();
+    tables.sort_by_key(|(name, _)| *name);
+    let mut each = |name: &str, about: &str, read: &dyn Fn(&balance::stick::Table) -> usize| {
+        if tables.is_empty() || !query.wants(name) {
+            return;
+        }
+        head(out, name, GAUGE, about);
+        for (table, state) in &tables {
+            let kind = state.settings().kind.word();
+            let _ = writeln!(
+                out,
+                "{name}{{name=\"{}\",type=\"{kind}\"}} {}",
+                escape(table),
+                read(state)
+            );
+        }
+    };
+    each("haproxy_sticktable_size", "Maximum number of entries in the table", &|table| {
+        table.settings().size
+    });
+    let about = "Current number of entries in the table";
+    each("haproxy_sticktable_used", about, &|table| table.len(now));
+}
+
+/// The lines of one metric for one kind of objects.
+struct Family {
+    name: String,
+    metric: Metric,
+    column: &'static Column,
+    /// Of its column. Those of modules follow all others.
+    place: usize,
+    is_time: bool,
+    /// Its first line is written.
+    has_begun: bool,
+}
+
+impl Family {
+    fn new(kind: Kind, metric: Metric) -> Option<Self> {
+        let mut columns = COLUMNS.iter().chain(counted_modules()).enumerate();
+        let (place, column) = columns.find(|(_, column)| column.name == metric.column)?;
+        let name = format!("haproxy_{}_{}", kind.word().to_ascii_lowercase(), metric.name);
+        Some(Self {
+            name,
+            metric,
+            column,
+            place,
+            is_time: is_time(metric.column),
+            has_begun: false,
+        })
+    }
+
+    /// A line without its value; `label`: one more, unless it is empty.
+    fn begin_line(&mut self, out: &mut String, object: &Object<'_>, label: &str, state: &str) {
+        if !std::mem::replace(&mut self.has_begun, true) {
+            let Metric { kind, about, .. } = self.metric;
+            let about = if about.is_empty() { self.column.about } else { about };
+            head(out, &self.name, kind, about);
+        }
+        out.extend([&*self.name, "{proxy=\"", &escape(&object.proxy.config.name)]);
+        match object.kind {
+            Kind::Server => out.extend(["\",server=\"", &escape(&object.name())]),
+            Kind::Listener => out.extend(["\",listener=\"", &escape(&object.name())]),
+            Kind::Frontend | Kind::Backend => {}
+        }
+        if !label.is_empty() {
+            out.extend(["\",", label, "=\"", state]);
+        }
+        out.push_str("\"} ");
+    }
+
+    /// The lines of one object.
+    fn add(&mut self, out: &mut String, object: &Object<'_>) {
+        let Self { metric, column, place, is_time, .. } = *self;
+        let mut line = |label: &str, state: &str, value: &dyn Display| {
+            self.begin_line(out, object, label, state);
+            let _ = writeln!(out, "{value}");
+        };
+        if place >= COLUMNS.len() {
+            let module = column.name.split('_').next().unwrap_or_default();
+            return line("mod", module, &column.value(object));
+        }
+        let mut states = |names: &[&str], count: &dyn Fn(&str) -> usize| {
+            for state in names {
+                line("state", state, &count(state));
+            }
+        };
+        match metric.column {
+            "status" => {
+                let names = match object.kind {
+                    Kind::Listener => &["WAITING", "OPEN", "FULL"],
+                    Kind::Server => &SERVER_STATES[..],
+                    _ => &SERVER_STATES[..2],
+                };
+                let now = word(object);
+                states(names, &|state| usize::from(state == now));
+            }
+            "agg_server_status" | "agg_server_check_status" if !object.proxy.servers.is_empty() => {
+                let servers = object.servers();
+                states(&SERVER_STATES, &|state| {
+                    servers.iter().filter(|it| it.word == state).count()
+                });
+            }
+            "agg_check_status" if !object.proxy.servers.is_empty() => {
+                let servers = object.servers();
+                let last = |state: &str| {
+                    let checks = servers.iter().filter_map(|it| it.check.as_ref());
+                    checks.filter(|check| check.status.trim_start_matches("* ") == state).count()
+                };
+                states(&CHECK_STATES, &last);
+            }
+            "agg_server_status" | "agg_server_check_status" | "agg_check_status" => {}
+            "check_status" => {
+                if let Value::Text(status) = column.value(object) {
+                    let status = status.trim_start_matches("* ");
+                    states(&CHECK_STATES, &|state| usize::from(state == status));
+                }
+            }
+            "hrsp_1xx" if object.http() => {
+                for (offset, code) in CODES.iter().enumerate() {
+                    line("code", code, &COLUMNS[place + offset].value(object));
+                }
+            }
+            "hrsp_1xx" => {}
+            // In TCP mode there are no requests.
+            column
+                if !object.http()
+                    && (column.starts_with("comp_") || column.starts_with("req_")) => {}
+            column_name => match column.value(object) {
+                Value::None
+                    if column_name == "check_code"
+                        && object.server.is_some_and(|server| server.config.check.enabled) =>
+                {
+                    line("", "", &0);
+                }
+                Value::None if matches!(column_name, "check_code" | "check_duration") => {}
+                Value::None
+                    if matches!(column_name, "cache_lookups" | "cache_hits" | "intercepted") => {}
+                Value::Number(millis) if is_time => {
+                    line("", "", &format_args!("{}.{:03}000", millis / 1000, millis % 1000));
+                }
+                Value::None => line("", "", &"NaN"),
+                value => line("", "", &value),
+            },
+        }
+    }
+}
+
+/// Columns in milliseconds, which metrics give in seconds.
+fn is_time(column: &str) -> bool {
+    column == "check_duration"
+        || column.trim_end_matches("_max").ends_with("time") && column != "downtime"
+}
+
+/// The state of an object as metrics name it.
+fn word<'a>(object: &'a Object<'_>) -> &'a str {
+    if object.kind == Kind::Listener {
+        return object.status();
+    }
+    match (object.health(), object.status()) {
+        (Some(health), _) => health.word,
+        (None, "DOWN" | "STOP" | "PAUSED") => "DOWN",
+        (None, _) => "UP",
+    }
+}
+
+fn escape(label: &str) -> Cow<'_, str> {
+    if !label.bytes().any(|byte| matches!(byte, b'\\' | b'"' | b'\n')) {
+        return Cow::Borrowed(label);
+    }
+    label.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n").into()
+}

@@ -1,0 +1,193 @@
+//! Statistics beside those of HAProxy 2.6.12 for the same configuration (`objects.cfg`).
+
+use std::path::PathBuf;
+
+use haproxy_cfg::{Memory, Options};
+use proxy_core::state::World;
+use proxy_core::state::control::Report as _;
+use sample::base64;
+
+use super::object::objects;
+use super::*;
+
+fn world() -> World {
+    let path = PathBuf::from("objects.cfg");
+    let here = Memory::new().with(&path, include_str!("tests/objects.cfg"));
+    let loaded = haproxy_cfg::load(&[path], &Options::default(), &here);
+    let config = loaded.config.expect("a good configuration");
+    let process = crate::new_process();
+    process.allow(100);
+    World::new(Arc::new(config), Arc::new(process), None, 1)
+}
+
+fn all(world: &World) -> Vec<object::Object<'_>> {
+    objects(world, &Selection { open: true, ..Selection::default() }).collect()
+}
+
+fn body(world: &World, answer: Answer) -> String {
+    let Body::Report(report) = answer.body else { panic!("no report") };
+    proxy_io::runtime::runtime().unwrap().block_on(report.whole(world))
+}
+
+#[test]
+fn every_cell_is_haproxys() {
+    let theirs = include_str!("tests/haproxy-2.6.12.csv");
+    let world = world();
+    let ours = output::objects(all(&world).into_iter(), Form::Plain, false);
+    let (mut theirs, mut ours) = (theirs.trim_end().lines(), ours.lines());
+    let header = theirs.next().unwrap();
+    assert_eq!(ours.next(), Some(header));
+    let names: Vec<_> = header.trim_start_matches("# ").split(',').collect();
+    for (theirs, ours) in theirs.by_ref().zip(ours.by_ref()) {
+        let (theirs, ours): (Vec<_>, Vec<_>) =
+            (theirs.split(',').collect(), ours.split(',').collect());
+        assert_eq!(ours.len(), theirs.len());
+        // What follows the `-` we do not count; the last change may be a second ago.
+        let columns =
+            names.iter().zip(theirs.iter().zip(&ours)).take_while(|(name, _)| **name != "-");
+        for (name, (theirs_value, ours_value)) in columns.filter(|(name, _)| **name != "lastchg") {
+            assert_eq!(ours_value, theirs_value, "{name} of {}/{}", theirs[0], theirs[1]);
+        }
+    }
+    assert_eq!((theirs.next(), ours.next()), (None, None));
+}
+
+#[test]
+fn typed_lines_have_haproxys_tags() {
+    let world = world();
+    let ours = output::objects(all(&world).into_iter(), Form::Typed, false);
+    let counted = |line: &&str| {
+        // Protocol modules have numbers from 103 on.
+        let position = line.split('.').nth(3).and_then(|number| number.parse::<u32>().ok());
+        position.is_some_and(|position| position < 103) && !line.contains(".lastchg.")
+    };
+    let theirs = include_str!("tests/haproxy-2.6.12.typed");
+    let theirs: Vec<_> = theirs.lines().filter(counted).collect();
+    assert_eq!(ours.lines().filter(counted).collect::<Vec<_>>(), theirs);
+}
+
+fn ask(world: &World, request: &Head, body: &str, admin: bool) -> Answer {
+    let mut proxy = (*world.proxies[0].config).clone();
+    proxy.stats = Some(Stats {
+        hides_users: false,
+        uri: "/stats".to_owned(),
+        realm: "HAProxy Statistics".to_owned(),
+        users: Vec::new(),
+        rules: Vec::new(),
+        admin: Vec::new(),
+        refresh: Some(std::time::Duration::from_secs(10)),
+        hide_version: false,
+        node: None,
+        description: None,
+        legends: false,
+        modules: false,
+        scope: Vec::new(),
+    });
+    answer(world, &Arc::new(proxy), request, Some(body.as_bytes()), admin)
+        .expect("statistics are on")
+}
+
+fn request(method: &str, target: &str) -> Head {
+    Head::request(method.as_bytes(), target.as_bytes(), http::Version::Http11)
+}
+
+#[test]
+fn the_page_refreshes_itself_unless_told_not_to() {
+    let world = world();
+    let page = ask(&world, &request("GET", "/stats"), "", false);
+    assert_eq!(page.status, 200);
+    assert!(page.headers.contains(&("refresh", "10".to_owned())));
+    let text = body(&world, page);
+    assert!(text.contains("id=\"app\"") && !text.contains("<form"));
+    let still = ask(&world, &request("GET", "/stats;norefresh"), "", false);
+    assert!(still.headers.iter().all(|(name, _)| *name != "refresh"));
+}
+
+#[test]
+fn the_page_takes_orders_as_haproxy_does() {
+    let world = world();
+    let order = |body: &str, admin| {
+        let answer = ask(&world, &request("POST", "/stats"), body, admin);
+        assert_eq!(answer.status, 303);
+        let place = answer.headers.iter().find(|(name, _)| *name == "location");
+        place.map(|(_, place)| place.clone()).unwrap()
+    };
+    assert_eq!(order("s=s1&action=maint&b=%233", false), "/stats;st=DENY");
+    let page = body(&world, ask(&world, &request("GET", "/stats"), "", true));
+    assert!(page.contains(r#"name="b" value="app""#), "a reload may change its number");
+    assert_eq!(order("s=s1&action=foo&b=app", true), "/stats;st=ERRP");
+    assert_eq!(order("s=s1&action=ready", true), "/stats;st=NONE");
+    assert_eq!(order("action=maint&b=app", true), "/stats;st=NONE");
+    assert_eq!(order("s=s1&s=zz&action=drain&b=app", true), "/stats;st=PART");
+    assert_eq!(order("s=s1&action=maint&b=%233", true), "/stats;st=DONE");
+    let csv = ask(&world, &request("GET", "/stats;csv;up"), "", true);
+    let csv = body(&world, csv);
+    assert!(!csv.contains("app,s1,") && csv.contains("app,s2,"), "{csv}");
+}
+
+/// Families and labels as HAProxy's exporter has them.
+#[test]
+fn metrics_have_haproxys_names() {
+    let world = world();
+    let text = body(&world, prometheus(&request("GET", "/metrics")));
+    for line in [
+        "haproxy_frontend_limit_sessions{proxy=\"web\"} 50",
+        "haproxy_frontend_status{proxy=\"web\",state=\"UP\"} 1",
+        "haproxy_backend_active_servers{proxy=\"app\"} 1",
+        "haproxy_backend_agg_server_status{proxy=\"app\",state=\"MAINT\"} 1",
+        "haproxy_server_http_responses_total{proxy=\"app\",server=\"s1\",code=\"2xx\"} 0",
+        "haproxy_server_status{proxy=\"app\",server=\"s3\",state=\"MAINT\"} 1",
+        "haproxy_server_queue_limit{proxy=\"app\",server=\"s2\"} NaN",
+        "haproxy_server_queue_time_average_seconds{proxy=\"db\",server=\"x\"} 0.000000",
+        "haproxy_server_active{proxy=\"app\",server=\"s1\"} 1",
+        "haproxy_server_backup{proxy=\"app\",server=\"s1\"} 0",
+        "haproxy_server_http_requests_total{proxy=\"app\",server=\"s1\"} 0",
+        "haproxy_frontend_current_session_rate{proxy=\"web\"} 0",
+        "haproxy_process_max_connections 100",
+        "# TYPE haproxy_backend_sessions_total counter",
+    ] {
+        assert!(text.lines().any(|found| found == line), "{line}");
+    }
+    assert!(!text.contains("haproxy_frontend_http_requests_total{proxy=\"db\"}"));
+    let some = prometheus(&request("GET", "/metrics?scope=server"));
+    let some = body(&world, some);
+    assert!(some.contains("haproxy_server_") && !some.contains("haproxy_backend_"));
+    assert_eq!(prometheus(&request("GET", "/metrics?scope=foo")).status, 400);
+}
+
+#[test]
+fn forms_and_passwords_are_decoded() {
+    assert_eq!(unescape(b"a+b%23%zz%4"), "a b#%zz%4");
+    assert_eq!(base64(b"YTpi").as_deref(), Some(&b"a:b"[..]));
+    assert_eq!(base64(b"YTpiYw==").as_deref(), Some(&b"a:bc"[..]));
+    assert_eq!(base64(b"YT*i"), None);
+}
+
+#[test]
+fn averages_count_sessions_that_no_algorithm_has_placed() {
+    let world = world();
+    let all = all(&world);
+    let server = all.iter().find(|it| it.server.is_some() && !it.http()).unwrap();
+    for _ in 0..10 {
+        server.counters.begin();
+        server.counters.times.add([0, 20, -1, 20]);
+    }
+    assert_eq!(object::average(server, 1), Value::Number(20));
+}
+
+/// A report is written from the configuration with which it began, and shares the pool with the next one.
+#[test]
+fn a_new_server_gives_no_server_the_weight_of_another() {
+    let world = |servers: &str, old: Option<&World>| {
+        let path = PathBuf::from("haproxy.cfg");
+        let text = format!("listen a\n bind :80\n{servers} server s 127.0.0.1:80 weight 7\n");
+        let here = Memory::new().with(&path, text.as_bytes());
+        let config = haproxy_cfg::load(&[path], &Options::default(), &here).config.unwrap();
+        World::new(Arc::new(config), Arc::new(crate::new_process()), old, 1)
+    };
+    let old = world("", None);
+    let new = world(" server first 127.0.0.1:81 weight 9\n", Some(&old));
+    assert!(Arc::ptr_eq(&old.proxies[0].pool, &new.proxies[0].pool));
+    let text = body(&old, prometheus(&request("GET", "/metrics")));
+    assert!(text.contains("haproxy_server_weight{proxy=\"a\",server=\"s\"} 7\n"));
+}

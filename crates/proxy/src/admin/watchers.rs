@@ -1,0 +1,620 @@
+//! Who depends on this proxy, such as the VRRP role that gives its address away when the proxy cannot
+//! serve: they are told which parts of it can, and waited for before it stops. On the same socket others
+//! ask for its state, or see requests as they pass. The messages are in `status::proxy`.
+
+use std::convert::Infallible;
+use std::io;
+use std::net::{Shutdown, SocketAddr};
+use std::os::unix::net::UnixListener as StdListener;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use balance::select::Usable;
+use findings::render::whole;
+use findings::source::SourceFile;
+use haproxy_cfg::diagnostics::HaProxy;
+use haproxy_cfg::model::bind::Endpoint;
+use haproxy_cfg::model::check::{CheckKind, HttpRequest, StepAction};
+use haproxy_cfg::model::proxy::Mode;
+use proxy_core::state::failures::Totals;
+use proxy_core::state::tail::Reader;
+use proxy_core::state::{ServerState, World, health};
+use proxy_io::lock::lock;
+use proxy_io::thread::here;
+use proxy_io::{background, clock, reserve};
+use proxy_transport::listen::persist;
+use status::daemon::ConfigurationFile;
+use status::proxy::{
+    Backend, Frontend, Part, ProxyConfiguration, ProxyReply, ProxyRequest, ProxyStatus, Server,
+    Traffic,
+};
+use status::requests::Batch;
+use sys::readiness::is_readable;
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::{mpsc, watch};
+
+use super::api::revocation_lists;
+use super::journal::served;
+use super::stats::object::{Kind, Object, Selection, objects};
+use super::stats::view::HealthView;
+use crate::running::{Notices, Running};
+
+/// A thread that has had no turn while a client asked so many times, once a second, stands still.
+const STANDSTILL: u8 = 4;
+
+/// Those who watch, and what they have to be told.
+#[derive(Debug)]
+pub(crate) struct Watchers {
+    /// Changes when a part may serve that could not, or the other way round. `true`: the process was told
+    /// to stop, and waits.
+    news: watch::Sender<bool>,
+    /// Clients that watch and have not released the proxy.
+    holding: AtomicUsize,
+    /// When each thread that serves clients had its last turn: it has one a second.
+    turns: Mutex<Vec<Instant>>,
+    /// What a client had seen when it was told of a standstill last. New ones go on from there: to a failover role
+    /// that was replaced, a proxy that hangs must not seem to serve again.
+    standstill: Mutex<Seen>,
+    /// Gives the thread that answers them another socket.
+    sockets: Mutex<Option<mpsc::UnboundedSender<StdListener>>>,
+}
+
+impl Default for Watchers {
+    fn default() -> Self {
+        Self {
+            news: watch::Sender::new(false),
+            holding: AtomicUsize::new(0),
+            turns: Mutex::default(),
+            standstill: Mutex::default(),
+            sockets: Mutex::default(),
+        }
+    }
+}
+
+impl Watchers {
+    /// Something has changed that may decide whether a part can serve.
+    pub(crate) fn tell(&self) {
+        self.news.send_modify(|_| {});
+    }
+
+    /// This thread has a turn, as it has every second.
+    pub(crate) fn turn(&self) {
+        let (place, mut turns) = (here() as usize, lock(&self.turns));
+        let now = Instant::now();
+        if turns.len() <= place {
+            turns.resize(place + 1, now);
+        }
+        turns[place] = now;
+    }
+
+    /// Whether a thread stands still, for those who ask only once. It also says so in the first moment after a
+    /// pause of the whole process, so no address may depend on it: [`Seen`] is for that.
+    fn is_stalled(&self) -> bool {
+        lock(&self.turns).iter().any(|last| last.elapsed().as_secs() > STANDSTILL.into())
+    }
+
+    /// The same for a client that asks once a second.
+    fn is_seen_stalled(&self, seen: &mut Seen) -> bool {
+        let is_stalled = seen.is_stalled(&lock(&self.turns));
+        if is_stalled {
+            lock(&self.standstill).clone_from(seen);
+        }
+        is_stalled
+    }
+
+    /// Tells them that the process is going to stop. `false`: nobody watches.
+    pub(crate) fn leave(&self) -> bool {
+        let watched = !self.is_released();
+        if watched {
+            self.news.send_replace(true);
+        }
+        watched
+    }
+
+    /// Nobody needs the proxy any more.
+    pub(crate) fn is_released(&self) -> bool {
+        self.holding.load(Relaxed) == 0
+    }
+}
+
+/// Answers on this socket from now on, on a thread of its own. Clients of an earlier one stay.
+pub(crate) fn listen(listener: StdListener, proxy: Arc<dyn Running>) -> io::Result<()> {
+    listener.set_nonblocking(true)?;
+    let process = Arc::clone(&proxy.world().process);
+    let mut known = lock(&process.extension::<Watchers>().sockets);
+    let sockets = match known.take() {
+        Some(sockets) => sockets,
+        None => {
+            let (sockets, received) = mpsc::unbounded_channel();
+            background::spawn("watchers".to_owned(), || accept_on_latest(received, proxy))?;
+            sockets
+        }
+    };
+    // The thread lives as long as the sender.
+    let _ = known.insert(sockets).send(listener);
+    Ok(())
+}
+
+async fn accept_on_latest(
+    mut sockets: mpsc::UnboundedReceiver<StdListener>,
+    proxy: Arc<dyn Running>,
+) {
+    let mut latest = sockets.recv().await;
+    while let Some(listener) = latest {
+        latest = tokio::select! {
+            next = sockets.recv() => next,
+            never = accept(listener, &proxy) => match never {},
+        };
+    }
+}
+
+async fn accept(socket: StdListener, proxy: &Arc<dyn Running>) -> Infallible {
+    let place = Endpoint::Unix(status::proxy::DIRECTORY.into());
+    let listener = persist(&place, move || UnixListener::from_std(socket.try_clone()?)).await;
+    loop {
+        reserve::fill();
+        let accepted = match listener.accept().await {
+            // That fails also when nobody calls, and the proxy's clients take any descriptor that stays free.
+            Err(_) if is_readable(&listener) => {
+                reserve::accept(&listener).and_then(|it| UnixStream::from_std(it.into()))
+            }
+            accepted => accepted.map(|(client, _)| client),
+        };
+        let Ok(mut client) = accepted else {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            continue;
+        };
+        let proxy = Arc::clone(proxy);
+        tokio::task::spawn_local(async move {
+            // A client that has gone needs no answer.
+            let _ = talk(&mut client, &*proxy).await;
+            if let Ok(client) = client.into_std() {
+                let _ = client.shutdown(Shutdown::Both);
+                reserve::give(client.into());
+            }
+        });
+    }
+}
+
+/// A client that watches. It is waited for until this is dropped.
+struct Watching<'a> {
+    watchers: &'a Watchers,
+    parts: Vec<Part>,
+    stalled: bool,
+    told: Option<ProxyReply>,
+}
+
+/// What a client that asks once a second has seen of each thread: its last turn, and how often that was the
+/// same.
+#[derive(Clone, Debug, Default)]
+struct Seen(Vec<(Option<Instant>, u8)>);
+
+impl Seen {
+    /// Whether a thread stands still.
+    fn is_stalled(&mut self, turns: &[Instant]) -> bool {
+        self.0.resize(turns.len(), (None, 0));
+        for ((before, same), now) in self.0.iter_mut().zip(turns) {
+            *same = if *before == Some(*now) { same.saturating_add(1) } else { 0 };
+            *before = Some(*now);
+        }
+        self.0.iter().any(|(_, same)| *same >= STANDSTILL)
+    }
+}
+
+impl<'a> Watching<'a> {
+    fn begin(watchers: &'a Watchers, parts: Vec<Part>, stalled: bool) -> Self {
+        watchers.holding.fetch_add(1, Relaxed);
+        Self { watchers, parts, stalled, told: None }
+    }
+
+    /// What it has to be told, if it is news.
+    fn news(&mut self, world: &World) -> Option<ProxyReply> {
+        let stalled = self.stalled;
+        let leaving = *self.watchers.news.borrow();
+        // It was released, and only `grace` keeps it: that must not end the FAULT of a failover role that comes now.
+        let has_left = leaving && world.process.told_to_stop.load(Relaxed);
+        let serves = |part: &&Part| !stalled && !has_left && can_serve(world, part);
+        let parts: Vec<Part> = self.parts.iter().filter(serves).cloned().collect();
+        let untried = parts.iter().filter(|part| is_untried(world, part)).cloned().collect();
+        let now =
+            ProxyReply::Serving { watched: self.parts.clone(), parts, untried, leaving, stalled };
+        (self.told.as_ref() != Some(&now)).then(|| {
+            self.told = Some(now.clone());
+            now
+        })
+    }
+}
+
+impl Drop for Watching<'_> {
+    fn drop(&mut self) {
+        self.watchers.holding.fetch_sub(1, Relaxed);
+    }
+}
+
+async fn talk(client: &mut UnixStream, proxy: &dyn Running) -> io::Result<()> {
+    let process = Arc::clone(&proxy.world().process);
+    let mut news = process.extension::<Watchers>().news.subscribe();
+    let (reading, mut writing) = client.split();
+    let mut lines = BufReader::new(reading).lines();
+    let mut watching: Option<Watching<'_>> = None;
+    let mut tail: Option<Reader<'_>> = None;
+    let mut seen = lock(&process.extension::<Watchers>().standstill).clone();
+    loop {
+        let passing = async {
+            match &mut tail {
+                Some(tail) => tail.next().await,
+                None => std::future::pending().await,
+            }
+        };
+        let reply = tokio::select! {
+            line = lines.next_line() => {
+                let Some(line) = line? else { return Ok(()) };
+                match serde_json::from_str(&line) {
+                    Ok(ProxyRequest::Status) => Some(ProxyReply::Status(status(&proxy.world()))),
+                    Ok(ProxyRequest::Configuration) => {
+                        Some(ProxyReply::Configuration(configuration(&proxy.world())))
+                    }
+                    Ok(ProxyRequest::Certificates) => {
+                        let ends = process.stopping.load(Relaxed);
+                        let shown = if ends { Vec::new() } else { served(&proxy.world()) };
+                        Some(ProxyReply::Certificates(shown))
+                    }
+                    Ok(ProxyRequest::Revocations) => {
+                        Some(ProxyReply::Revocations(revocation_lists(&proxy.world().config)))
+                    }
+                    Ok(ProxyRequest::RuntimeChanges) => {
+                        let changes = crate::reload::changes::since_load(&proxy.world());
+                        Some(ProxyReply::RuntimeChanges { pid: std::process::id(), changes })
+                    }
+                    Ok(ProxyRequest::Watch { parts }) => {
+                        let stalled = match &watching {
+                            // A reload asks at any time: no second has passed.
+                            Some(before) if before.parts != parts => before.stalled,
+                            _ => process.extension::<Watchers>().is_seen_stalled(&mut seen),
+                        };
+                        let begun = Watching::begin(process.extension::<Watchers>(), parts, stalled);
+                        watching.insert(begun).news(&proxy.world())
+                    }
+                    Ok(ProxyRequest::Release) => {
+                        watching = None;
+                        None
+                    }
+                    Ok(ProxyRequest::Requests { choice }) => {
+                        Some(match process.tails.begin(choice, &proxy.world()) {
+                            Ok(reader) => {
+                                tail = Some(reader);
+                                let pid = std::process::id();
+                                ProxyReply::Requests(Batch { pid, ..Batch::default() })
+                            }
+                            Err(reason) => ProxyReply::Error(reason),
+                        })
+                    }
+                    Err(error) => Some(ProxyReply::Error(format!("invalid request: {error}"))),
+                }
+            }
+            changed = news.changed() => {
+                // The process lives as long as this task.
+                changed.map_err(io::Error::other)?;
+                watching.as_mut().and_then(|it| it.news(&proxy.world()))
+            }
+            batch = passing => Some(ProxyReply::Requests(batch)),
+        };
+        if let Some(reply) = reply {
+            let mut line = serde_json::to_vec(&reply)?;
+            line.push(b'\n');
+            writing.write_all(&line).await?;
+        }
+    }
+}
+
+/// Whether a part can do its work now.
+fn can_serve(world: &World, part: &Part) -> bool {
+    if world.process.stopping.load(Relaxed) {
+        return false;
+    }
+    let accepts = |place: &usize| {
+        let proxy = &world.proxies[*place];
+        let config = &proxy.config;
+        !config.disabled && !config.binds.is_empty() && !proxy.paused.load(Relaxed)
+    };
+    match part {
+        Part::Proxy => world.frontends.values().any(accepts),
+        Part::Frontend(name) => world.frontends.get(name.as_str()).is_some_and(accepts),
+        Part::Backend(name) => world.backend(name).is_some_and(|proxy| {
+            let (active, backups) = lock(&proxy.pool).usable();
+            let needs_none = proxy.servers.is_empty() && proxy.config.works_without_servers();
+            !proxy.config.disabled && (active + backups > 0 || needs_none)
+        }),
+    }
+}
+
+/// Whether a backend serves only because servers are UP until their first check.
+fn is_untried(world: &World, part: &Part) -> bool {
+    let Part::Backend(name) = part else { return false };
+    world.backend(name).is_some_and(|proxy| {
+        let servers = &proxy.servers;
+        !servers.is_empty() && !servers.iter().any(|server| is_known_to_serve(world, server))
+    })
+}
+
+/// Whether this server and those that it tracks are usable, and none waits for its first check. One that tracks another
+/// goes down a moment after it, when watchers have been woken already.
+fn is_known_to_serve(world: &World, server: &ServerState) -> bool {
+    health::with_tracked(world, server).all(|server| {
+        let has_verdict = lock(&server.checks.check).is_some();
+        let health = lock(&server.health);
+        health.usable() == Usable::Yes && (has_verdict || !health.is_checked())
+    })
+}
+
+fn status(world: &World) -> ProxyStatus {
+    let process = &world.process;
+    let mut status = ProxyStatus {
+        pid: std::process::id(),
+        uptime: proxy_io::clock::start().elapsed().as_secs(),
+        stopping: process.stopping.load(Relaxed),
+        stalled: process.extension::<Watchers>().is_stalled(),
+        connections: process.connections.load(Relaxed),
+        maxconn: Some(process.places()).filter(|most| (1..u32::MAX).contains(most)),
+        exhausted: lock(&process.extension::<Notices>().exhausted)
+            .map(|at| (clock::now().saturating_sub(at) / 1000) as u32),
+        reload_refused: lock(&process.extension::<Notices>().refusal).clone(),
+        ..ProxyStatus::default()
+    };
+    let (mut servers, mut traffic) = (Vec::new(), Traffic::default());
+    for object in objects(world, &Selection { open: true, ..Selection::default() }) {
+        let counters = object.counters;
+        let sessions = counters.sessions.load(Relaxed);
+        match (object.kind, object.proxy.config.mode == Mode::Http) {
+            (Kind::Frontend, is_http) => {
+                let passed =
+                    if is_http { &counters.requests_total } else { &counters.sessions_total };
+                traffic.requests += passed.load(Relaxed);
+                traffic.errors += counters.responses[4].load(Relaxed);
+                traffic.bytes_in += counters.bytes_in.load(Relaxed);
+                traffic.bytes_out += counters.bytes_out.load(Relaxed);
+            }
+            (Kind::Backend, false) => traffic.errors += counters.connect_errors.load(Relaxed),
+            _ => {}
+        }
+        let requests = counters.sessions_total.load(Relaxed);
+        let mut errors = counters.responses[4].load(Relaxed);
+        // Of a backend in mode http a failed connection is a response too: the proxy's own.
+        if object.kind == Kind::Server || object.proxy.config.mode != Mode::Http {
+            errors += counters.connect_errors.load(Relaxed);
+        }
+        // So is the 502 or 504 for an answer that did not come.
+        if object.kind == Kind::Server && object.proxy.config.mode == Mode::Http {
+            errors += counters.response_errors.load(Relaxed);
+        }
+        let (name, state) = (object.proxy.config.name.to_string(), object.status().to_owned());
+        let totals = Totals::of(counters, object.kind == Kind::Server);
+        let (failures, outage) = (counters.failures.now(totals), counters.failures.outage(totals));
+        let (check, output) = object.health().and_then(last_check).unwrap_or_default();
+        match object.kind {
+            Kind::Frontend => {
+                status.frontends.push(Frontend { name, state, sessions, failures, outage });
+            }
+            // It comes behind its servers.
+            Kind::Backend => {
+                let servers = std::mem::take(&mut servers);
+                let latency = counters.latency.read();
+                status.backends.push(Backend {
+                    name,
+                    state,
+                    sessions,
+                    requests,
+                    errors,
+                    latency,
+                    servers,
+                    failures,
+                    outage,
+                });
+            }
+            Kind::Server => servers.push(Server {
+                name: object.name().into_owned(),
+                address: object.address(),
+                state,
+                weight: object.pool().weight,
+                sessions,
+                requests,
+                errors,
+                changed: object.changed(),
+                check,
+                output,
+                by_hand: by_hand(&object).unwrap_or_default(),
+                failures,
+            }),
+            Kind::Listener => {}
+        }
+    }
+    status.traffic = traffic;
+    status
+}
+
+fn configuration(world: &World) -> ProxyConfiguration {
+    let file = |file: &SourceFile| ConfigurationFile {
+        path: file.path().display().to_string(),
+        text: whole::<HaProxy>(file.text()),
+    };
+    let files = world.config.sources.files().map(|(_, it)| file(it)).collect();
+    ProxyConfiguration { pid: std::process::id(), files }
+}
+
+/// What the last check of a server said, or its agent if that has taken it out: the public part, and the free text.
+fn last_check(health: &HealthView) -> Option<(String, String)> {
+    let agent = health.agent.as_ref().filter(|_| health.status == "DOWN (agent)");
+    let check = agent.or(health.check.as_ref())?;
+    let (text, output) = check.text.split_at(check.public);
+    let output = sys::terminal::one_line(output.trim());
+    if agent.is_some() {
+        // A later response, or none, leaves the server down and has no reason.
+        let said = text.strip_prefix("via agent : ").unwrap_or("down");
+        return Some((format!("Agent reported: {said}"), output));
+    }
+    let about = if check.description.is_empty() { &check.status } else { check.description };
+    let code = check.code.filter(|code| *code != 0 && check.status.ends_with("L7STS"));
+    let about = code.map_or_else(|| about.to_owned(), |code| format!("{about}, code {code}"));
+    let text = sys::terminal::one_line(text.trim());
+    Some((if text.is_empty() { about } else { format!("{about}: {text}") }, output))
+}
+
+/// A command that asks a server that is down what its HTTP check asks.
+fn by_hand(object: &Object<'_>) -> Option<String> {
+    let server = object.server.filter(|_| object.status().starts_with("DOWN"))?;
+    let CheckKind::Http(steps) = &object.proxy.config.checks_of(&server.config).kind else {
+        return None;
+    };
+    let request = steps.iter().find_map(|step| match &step.action {
+        StepAction::Request(request) => Some(request),
+        _ => None,
+    })?;
+    let (check, known) = (&server.config.check, server.own_address()?);
+    let to =
+        SocketAddr::new(check.address.unwrap_or(known.ip()), check.port.unwrap_or(known.port()));
+    let scheme = if server.config.is_checked_by_tls() { "https" } else { "http" };
+    Some(curl(request, &format!("{scheme}://{to}")))
+}
+
+fn curl(request: &HttpRequest, server: &str) -> String {
+    let mut command = match request.method.as_str() {
+        "GET" => "curl -i".to_owned(),
+        "HEAD" => "curl -I".to_owned(),
+        method => format!("curl -i -X {method}"),
+    };
+    if server.starts_with("https") {
+        command += " -k";
+    }
+    let host = request.headers.iter().find(|(name, _)| name.eq_ignore_ascii_case("host"));
+    if let Some((_, host)) = host {
+        command += &format!(" -H {}", argument(&format!("host: {}", host.text())));
+    }
+    let target = request.uri.text();
+    format!("{command} {}", argument(&format!("{server}{target}")))
+}
+
+/// Text as one argument in a shell.
+fn argument(text: &str) -> String {
+    let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_.,:/@%+=".contains(it);
+    match text.chars().all(is_plain) {
+        true => text.to_owned(),
+        false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sample::Format;
+
+    use super::*;
+
+    fn world(text: &str) -> World {
+        let path = std::path::PathBuf::from("haproxy.cfg");
+        let here = haproxy_cfg::Memory::new().with(&path, text);
+        let config = haproxy_cfg::load(&[path], &haproxy_cfg::Options::default(), &here).config;
+        World::new(config.unwrap().into(), crate::new_process().into(), None, 1)
+    }
+
+    #[test]
+    fn a_server_that_tracks_another_is_untried_until_that_one_is_checked() {
+        use balance::health::{Event, Outcome, Status, Verdict};
+        let world = world(
+            "listen web\n bind :80\n server a 127.0.0.1:9 check\n\
+             backend near\n server a 127.0.0.1:9 track web/a\n\
+             backend far\n server a 127.0.0.1:9 track near/a\n\
+             backend plain\n server a 127.0.0.1:9\n",
+        );
+        let names = ["web", "near", "far", "plain"];
+        let untried = || names.map(|name| is_untried(&world, &Part::Backend(name.into())));
+        assert_eq!(untried(), [true, true, true, false]);
+        *lock(&world.proxies[0].servers[0].checks.check) = Some(Verdict::new(Status::L4Ok));
+        assert_eq!(untried(), [false; 4]);
+        // Had that check failed, the others would not have followed yet.
+        let failed = Event::Check(Outcome::Failed);
+        lock(&world.proxies[0].servers[0].health).handle(failed, proxy_core::txn::time());
+        assert_eq!(untried(), [true, true, true, false]);
+    }
+
+    #[test]
+    fn a_backend_without_servers_cannot_serve() {
+        let world = world(
+            "listen web\n bind :80\n server a 127.0.0.1:9\n\
+             backend empty\n\
+             backend sometimes\n mode http\n http-request return if { path /ping }\n\
+             backend always\n mode http\n http-request return\n\
+             backend direct\n dispatch 127.0.0.1:9\n",
+        );
+        let serves = |name: &str| can_serve(&world, &Part::Backend(name.into()));
+        assert_eq!(["web", "empty", "direct"].map(serves), [true, false, true]);
+        assert_eq!(["sometimes", "always"].map(serves), [false, true]);
+    }
+
+    #[test]
+    fn an_answer_that_did_not_come_is_an_error_of_its_server() {
+        let world = world("listen web\n mode http\n bind :80\n server a 127.0.0.1:9\n");
+        world.proxies[0].servers[0].counters.response_errors.store(3, Relaxed);
+        assert_eq!(status(&world).backends[0].servers[0].errors, 3);
+    }
+
+    #[test]
+    fn the_answer_to_a_check_cannot_control_a_terminal() {
+        use balance::health::{Status, Verdict};
+        let world = world("listen web\n bind :80\n server a 127.0.0.1:9 check\n");
+        let server = &world.proxies[0].servers[0];
+        *lock(&server.checks.check) = Some(Verdict::new(Status::L4Ok));
+        let mut health = HealthView::of(server, proxy_core::txn::time());
+        health.check.as_mut().unwrap().text = "a\x1b[2J\x07b\u{9b}c\nä".to_owned();
+        assert_eq!(
+            last_check(&health).unwrap(),
+            ("Layer4 check passed".into(), "a [2J b c ä".into())
+        );
+    }
+
+    #[test]
+    fn a_passed_check_is_not_the_reason_where_the_agent_said_down() {
+        let world = world("listen web\n bind :80\n server a 127.0.0.1:9 check\n");
+        let mut health = HealthView::of(&world.proxies[0].servers[0], proxy_core::txn::time());
+        health.agent.clone_from(&health.check);
+        let agent = health.agent.as_mut().unwrap();
+        agent.text = "via agent : down (disk full)".to_owned();
+        agent.public = "via agent : down".len();
+        health.status = "DOWN (agent)".to_owned();
+        assert_eq!(
+            last_check(&health).unwrap(),
+            ("Agent reported: down".into(), "(disk full)".into())
+        );
+    }
+
+    #[test]
+    fn a_server_is_asked_by_hand_what_its_check_asks() {
+        let asked = |method: &str, uri, headers| {
+            let request = HttpRequest {
+                method: method.to_owned(),
+                uri: Format::literal(uri),
+                headers,
+                ..HttpRequest::default()
+            };
+            curl(&request, "http://192.0.2.7:80")
+        };
+        assert_eq!(asked("GET", "/admin", vec![]), "curl -i http://192.0.2.7:80/admin");
+        let host = vec![("Host".to_owned(), Format::literal("www.example.com"))];
+        assert_eq!(
+            asked("OPTIONS", "/a?b=c&d", host),
+            "curl -i -X OPTIONS -H 'host: www.example.com' 'http://192.0.2.7:80/a?b=c&d'"
+        );
+    }
+
+    #[test]
+    fn a_thread_without_turns_stands_still_until_it_has_one() {
+        let (mut seen, start) = (Seen::default(), Instant::now());
+        let mut is_stalled =
+            |turns: [u64; 2]| seen.is_stalled(&turns.map(|it| start + Duration::from_secs(it)));
+        assert!((0..9).all(|turn| !is_stalled([turn, turn / 2])));
+        let stands = [(); 5].map(|()| is_stalled([10, 7]));
+        assert_eq!(stands, [false, false, false, false, true]);
+        assert!(is_stalled([11, 7]) && !is_stalled([11, 8]));
+    }
+}

@@ -1,0 +1,496 @@
+//! The connection of a check: how long it may take, where it leads, and what comes back on it.
+
+use std::ffi::OsStr;
+use std::future::{Future, poll_fn};
+use std::io;
+use std::net::SocketAddr;
+use std::os::unix::ffi::OsStrExt as _;
+use std::sync::Arc;
+use std::time::Duration;
+
+use balance::health::{Status, Verdict};
+use haproxy_cfg::model::check::{Agent, Connect};
+use haproxy_cfg::model::fcgi::Application;
+use haproxy_cfg::model::proxy::TcpProbes;
+use haproxy_cfg::model::server::Source;
+use http::Head;
+use http::h1::{self, Limits};
+use http::h2::Role;
+use probe::{AfterConnect, Cause, Errno, Target};
+use proxy_core::upstream::spec::{Protocol, To, proxy_values};
+use proxy_core::upstream::{fcgi, multiplexed};
+use proxy_io::buffer::Buffer;
+use proxy_io::reserve::is_exhausted;
+use proxy_io::socket::Socket;
+use proxy_transport::mux::{self, Codec};
+use proxy_transport::proxy_protocol::{ClientInfo, write_binary, write_text};
+use proxy_transport::side::Side;
+use proxy_transport::sockopt::{PortTries, bind};
+use proxy_transport::socks;
+use proxy_transport::tls::Connector;
+use proxy_transport::transport::Stream;
+use socket2::SockRef;
+use tokio::net::{TcpStream, UnixStream};
+use tokio::time::{Instant, timeout_at};
+
+use super::subject::{Subject, no_address, put_off};
+
+/// The time that a check has for each of its connections. `timeout check` begins anew when a connection stands.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Deadline {
+    until: Instant,
+    connect: Duration,
+    read: Option<Duration>,
+    /// `timeout check` may make the whole shorter. HAProxy 2.6.12 notices that only by chance, so that files for it may
+    /// have a time which their servers do not keep.
+    is_strict: bool,
+}
+
+impl Deadline {
+    /// From now on.
+    pub(super) fn new(subject: &Subject, interval: Duration) -> Self {
+        let timeouts = &subject.proxy.config.timeouts;
+        let read = timeouts.check;
+        let connect = timeouts.connect.filter(|_| read.is_some()).unwrap_or(interval).min(interval);
+        let is_strict = subject.world.config.global.written_for.is_at_least(2, 8);
+        Self { until: Instant::now() + connect, connect, read, is_strict }
+    }
+
+    fn connecting(&mut self) {
+        self.until = self.until.max(Instant::now() + self.connect);
+    }
+
+    fn connected(&mut self) {
+        if let Some(read) = self.read {
+            self.until = self.until.max(Instant::now() + read);
+        }
+    }
+
+    /// The handshakes are over too.
+    fn ready(&mut self) {
+        match self.read {
+            Some(read) if self.is_strict => self.until = Instant::now() + read,
+            _ => self.connected(),
+        }
+    }
+
+    /// Waits for something; if it does not come in time, that is the verdict.
+    pub(super) async fn wait<T>(
+        &self,
+        late: Status,
+        future: impl Future<Output = T>,
+    ) -> Result<T, Verdict> {
+        timeout_at(self.until, future).await.map_err(|_| Verdict::new(late))
+    }
+
+    /// What is left.
+    pub(super) fn left(&self) -> Duration {
+        self.until.saturating_duration_since(Instant::now())
+    }
+}
+
+/// Where a check connects to, and how.
+#[derive(Debug)]
+pub(super) struct ConnectSpec<'a> {
+    to: To,
+    /// `source`
+    source: Option<&'a Source>,
+    /// `tcp-ut`
+    user_timeout: Option<Duration>,
+    /// `option srvtcpka`
+    probes: Option<TcpProbes>,
+    /// The server's `namespace`.
+    namespace: Option<&'a str>,
+    /// `socks4`: the proxy that knows the way.
+    via: Option<SocketAddr>,
+    /// The version of the PROXY header.
+    header: Option<u8>,
+    /// `set-proxy-v2-tlv-fmt`: a server may let nobody in without them.
+    values: Vec<(u8, Vec<u8>)>,
+    /// `pp2-never-send-local`: it says that we are a client.
+    as_client: bool,
+    tls: Option<Tls<'a>>,
+    protocol: Protocol,
+    /// What is asked if FastCGI is spoken.
+    application: Option<&'a Arc<Application>>,
+}
+
+#[derive(Debug)]
+struct Tls<'a> {
+    config: Arc<Connector>,
+    name: Option<&'a str>,
+}
+
+impl<'a> ConnectSpec<'a> {
+    /// As the server line says, and a `connect` line with its port. Without `default` that line may lead to another
+    /// service, for which `check-sni` and `check-proto` do not count. It fails if the server has no address yet, or TLS
+    /// cannot be had as configured.
+    pub(super) fn new(
+        subject: &'a Subject,
+        line: Option<&'a Connect>,
+        (port, http): (Option<u16>, bool),
+    ) -> Result<Self, Verdict> {
+        let server = &*subject.server.config;
+        let check = &server.check;
+        let default = line.is_none_or(|line| line.default);
+        let known = subject.server.own_address();
+        let own = line.and_then(|line| line.address);
+        let port = port.or(own.map(|it| it.port()).filter(|port| *port > 0));
+        let to = match (To::unix(&server.address.host), own.map(|it| it.ip()).or(check.address)) {
+            (Some(unix), None) => unix,
+            (_, address) => {
+                let ip = address.or(known.map(|it| it.ip())).ok_or_else(no_address)?;
+                let port = port.or(check.port).or(known.map(|it| it.port()));
+                let port = port.filter(|port| *port != 0).ok_or_else(no_address)?;
+                To::Ip(SocketAddr::new(ip, port))
+            }
+        };
+        let tls = line.is_some_and(|line| line.tls) || (default && server.is_checked_by_tls());
+        let version = server.send_proxy.as_ref().map_or(1, |it| it.version);
+        let header = line.is_some_and(|line| line.send_proxy) || (default && check.send_proxy);
+        let values = match server.send_proxy.as_ref().filter(|it| header && !it.values.is_empty()) {
+            Some(protocol) => proxy_values(&super::script::transaction(subject, http), protocol)
+                .map_err(|error| Verdict::error(Status::SocketError, &error))?,
+            None => Vec::new(),
+        };
+        let header = header.then_some(version);
+        let through = line.is_some_and(|line| line.via_socks4) || (default && check.via_socks4);
+        let via = server.socks4.filter(|_| through);
+        let own = line.and_then(|line| line.protocol.as_ref());
+        let usual = check.protocol.as_ref().or(server.protocol.as_ref()).filter(|_| default);
+        let application = subject.proxy.config.application.as_ref();
+        let tune = &subject.world.config.global.tune;
+        let settings = mux::settings(tune, Role::Client);
+        let protocol = match own.or(usual).map(String::as_str) {
+            _ if !http => Protocol::Plain,
+            Some("fcgi") if application.is_some() => Protocol::FastCgi(http::fcgi::Settings {
+                head: fcgi::limits(tune),
+                ..Default::default()
+            }),
+            None => Protocol::Agreed(settings),
+            Some("h2") => Protocol::Http2(settings),
+            Some(_) => Protocol::Plain,
+        };
+        // A server may insist on the protocols of traffic. A check of HTTP/1 offers none that it might not speak.
+        let speaks_them = match protocol {
+            Protocol::Http2(_) => true,
+            Protocol::Agreed(_) => subject.world.config.global.written_for.is_at_least(3, 2),
+            _ => !http,
+        };
+        let of_traffic =
+            server.tls.iter().filter(|_| check.alpn.is_empty()).flat_map(|tls| &tls.alpn);
+        let inherited: Vec<Vec<u8>> = of_traffic
+            .filter(|name| speaks_them || name.starts_with(b"http/1."))
+            .cloned()
+            .collect();
+        let alpn = line.map(|line| line.alpn.as_slice()).filter(|it| !it.is_empty());
+        let alpn = alpn.or(Some(inherited.as_slice()));
+        let name = check.sni.as_deref().filter(|_| default);
+        let tls = match tls {
+            true => Some(Tls {
+                config: subject.tls(alpn)?,
+                name: line.and_then(|line| line.sni.as_deref()).or(name),
+            }),
+            false => None,
+        };
+        Ok(Self { via, header, values, tls, protocol, application, ..Self::plain(subject, to) })
+    }
+
+    /// With this name for TLS, unless it has one.
+    pub(super) fn or_named(self, name: Option<&'a str>) -> Self {
+        let tls = self.tls.map(|tls| Tls { name: tls.name.or(name), ..tls });
+        Self { tls, ..self }
+    }
+
+    /// To the server's agent.
+    pub(super) fn to_agent(subject: &'a Subject, agent: &Agent) -> Result<Self, Verdict> {
+        let ip = agent
+            .address
+            .or(subject.server.own_address().map(|it| it.ip()))
+            .ok_or_else(no_address)?;
+        let server = &*subject.server.config;
+        let via = server.socks4.filter(|_| server.check.via_socks4);
+        Ok(Self { via, ..Self::plain(subject, To::Ip((ip, agent.port).into())) })
+    }
+
+    /// From where the server's connections come, without TLS and headers.
+    fn plain(subject: &'a Subject, to: To) -> Self {
+        let options = &subject.proxy.config.options;
+        Self {
+            to,
+            source: subject.source(),
+            user_timeout: subject.server.config.user_timeout,
+            probes: options.keep_alive_server.then_some(options.probes_server),
+            namespace: subject.namespace(),
+            via: None,
+            header: None,
+            values: Vec::new(),
+            as_client: subject.world.config.global.checks_as_clients,
+            tls: None,
+            protocol: Protocol::Plain,
+            application: None,
+        }
+    }
+}
+
+/// A connection that stands.
+#[derive(Debug)]
+pub(super) struct Link {
+    stream: Stream,
+    /// What came since [`Self::send`].
+    pub(super) input: Buffer,
+    /// No more will come.
+    pub(super) ended: bool,
+    /// With TLS.
+    pub(super) secure: bool,
+    /// What is asked if FastCGI is spoken.
+    application: Option<Arc<Application>>,
+    /// Where it leads.
+    pub(super) server: Option<SocketAddr>,
+    /// It has a port of `source`, which the next step and traffic need: only a reset frees that at once.
+    must_reset: bool,
+}
+
+impl Link {
+    /// Connects, sends the PROXY header and begins TLS. It ends with a reset unless `in_order`.
+    pub(super) async fn open(
+        spec: &ConnectSpec<'_>,
+        in_order: bool,
+        deadline: &mut Deadline,
+    ) -> Result<Self, Verdict> {
+        let failed = |error: io::Error| match error.kind() {
+            io::ErrorKind::TimedOut => Verdict::new(Status::L4Timeout),
+            _ if is_exhausted(&error) => put_off(Errno::of(&error).to_string()),
+            _ => Verdict::error(Status::L4Connection, &error),
+        };
+        deadline.connecting();
+        let socket = match &spec.to {
+            To::Ip(to) => {
+                let next = spec.via.unwrap_or(*to);
+                let mut socket = Socket::from(connect(next, spec, deadline.left()).await?);
+                if spec.via.is_some() {
+                    let asked = socks::ask(&mut socket, *to);
+                    deadline.wait(Status::L4Timeout, asked).await?.map_err(failed)?;
+                }
+                socket
+            }
+            To::Unix(path) => {
+                let path = OsStr::from_bytes(path);
+                let stream = deadline.wait(Status::L4Timeout, UnixStream::connect(path)).await?;
+                Socket::from(stream.map_err(failed)?)
+            }
+        };
+        deadline.connected();
+        if !in_order && let Some(options) = socket.options() {
+            // The server's port and ours are free at once.
+            sys::closing::by_reset(&*options);
+        }
+        // Or a piece would wait until the server acknowledges the one before, and a reset would drop it.
+        let _ = socket.options().map(|options| options.set_tcp_nodelay(true));
+        let mut plain = Stream::Plain(socket);
+        if let Some(version) = spec.header {
+            let header = proxy_header(version, spec, &plain);
+            let sent = deadline.wait(Status::L4Timeout, plain.send(&header)).await?;
+            sent.map_err(|error| Verdict::error(Status::SocketError, &error))?;
+        }
+        let secure = spec.tls.is_some();
+        let mut agreed = false;
+        let stream = match (&spec.tls, plain) {
+            (Some(tls), Stream::Plain(socket)) => {
+                let handshake = Stream::connect_tls(&tls.config, tls.name, socket);
+                let failed = |error: std::io::Error| {
+                    use std::io::ErrorKind::{ConnectionReset, UnexpectedEof};
+                    Verdict::new(Status::L6Response).info(match error.kind() {
+                        UnexpectedEof | ConnectionReset => {
+                            "Connection closed during SSL handshake".to_owned()
+                        }
+                        _ => format!(
+                            "SSL handshake failure ({})",
+                            proxy_transport::tls::objection(&error)
+                        ),
+                    })
+                };
+                let made = deadline.wait(Status::L6Timeout, handshake).await?.map_err(failed)?;
+                agreed = made.1.alpn.as_deref() == Some(b"h2");
+                made.0
+            }
+            (_, plain) => plain,
+        };
+        deadline.ready();
+        let carried = |stream, codec| {
+            let ending = multiplexed::Ending { patience: 0, in_order };
+            Stream::Http2(Box::new(multiplexed::begin(Side::new(stream), codec, None, ending)))
+        };
+        let stream = match spec.protocol {
+            Protocol::Http2(settings) => carried(stream, Codec::http2(settings)),
+            Protocol::Agreed(settings) if agreed => carried(stream, Codec::http2(settings)),
+            Protocol::FastCgi(settings) => {
+                carried(stream, Codec::FastCgi(http::fcgi::Connection::new(settings), None))
+            }
+            _ => stream,
+        };
+        let application = spec.application.cloned();
+        let server = spec.to.ip();
+        let from = spec.source.and_then(|source| source.address);
+        let must_reset = !in_order && from.is_some_and(|from| from.port() != 0);
+        let input = Buffer::default();
+        Ok(Self { stream, input, ended: false, secure, application, server, must_reset })
+    }
+
+    /// HTTP/2 or FastCGI is spoken.
+    pub(super) fn is_stream(&self) -> bool {
+        matches!(self.stream, Stream::Http2(_))
+    }
+
+    /// Sends, and forgets what came before.
+    pub(super) async fn send(&mut self, bytes: &[u8], deadline: &Deadline) -> Result<(), Verdict> {
+        self.input.clear();
+        let mut rest = bytes;
+        if let Stream::Http2(stream) = &mut self.stream {
+            let greeted = poll_fn(|context| stream.poll_greeted(context));
+            deadline.wait(Status::L7Timeout, greeted).await?;
+            let mut head = Head::default();
+            let limits = Limits { head: usize::MAX, fields: usize::MAX };
+            // What is no request cannot be said in HTTP/2.
+            let Ok(Some(parsed)) = h1::parse_request(bytes, &mut head, &limits, true) else {
+                return Err(
+                    Verdict::new(Status::SocketError).info("the check's request is not valid HTTP")
+                );
+            };
+            rest = &bytes[parsed.length..];
+            match self.application.as_ref().filter(|_| stream.is_script()) {
+                Some(application) => {
+                    let asked = fcgi::of_check(application, self.server, &head, rest.len() as u64);
+                    let failed = || {
+                        Verdict::new(Status::SocketError).info("cannot build the FastCGI request")
+                    };
+                    let asked = asked.ok_or_else(failed)?;
+                    stream.begin_script(&asked, head.method() == b"HEAD", parsed.framing);
+                }
+                None => stream.begin(&head, parsed.framing),
+            }
+        }
+        let sent = deadline.wait(Status::L7Timeout, self.stream.send(rest)).await?;
+        sent.map_err(|error| Verdict::error(Status::SocketError, &error))
+    }
+
+    /// Waits for more bytes, or for the end.
+    pub(super) async fn hear(&mut self, late: Status, deadline: &Deadline) -> Result<(), Verdict> {
+        let before = self.input.bytes().len();
+        // Its program hears of the connection only with our next packet, and may have to speak first.
+        let _ = self.stream.options().map(|options| options.set_tcp_quickack(true));
+        if let Stream::Http2(stream) = &mut self.stream
+            && (before == 0 || !stream.is_answered())
+        {
+            let _ = deadline.wait(late, poll_fn(|context| stream.poll_head(context))).await?;
+            stream.spell_head();
+        }
+        match deadline.wait(late, self.input.fill(&mut self.stream)).await? {
+            Ok(0) => self.ended = true,
+            Ok(_) => {}
+            // Whoever says all and then breaks off has said all.
+            Err(_) if before > 0 => self.ended = true,
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => self.ended = true,
+            Err(error) => return Err(Verdict::error(Status::SocketError, &error)),
+        }
+        Ok(())
+    }
+
+    /// Ends it in order, unless its port is needed.
+    pub(super) async fn close(mut self) {
+        if self.must_reset {
+            return;
+        }
+        if let Some(options) = self.stream.options() {
+            sys::closing::in_order(&*options);
+        }
+        let _ = tokio::time::timeout(Duration::from_millis(100), self.stream.close()).await;
+    }
+}
+
+async fn connect(
+    to: SocketAddr,
+    spec: &ConnectSpec<'_>,
+    within: Duration,
+) -> Result<TcpStream, Verdict> {
+    let source = spec.source;
+    // An address of the other family fails as traffic does, unless that comes from the clients' addresses.
+    let from = source.and_then(|source| {
+        source.address.filter(|from| source.as_client.is_none() || from.is_ipv4() == to.is_ipv4())
+    });
+    let mut target = Target {
+        interface: source.and_then(|source| source.interface.as_deref()).map(Into::into),
+        timeout: within,
+        ..Target::new(to)
+    };
+    let last_port = source.and_then(|source| source.last_port);
+    let mut with_port = from.filter(|from| from.port() != 0);
+    let mut tries = PortTries::new(with_port, last_port);
+    let failure = loop {
+        target.bind_address = from.filter(|_| with_port.is_none()).map(|from| from.ip());
+        let prepare = move |socket: &SockRef<'_>| -> io::Result<()> {
+            if spec.user_timeout.is_some() {
+                let _ = socket.set_tcp_user_timeout(spec.user_timeout);
+            }
+            if let Some(probes) = &spec.probes {
+                let _ = proxy_transport::sockopt::probe(socket, probes);
+            }
+            let Some(from) = with_port else { return Ok(()) };
+            socket.set_reuse_address(true)?;
+            bind(|from| socket.bind(&from.into()), from, last_port)
+        };
+        match probe::connect_tcp_from(&target, spec.namespace, AfterConnect::Close, prepare).await {
+            Ok(stream) => return Ok(stream),
+            // Traffic goes without it too.
+            Err(failure) if is_missing_interface(&failure.cause) => target.interface = None,
+            Err(failure) if with_port.is_some() && is_port_taken(&failure.cause) => {
+                // Traffic may have all of them, which says nothing about the server.
+                if !tries.again() {
+                    with_port = None;
+                }
+            }
+            Err(failure) => break failure,
+        }
+    };
+    let problem = |info: &str| Verdict::new(Status::L4Connection).info(info);
+    Err(match failure.cause {
+        Cause::NoAnswer { .. } => Verdict::new(Status::L4Timeout),
+        Cause::Refused => Verdict::refused(),
+        Cause::Reset => problem("Connection reset by peer"),
+        Cause::Unreachable(errno) => {
+            // Without a route our own system refuses; the others hear of it from the network.
+            match errno.0 {
+                nix::libc::ENETUNREACH => problem(&format!("General socket error ({errno})")),
+                _ => problem(&errno.to_string()),
+            }
+        }
+        cause @ Cause::Socket { error, .. }
+            if is_exhausted(&io::Error::from_raw_os_error(error.0)) =>
+        {
+            put_off(cause.to_string())
+        }
+        cause => Verdict::new(Status::SocketError).info(cause.to_string()),
+    })
+}
+
+fn is_port_taken(cause: &Cause) -> bool {
+    let Cause::Socket { step: probe::Socket::Connect, error } = cause else { return false };
+    error.0 == nix::libc::EADDRNOTAVAIL
+}
+
+fn is_missing_interface(cause: &Cause) -> bool {
+    matches!(cause, Cause::Socket { step: probe::Socket::Interface, .. })
+}
+
+/// Version 1 tells our own address; version 2 says that nobody stands behind this connection.
+fn proxy_header(version: u8, spec: &ConnectSpec<'_>, stream: &Stream) -> Vec<u8> {
+    let address = |found: io::Result<socket2::SockAddr>| found.ok()?.as_socket();
+    let addresses = stream
+        .options()
+        .filter(|_| version == 1 || spec.as_client)
+        .and_then(|options| address(options.local_addr()).zip(address(options.peer_addr())));
+    let mut header = Vec::with_capacity(108);
+    let write = if version == 2 { write_binary } else { write_text };
+    write(&ClientInfo { addresses, values: &spec.values, ..ClientInfo::default() }, &mut header);
+    header
+}

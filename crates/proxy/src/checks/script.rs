@@ -1,0 +1,340 @@
+//! Scripts of `tcp-check` and `http-check`: connect, send, expect, as often as they say.
+
+use std::sync::Arc;
+
+use balance::health::{Status, Verdict};
+use haproxy_cfg::model::action::Set;
+use haproxy_cfg::model::check::{Connect, Expect, Expected, Step, StepAction};
+use haproxy_cfg::model::proxy::Mode;
+use http::h1::Limits;
+use proxy_core::rules::set_variable;
+use proxy_core::txn::Transaction;
+use sample::inputs::{Bytes, Connection};
+use sample::{Expression, Format, Found, Value};
+
+use super::link::{ConnectSpec, Deadline, Link};
+use super::response::Response;
+use super::subject::{Subject, no_address};
+use super::{expect, request};
+
+/// A script at work.
+pub(super) struct Run<'a> {
+    pub(super) subject: &'a Subject,
+    pub(super) txn: Transaction,
+    /// `http-check`; otherwise `tcp-check`.
+    pub(super) http: bool,
+    link: Option<Link>,
+    /// What answers the last request.
+    response: Response,
+    /// That of the request on this connection; empty before it.
+    method: Vec<u8>,
+}
+
+/// What expressions of a check look at.
+pub(super) fn transaction(subject: &Subject, http: bool) -> Transaction {
+    let proxy = &subject.proxy;
+    let world = Arc::clone(&subject.world);
+    let mut txn = Transaction::new(world, Arc::clone(proxy), Connection::default(), http);
+    txn.back = Some(Arc::clone(proxy));
+    txn.server = Some(Arc::clone(&subject.server));
+    txn.record.server = Some(Arc::clone(&subject.server.config.name));
+    txn.record.server_address = subject.server.own_address();
+    txn
+}
+
+/// Runs the steps one after the other.
+pub(super) async fn run(
+    subject: &Subject,
+    steps: &[Step],
+    http: bool,
+    deadline: &mut Deadline,
+) -> Result<Verdict, Verdict> {
+    let txn = transaction(subject, http);
+    let response = Response::default();
+    let mut run = Run { subject, txn, http, link: None, response, method: Vec::new() };
+    // Without `expect` after the last request, 2xx and 3xx are good.
+    let usual = expect::usual();
+    let mut from_last = steps.iter().rev();
+    let is_judged = from_last.find_map(|step| match step.action {
+        StepAction::Expect(_) => Some(true),
+        StepAction::Request(_) => Some(false),
+        _ => None,
+    });
+    let implied = (http && is_judged != Some(true)).then_some(&usual);
+    // Nothing but a connection is asked for.
+    let mut last = None;
+    let mut last_connect = None;
+    for (step, number) in steps.iter().chain(implied).zip(1..) {
+        if let StepAction::Connect(line) = &step.action {
+            last_connect = Some(&**line);
+        }
+        last = run.step(step, number, last_connect, deadline).await?.or(last);
+    }
+    if run.link.is_none() {
+        run.connect(None, deadline).await?;
+    }
+    let asked = steps.iter().any(|it| {
+        matches!(
+            it.action,
+            StepAction::Send(_) | StepAction::SendFormat(..) | StepAction::Expect(_)
+        )
+    });
+    let secure = run.link.as_ref().is_some_and(|link| link.secure);
+    Ok(last.unwrap_or_else(|| {
+        let status = match (asked, secure) {
+            (true, _) => Status::L7Ok,
+            (false, true) => Status::L6Ok,
+            (false, false) => Status::L4Ok,
+        };
+        Verdict::new(status).info("(tcp-check)")
+    }))
+}
+
+impl Run<'_> {
+    /// Does one step. A good answer is the verdict if no other step has one.
+    async fn step(
+        &mut self,
+        step: &Step,
+        number: usize,
+        last_connect: Option<&Connect>,
+        deadline: &mut Deadline,
+    ) -> Result<Option<Verdict>, Verdict> {
+        let http = self.http;
+        match &step.action {
+            StepAction::Connect(line) => {
+                if let Some(before) = self.link.take() {
+                    before.close().await;
+                }
+                let made = self.connect(Some(line), deadline).await;
+                made.map_err(|verdict| place(http, step, number, verdict))?;
+            }
+            StepAction::Send(bytes) => self.send(bytes, deadline).await?,
+            StepAction::SendFormat(format, hex) => {
+                let bytes = self.render(format);
+                if *hex && !is_hex(&bytes) {
+                    let text = format!(
+                        "tcp-check send : failed to build log-format string at step {number}"
+                    );
+                    return Err(Verdict::new(Status::L7Response).info(text));
+                }
+                let bytes = if *hex { unhex(&bytes) } else { bytes };
+                self.send(&bytes, deadline).await?;
+            }
+            StepAction::Request(wanted) => {
+                // A connection carries one request. The next one goes the same way.
+                if !self.method.is_empty()
+                    && let Some(before) = self.link.take()
+                {
+                    before.close().await;
+                }
+                if self.link.is_none() {
+                    let is_named =
+                        last_connect.is_none() && self.subject.server.config.check.auto_sni;
+                    let host = if is_named { request::host(self, wanted) } else { None };
+                    self.connect_as(last_connect, host.as_deref(), deadline).await?;
+                }
+                let is_stream = self.link.as_ref().is_some_and(Link::is_stream);
+                let bytes = request::write(self, wanted, is_stream);
+                self.method = wanted.method.clone().into_bytes();
+                self.send(&bytes, deadline).await?;
+            }
+            StepAction::Expect(wanted) => {
+                return self.expect(wanted, step, number, deadline).await.map(Some);
+            }
+            StepAction::SetVariable(name, set, when) => {
+                let value = match set {
+                    Set::Format(format) => Some(Value::Text(self.render(format).into())),
+                    Set::Expression(expression) => self.eval(expression),
+                };
+                let holds = |new: &Value<'_>| {
+                    self.txn.inputs(self.payload(), self.body()).admits(when, name, new)
+                };
+                if let Some(value) = value.filter(holds) {
+                    set_variable(&mut self.txn, name, Some(value));
+                }
+            }
+            StepAction::UnsetVariable(name) => set_variable(&mut self.txn, name, None),
+        }
+        Ok(None)
+    }
+
+    async fn connect(
+        &mut self,
+        line: Option<&Connect>,
+        deadline: &mut Deadline,
+    ) -> Result<&mut Link, Verdict> {
+        self.connect_as(line, None, deadline).await
+    }
+
+    /// `host`: the server's name for TLS, unless a line gives it one.
+    async fn connect_as(
+        &mut self,
+        line: Option<&Connect>,
+        host: Option<&str>,
+        deadline: &mut Deadline,
+    ) -> Result<&mut Link, Verdict> {
+        let port = line.and_then(|line| line.port.as_ref()).and_then(|port| self.number(port));
+        let port = port.and_then(|port| u16::try_from(port).ok());
+        let spec = ConnectSpec::new(self.subject, line, (port, self.http))?.or_named(host);
+        let in_order = line.is_some_and(|line| line.linger);
+        let link = Link::open(&spec, in_order, deadline).await?;
+        self.forget();
+        self.method.clear();
+        self.txn.record.server_address = link.server;
+        Ok(self.link.insert(link))
+    }
+
+    /// What came before is no answer to what follows.
+    fn forget(&mut self) {
+        self.response = Response::default();
+        self.txn.response.clear();
+    }
+
+    async fn send(&mut self, bytes: &[u8], deadline: &mut Deadline) -> Result<(), Verdict> {
+        self.forget();
+        let link = match &mut self.link {
+            Some(link) => link,
+            None => self.connect(None, deadline).await?,
+        };
+        link.send(bytes, deadline).await
+    }
+
+    async fn expect(
+        &mut self,
+        wanted: &Expect,
+        step: &Step,
+        number: usize,
+        deadline: &mut Deadline,
+    ) -> Result<Verdict, Verdict> {
+        if self.link.is_none() {
+            self.connect(None, deadline).await?;
+        }
+        let status = |word: &Option<String>| word.as_deref().and_then(Status::named);
+        let late = status(&wanted.statuses.2).unwrap_or(Status::L7Timeout);
+        loop {
+            let Some(link) = &mut self.link else { return Err(no_address()) };
+            let full = link.input.is_full();
+            let ended = link.ended || full;
+            let judged = if self.http {
+                let head = &mut self.txn.response;
+                let fields = self.subject.world.config.global.tune.header_fields;
+                // The buffer limits the bytes.
+                let limits = Limits { head: usize::MAX, fields };
+                // A head that clients would get a 502 for fails the check. That of a stream has been judged already.
+                let proxy = &self.subject.proxy.config;
+                let lenient = proxy.options.accept_invalid_response
+                    || proxy.mode != Mode::Http
+                    || link.is_stream();
+                let how = (&self.method[..], &limits, lenient);
+                let read = self.response.read(link.input.bytes(), head, how, ended);
+                // Clients could not read it either. HAProxy sees no further than its buffer.
+                let seen = self.subject.world.config.global.tune.buffer;
+                if read.is_err() || self.response.broken_at.is_some_and(|at| at < seen) {
+                    return Err(Verdict::new(Status::L7Response));
+                }
+                expect::http(self, wanted, step.comment.as_deref())
+            } else if ended && link.input.is_empty() {
+                let status = status(&wanted.statuses.1).unwrap_or(Status::L7Response);
+                let text = format!("TCPCHK got an empty response at step {number}");
+                return Err(Verdict::new(status).info(text));
+            } else {
+                expect::tcp(self, wanted, number, step.comment.as_deref(), ended)
+            };
+            if let Some(judged) = judged {
+                return judged;
+            }
+            let Some(link) = &mut self.link else { return Err(no_address()) };
+            if link.ended {
+                return Err(Verdict::new(Status::L7Response));
+            }
+            let heard = link.hear(late, deadline).await;
+            heard.map_err(|verdict| place(self.http, step, number, verdict))?;
+        }
+    }
+
+    /// What came, as expressions see it.
+    fn payload(&self) -> Bytes<'_> {
+        match &self.link {
+            Some(link) => Bytes { data: link.input.bytes(), complete: link.ended },
+            None => Bytes::default(),
+        }
+    }
+
+    /// What came since something was sent.
+    pub(super) fn input(&self) -> &[u8] {
+        self.payload().data
+    }
+
+    /// The body of the response so far, and whether that is all.
+    pub(super) fn body(&self) -> Bytes<'_> {
+        Bytes { data: &self.response.body, complete: self.response.complete }
+    }
+
+    /// Text from a format.
+    pub(super) fn render(&self, format: &Format) -> Vec<u8> {
+        let mut out = Vec::new();
+        format.render(&self.txn.inputs(self.payload(), self.body()), &mut out);
+        out
+    }
+
+    fn eval(&self, expression: &Expression) -> Option<Value<'static>> {
+        match expression.eval(&self.txn.inputs(self.payload(), self.body())) {
+            Found::Value(value) => Some(value.into_owned()),
+            Found::Nothing | Found::NotYet => None,
+        }
+    }
+
+    /// A number from an expression.
+    pub(super) fn number(&self, expression: &Expression) -> Option<i64> {
+        match self.eval(expression)? {
+            Value::Int(number) => Some(number),
+            value => value.to_int(),
+        }
+    }
+}
+
+/// Where a `tcp-check` stood when the connection failed or nothing came.
+fn place(http: bool, step: &Step, number: usize, verdict: Verdict) -> Verdict {
+    if http {
+        return verdict;
+    }
+    let what = match &step.action {
+        StepAction::Connect(line) => match &line.port {
+            Some(port) => {
+                let text = port.text();
+                let number = text.strip_prefix("int(").and_then(|text| text.strip_suffix(')'));
+                format!("connect port {}", number.unwrap_or(text))
+            }
+            None => "connect".to_owned(),
+        },
+        StepAction::Expect(wanted) => match &wanted.what {
+            Expected::Contains(bytes) if expect::is_text(bytes) => {
+                format!("expect string '{}'", String::from_utf8_lossy(bytes))
+            }
+            Expected::Contains(bytes) => {
+                format!("expect binary '{}'", String::from_utf8_lossy(bytes))
+            }
+            Expected::ContainsFormat(_, false) => "expect log-format string".to_owned(),
+            Expected::ContainsFormat(_, true) => "expect log-format binary".to_owned(),
+            Expected::Regex(_, false) => "expect regex".to_owned(),
+            Expected::Regex(_, true) => "expect binary regex".to_owned(),
+            _ => "expect".to_owned(),
+        },
+        _ => "send".to_owned(),
+    };
+    let comment = step.comment.as_ref().map(|text| format!(" comment: '{text}'"));
+    let comment = comment.unwrap_or_default();
+    let info = format!("{} at step {number} of tcp-check", verdict.info);
+    verdict.info(info).quote(&format!(" ({what}){comment}"))
+}
+
+/// Whether a text has only pairs of hexadecimal digits.
+pub(super) fn is_hex(text: &[u8]) -> bool {
+    text.len().is_multiple_of(2) && text.iter().all(u8::is_ascii_hexdigit)
+}
+
+/// Bytes from their hexadecimal form; an odd digit at the end is left out.
+pub(super) fn unhex(text: &[u8]) -> Vec<u8> {
+    let digit = |byte: u8| char::from(byte).to_digit(16).unwrap_or(0) as u8;
+    text.chunks_exact(2).map(|pair| digit(pair[0]) << 4 | digit(pair[1])).collect()
+}

@@ -1,0 +1,213 @@
+//! Whom a check is about, and one check of it from its begin to its verdict.
+
+use std::cell::OnceCell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use balance::health::{Status, Verdict};
+use balance::select::Usable;
+use haproxy_cfg::model::check::{
+    CheckKind, Checks, Conversation, ConversationStep as Step, LoginAction, MysqlLogin,
+};
+use haproxy_cfg::model::server::{ClientTls, Source};
+use proxy_core::state::{ProxyState, ServerState, World};
+use proxy_io::lock::lock;
+use proxy_transport::tls::Connector;
+use tokio::time::Instant;
+
+use super::external::{self, ChildReaper};
+use super::link::{ConnectSpec, Deadline, Link};
+use super::script;
+
+/// A server of a backend.
+#[derive(Clone, Debug)]
+pub(super) struct Subject {
+    pub(super) world: Arc<World>,
+    pub(super) proxy: Arc<ProxyState>,
+    pub(super) server: Arc<ServerState>,
+    /// Made for the first check that needs it.
+    client: OnceCell<Result<Arc<Connector>, String>>,
+}
+
+impl Subject {
+    pub(super) fn new(
+        world: &Arc<World>,
+        proxy: &Arc<ProxyState>,
+        server: &Arc<ServerState>,
+    ) -> Self {
+        Self {
+            world: Arc::clone(world),
+            proxy: Arc::clone(proxy),
+            server: Arc::clone(server),
+            client: OnceCell::new(),
+        }
+    }
+
+    /// Goes over to the configuration in force. `false`: the server is gone or has other settings, so
+    /// that another task checks it.
+    pub(super) fn renew(&mut self) -> bool {
+        self.go_over(|old, new| std::ptr::eq(old, new))
+    }
+
+    /// The same, for a task that continues while address and check are the same.
+    pub(super) fn follow_reloads(&mut self) -> bool {
+        self.client.take();
+        self.go_over(|old, new| Arc::ptr_eq(&old.checks, &new.checks))
+    }
+
+    fn go_over(&mut self, is_same: fn(&ServerState, &ServerState) -> bool) -> bool {
+        let Some(world) = self.world.process.newer(&self.world) else { return true };
+        let proxy = world.backend(&self.proxy.config.name).cloned();
+        let same = |it: &&Arc<ServerState>| is_same(&self.server, it);
+        let server = proxy.as_ref().and_then(|proxy| proxy.servers.iter().find(same)).cloned();
+        let (Some(proxy), Some(server)) = (proxy, server) else { return false };
+        (self.world, self.proxy, self.server) = (world, proxy, server);
+        true
+    }
+
+    /// If a handshake for traffic may have failed, the next check makes a whole one: who goes on with a session sees and
+    /// shows no certificate, and does so for ever.
+    pub(super) fn doubt_sessions(&mut self) {
+        if self.server.checks.doubts_sessions.swap(false, Relaxed) {
+            self.client.take();
+        }
+    }
+
+    /// TLS as the server line says, but for the protocols: what traffic agrees on is not what a check
+    /// speaks.
+    pub(super) fn tls(&self, alpn: Option<&[Vec<u8>]>) -> Result<Arc<Connector>, Verdict> {
+        let make = || {
+            let settings = ClientTls {
+                alpn: self.server.config.check.alpn.clone(),
+                ..self.server.config.tls.as_deref().cloned().unwrap_or_default()
+            };
+            proxy_transport::tls::connecting(&settings)
+        };
+        let config = self.client.get_or_init(make).clone();
+        let config = config.map_err(|why| Verdict::new(Status::SocketError).info(why))?;
+        Ok(match alpn {
+            Some(alpn) if !alpn.is_empty() => config.offering(alpn.to_vec()),
+            _ => config,
+        })
+    }
+
+    /// `source` of the server or of its backend.
+    pub(super) fn source(&self) -> Option<&Source> {
+        self.server.config.source.as_ref().or(self.proxy.config.source.as_ref())
+    }
+
+    /// The network namespace from which the server is asked.
+    pub(super) fn namespace(&self) -> Option<&str> {
+        self.server.config.namespace.as_deref().filter(|name| *name != "*")
+    }
+
+    /// What is asked of it.
+    pub(super) fn checks(&self) -> &Checks {
+        self.proxy.config.checks_of(&self.server.config)
+    }
+
+    /// It gets requests now.
+    pub(super) fn is_up(&self) -> bool {
+        lock(&self.server.health).usable() != Usable::No
+    }
+
+    /// `backend/server`
+    pub(super) fn name(&self) -> String {
+        format!("{}/{}", self.proxy.config.name, self.server.config.name)
+    }
+
+    /// Checks it once.
+    pub(super) async fn check(&self, reaper: &Rc<ChildReaper>) -> Verdict {
+        let began = Instant::now();
+        let interval = self.server.config.check.interval;
+        let mut deadline = Deadline::new(self, interval);
+        let result = match &self.checks().kind {
+            CheckKind::Http(steps) => script::run(self, steps, true, &mut deadline).await,
+            CheckKind::Tcp(steps) => script::run(self, steps, false, &mut deadline).await,
+            CheckKind::External { command, path } => {
+                Ok(external::run(self, command, path.as_deref(), interval, reaper).await)
+            }
+            CheckKind::Connect => self.converse(None, &mut deadline).await,
+            CheckKind::Protocol(it) => self.converse(Some(it), &mut deadline).await,
+        };
+        let verdict = result.unwrap_or_else(|verdict| verdict);
+        Verdict { took: began.elapsed(), ..verdict }
+    }
+
+    /// Connects as the server line says, and has a conversation in a known protocol, if there is one.
+    async fn converse(
+        &self,
+        conversation: Option<&Conversation>,
+        deadline: &mut Deadline,
+    ) -> Result<Verdict, Verdict> {
+        let spec = ConnectSpec::new(self, None, (None, false))?;
+        let in_order = conversation.is_some_and(|it| it.ends_in_order);
+        let mut link = Link::open(&spec, in_order, deadline).await?;
+        let Some(Conversation { steps, .. }) = conversation else {
+            let status = if link.secure { Status::L6Ok } else { Status::L4Ok };
+            return Ok(Verdict::new(status));
+        };
+        let mut last = Verdict::new(Status::L7Ok);
+        // Where it ends in order the connection is a step of its own.
+        for (step, number) in steps.iter().zip(if in_order { 2.. } else { 1.. }) {
+            match step {
+                Step::Send(bytes) => link.send(bytes, deadline).await?,
+                Step::SendAt(bytes) => {
+                    let now = sys::clock::unix_now().as_secs();
+                    link.send(&bytes(now as u32), deadline).await?;
+                }
+                Step::MysqlLogin(login) => {
+                    last = log_in(login.clone(), &mut link, deadline).await?;
+                }
+                Step::Expect(answer) => loop {
+                    if link.ended && link.input.is_empty() {
+                        let text = format!("TCPCHK got an empty response at step {number}");
+                        return Err(Verdict::new(answer.refused).info(text));
+                    }
+                    match answer.judge(link.input.bytes(), link.ended || link.input.is_full()) {
+                        None => link.hear(answer.late, deadline).await?,
+                        Some(verdict) => {
+                            last = verdict?;
+                            break;
+                        }
+                    }
+                },
+            }
+        }
+        Ok(last)
+    }
+}
+
+/// Runs a MySQL login. The link's input is the server's greeting.
+async fn log_in(
+    mut login: MysqlLogin,
+    link: &mut Link,
+    deadline: &Deadline,
+) -> Result<Verdict, Verdict> {
+    loop {
+        match login.handle(link.input.bytes()) {
+            Some(LoginAction::Send(bytes)) => link.send(&bytes, deadline).await?,
+            Some(LoginAction::Quit(verdict, bytes)) => {
+                // The login has succeeded, even if the server has closed the connection since.
+                let _ = link.send(bytes, deadline).await;
+                return Ok(verdict);
+            }
+            Some(LoginAction::Fail(verdict)) => return Err(verdict),
+            None if link.ended || link.input.is_full() => {
+                return Err(Verdict::new(Status::L7Response));
+            }
+            None => link.hear(Status::L7Timeout, deadline).await?,
+        }
+    }
+}
+
+/// We lack descriptors or the like for a check: that says nothing of the server, which stays as it is.
+pub(super) fn put_off(reason: impl Into<String>) -> Verdict {
+    Verdict::new(Status::Checked).info(reason.into())
+}
+
+/// A server whose name is not known yet.
+pub(super) fn no_address() -> Verdict {
+    Verdict::new(Status::SocketError).info("the server has no address yet")
+}

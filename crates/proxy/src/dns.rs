@@ -1,0 +1,701 @@
+//! Servers whose names are followed by DNS (`resolvers`): they move with the answers, and are out of
+//! service as long as there is none for them.
+//!
+//! Servers of a backend with the same name (`server-template`) share its addresses, one for each. A name
+//! that begins with `_` is one of SRV records, which give port and weight too.
+
+mod awaited;
+mod client;
+mod family;
+mod line;
+mod lookup;
+mod pause;
+mod ports;
+mod secured;
+mod share;
+mod silent;
+pub(crate) mod tally;
+mod turns;
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use balance::health::Event;
+use haproxy_cfg::model::section::{Hold, Resolvers};
+use haproxy_cfg::model::server::{Host, Server};
+use hickory_resolver::proto::rr::{self, Name, RData, RecordType};
+use proxy_core::build::is_service;
+use proxy_core::state::health::{align_backend, tell};
+use proxy_core::state::log::level;
+use proxy_core::state::{ProxyState, Resolution, ServerState, World};
+use proxy_io::clock::{self, Millis};
+use proxy_io::hosts;
+use proxy_io::lock::lock;
+use sample::pattern::Net;
+use sample::xxh32;
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+
+use self::awaited::{ask_all, either};
+use self::client::Client;
+use self::family::only_ipv4;
+use self::lookup::{Round, Source};
+use self::share::{Wish, claims, share};
+
+pub(super) use self::lookup::Lookups;
+
+/// Targets of SRV records that are looked up at the same time. An answer has room for about 3,000.
+const TARGETS_AT_ONCE: usize = 32;
+
+/// One place that a name leads to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Answer {
+    /// The host that an SRV record names.
+    host: Option<Arc<str>>,
+    ip: IpAddr,
+    /// From an SRV record, with a weight up to 256.
+    service: Option<(u16, u32)>,
+}
+
+impl Answer {
+    /// Where it stands among others. Name servers turn their order round, but all nodes, and the next process, are to mean
+    /// the same machine by a server. The order is HAProxy's: by a hash of the data as it is sent, seeded with its type.
+    fn rank(&self) -> (u32, Option<(u16, u32)>) {
+        let label = |text: &str| [&[text.len() as u8], text.as_bytes()].concat();
+        let (data, kind) = match (&self.host, self.ip) {
+            (Some(host), _) => (host.split('.').flat_map(label).collect(), RecordType::SRV),
+            (None, IpAddr::V4(ip)) => (ip.octets().to_vec(), RecordType::A),
+            (None, IpAddr::V6(ip)) => (ip.octets().to_vec(), RecordType::AAAA),
+        };
+        (xxh32(&data, u16::from(kind).into()), self.service)
+    }
+
+    /// Whether it is the SRV record with this host and port.
+    fn is_record(&self, host: Option<&str>, port: u16) -> bool {
+        self.service.is_some_and(|(own, _)| own == port)
+            && self.host.as_deref().zip(host).is_some_and(|(a, b)| a.eq_ignore_ascii_case(b))
+    }
+
+    fn leads_to(&self, at: SocketAddr) -> bool {
+        self.ip == at.ip() && self.service.is_none_or(|(port, _)| port == at.port())
+    }
+
+    /// Whether it means the machine that was there: by its host, or by its address.
+    fn means(&self, host: Option<&str>, at: SocketAddr) -> bool {
+        self.leads_to(at) || self.is_record(host, at.port())
+    }
+}
+
+/// A record, before it is known whether its place can be had.
+#[derive(Clone, Debug)]
+struct Record {
+    /// The host that an SRV record names.
+    target: String,
+    /// The best one first.
+    ips: Result<Vec<IpAddr>, Trouble>,
+    /// See [`Answer::service`].
+    service: Option<(u16, u32)>,
+}
+
+/// Hosts that SRV records name: their addresses, and when they were last answered.
+#[derive(Debug, Default)]
+struct Targets(HashMap<String, (IpAddr, Millis)>);
+
+impl Targets {
+    /// Where the hosts of these servers are, by a state file or from before a reload.
+    fn of(servers: &[Arc<ServerState>], now: Millis) -> Self {
+        let known = servers.iter().filter_map(|server| {
+            let host = lock(&server.target).clone()?;
+            Some((format!("{host}."), (server.address()?.ip(), now)))
+        });
+        Self(known.collect())
+    }
+
+    /// The places of these records. A host that is not answered just now is where it was, for as long as `hold`
+    /// says. Of several addresses one in `nets` counts, and it leaves none for another that is no better.
+    fn locate(
+        &mut self,
+        records: Vec<Record>,
+        nets: &[Net],
+        hold: &Hold,
+        now: Millis,
+    ) -> Vec<Answer> {
+        let before = std::mem::take(&mut self.0);
+        let is_near = |ip: &&IpAddr| nets.iter().any(|net| net.contains(**ip));
+        let place = |Record { target, ips, service }: Record| {
+            let (ip, since) = match ips {
+                Ok(ips) => {
+                    let old = before.get(&target).map(|(ip, _)| *ip);
+                    let best =
+                        ips.iter().min_by_key(|ip| (!is_near(ip), ip.is_ipv6(), Some(**ip) != old));
+                    (*best?, now)
+                }
+                Err(trouble) => before.get(&target).copied().filter(|(_, since)| {
+                    now.saturating_sub(*since) < clock::span(Some(trouble.hold(hold)))
+                })?,
+            };
+            let host = service.map(|_| target.trim_end_matches('.').into());
+            self.0.insert(target, (ip, since));
+            Some(Answer { host, ip, service })
+        };
+        let mut answers: Vec<_> = records.into_iter().filter_map(place).collect();
+        answers.sort_by_cached_key(Answer::rank);
+        answers
+    }
+}
+
+/// Why there is no answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Trouble {
+    /// The name does not exist.
+    NoName,
+    /// It has no record of the kind.
+    NoRecord,
+    Refused,
+    Timeout,
+    /// We have no descriptor, memory or port for the question.
+    Unasked,
+    Other,
+}
+
+impl Trouble {
+    /// The name server knows that there is nothing.
+    fn is_denial(self) -> bool {
+        matches!(self, Self::NoName | Self::NoRecord)
+    }
+
+    /// How long what was known before still counts.
+    fn hold(self, hold: &Hold) -> Duration {
+        match self {
+            Self::NoName => hold.nx,
+            Self::Refused => hold.refused,
+            Self::Timeout => hold.timeout,
+            Self::Unasked => Duration::from_millis(clock::NEVER),
+            Self::NoRecord | Self::Other => hold.other,
+        }
+    }
+
+    /// As HAProxy's log says it.
+    fn text(self) -> &'static str {
+        match self {
+            Self::NoName => "DNS NX status",
+            Self::Refused => "DNS refused status",
+            Self::Timeout => "DNS timeout status",
+            Self::NoRecord | Self::Unasked | Self::Other => "unspecified DNS error",
+        }
+    }
+}
+
+/// What the servers of a name prefer (`resolve-prefer`).
+#[derive(Clone, Copy, Debug)]
+struct Families {
+    /// The first of them.
+    order: Order,
+    /// Another one prefers the other family.
+    both: bool,
+}
+
+impl Families {
+    fn of(servers: &[Arc<ServerState>], section: &Resolvers) -> Self {
+        let mut wishes = servers.iter().map(|server| server.config.prefer_ipv4);
+        let ipv4_first = wishes.next().unwrap_or_default();
+        let both = only_ipv4(section).is_none() && wishes.any(|ipv4| ipv4 != ipv4_first);
+        Self { order: order(section, ipv4_first), both }
+    }
+}
+
+/// The families that are asked for, the preferred one first: `true` is IPv4.
+type Order = &'static [bool];
+
+fn order(section: &Resolvers, ipv4_first: bool) -> Order {
+    match (only_ipv4(section), ipv4_first) {
+        (Some(true), _) => &[true],
+        (Some(false), _) => &[false],
+        (None, true) => &[true, false],
+        (None, false) => &[false, true],
+    }
+}
+
+/// Servers of one backend that share a name.
+pub(super) struct Group {
+    world: Arc<World>,
+    proxy: Arc<ProxyState>,
+    name: String,
+    section: Resolvers,
+    /// Answers of late, and when they last came: `hold obsolete` keeps them for a while.
+    seen: Vec<(Answer, Instant)>,
+    targets: Targets,
+}
+
+/// All names of a configuration that are to be followed.
+pub(super) fn groups(world: &Arc<World>) -> Vec<Group> {
+    let mut all = Vec::new();
+    for proxy in world.proxies.iter().filter(|proxy| !proxy.config.disabled) {
+        let mut known: BTreeSet<(&str, &str)> = BTreeSet::new();
+        for server in &proxy.servers {
+            if let (Some(section), Host::Name(name, _)) =
+                (&server.config.resolvers, &server.config.address.host)
+            {
+                known.insert((section, name));
+            }
+        }
+        for (section, name) in known {
+            let known = world.config.resolvers.iter().find(|known| known.name == section);
+            all.extend(known.map(|section| Group {
+                world: Arc::clone(world),
+                proxy: Arc::clone(proxy),
+                name: name.to_owned(),
+                section: section.clone(),
+                seen: Vec::new(),
+                targets: Targets::default(),
+            }));
+        }
+    }
+    all
+}
+
+impl Group {
+    /// The backend that it is of.
+    pub(super) fn backend(&self) -> Arc<str> {
+        Arc::clone(&self.proxy.config.name)
+    }
+
+    /// The name that it follows.
+    pub(super) fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Whom it asks.
+    pub(super) fn section(&self) -> &Resolvers {
+        &self.section
+    }
+
+    /// The servers of that name in the configuration in force.
+    fn servers(&mut self) -> Vec<Arc<ServerState>> {
+        if let Some(world) = self.world.process.newer(&self.world) {
+            if let Some(proxy) = world.backend(&self.proxy.config.name) {
+                self.proxy = Arc::clone(proxy);
+            }
+            self.world = world;
+        }
+        let is_mine = |server: &&Arc<ServerState>| {
+            follows(&server.config, &self.section.name) == Some(&self.name)
+        };
+        self.proxy.servers.iter().filter(is_mine).cloned().collect()
+    }
+
+    /// Asks again and again. `changed` rings when there is another configuration.
+    pub(super) async fn follow(mut self, lookups: Rc<Lookups>, changed: Rc<Notify>) {
+        let lookup = match lookups.of(&self.world.process, &self.section, &self.name) {
+            Ok(lookup) => lookup,
+            Err(error) => {
+                let text = format!("cannot query resolvers {}: {error}", self.section.name);
+                return self.world.logger().event(&self.proxy.config.logs, level::ERROR, &text);
+            }
+        };
+        let (mut good, mut known) = (clock::tick(), None);
+        self.targets = Targets::of(&self.servers(), good);
+        // The configuration in which the last round left all of them without an address.
+        let mut lost_in: Option<u64> = None;
+        let are_lost = |all: &[Arc<ServerState>]| all.iter().all(|it| it.address().is_none());
+        loop {
+            let families = Families::of(&self.servers(), &self.section);
+            let Round { answers, due } = lookup.next(families, known).await;
+            known = Some(due);
+            let servers = self.servers();
+            // A reload may have corrected the section meanwhile: another task takes over.
+            if !self.world.config.resolvers.contains(&self.section) {
+                return;
+            }
+            // `hold` begins anew for an address that a reload has brought.
+            if lost_in.is_some_and(|loaded| loaded != self.world.loaded) && !are_lost(&servers) {
+                good = clock::tick();
+            }
+            match answers {
+                Ok(records) => {
+                    good = clock::tick();
+                    let nets = servers.first().map_or(&[][..], |it| &it.config.prefer_nets);
+                    let answers = self.targets.locate(records, nets, &self.section.hold, good);
+                    let answers = self.remember(answers, Instant::now());
+                    self.assign(&servers, &answers);
+                }
+                Err(trouble)
+                    if clock::tick() - good
+                        >= clock::span(Some(trouble.hold(&self.section.hold))) =>
+                {
+                    // `hold obsolete` must not bring them back with the next answer.
+                    self.seen.clear();
+                    servers
+                        .iter()
+                        .for_each(|server| self.lose(server, trouble.text(), trouble.is_denial()));
+                }
+                Err(_) => {}
+            }
+            lost_in = are_lost(&servers).then_some(self.world.loaded);
+            self.pause(due, &servers, &changed).await;
+        }
+    }
+
+    /// Adds answers that are missing only since a short time.
+    fn remember(&mut self, answers: Vec<Answer>, now: Instant) -> Vec<Answer> {
+        let hold = self.section.hold.obsolete;
+        let fresh = |old: &Answer| {
+            let at = SocketAddr::new(old.ip, old.service.map_or(0, |(port, _)| port));
+            answers.iter().any(|it| it.means(old.host.as_deref(), at))
+        };
+        self.seen.retain(|(answer, last)| !fresh(answer) && now.duration_since(*last) < hold);
+        let all =
+            answers.iter().chain(self.seen.iter().map(|(answer, _)| answer)).cloned().collect();
+        self.seen.extend(answers.into_iter().map(|answer| (answer, now)));
+        all
+    }
+
+    /// Gives each server a place.
+    fn assign(&self, servers: &[Arc<ServerState>], answers: &[Answer]) {
+        // A new SRV record is another machine. Health and sessions of one that is gone end, and its server is the last to
+        // get a new one: so the backend is not empty in between.
+        let (gone, mut servers): (Vec<_>, Vec<_>) =
+            servers.iter().cloned().partition(|it| is_gone(it, answers));
+        if is_service(&self.name) {
+            // Orders and clients of a machine that has left stay with its server: the one that is free longest goes first.
+            servers.sort_by_cached_key(|it| {
+                let is_free = it.address().is_none();
+                let health = lock(&it.health);
+                is_free.then(|| (health.is_set_aside(), health.changed()))
+            });
+        }
+        let staying = servers.len();
+        servers.extend(gone);
+        let now = claims(&servers, answers);
+        let both = Families::of(&servers, &self.section).both;
+        let records: Vec<_> =
+            servers.iter().map(|it| (it.port(), lock(&it.target).clone())).collect();
+        let wishes: Vec<_> = match is_service(&self.name) {
+            // Each record is one server, whatever address it has.
+            true => records
+                .iter()
+                .map(|(port, host)| Wish::for_record(host.as_deref(), *port))
+                .collect(),
+            false => servers.iter().map(|server| Wish::of(server, both)).collect(),
+        };
+        for (at, (server, answer)) in servers.iter().zip(share(&now, &wishes, answers)).enumerate()
+        {
+            match answer {
+                Some(answer) if at < staying => self.move_to(server, answer, Event::Resolved(true)),
+                Some(answer) => self.move_to(server, answer, Event::Replaced),
+                None => self.lose(server, "No IP for server", true),
+            }
+        }
+        // Weights alone may have begun or ended an outage.
+        if is_service(&self.name) {
+            align_backend(&self.world, &self.proxy, true);
+        }
+    }
+
+    fn move_to(&self, server: &ServerState, answer: &Answer, event: Event) {
+        let port = answer.service.map_or_else(|| server.port(), |(port, _)| port);
+        let weight = answer.service.map(|(_, weight)| weight);
+        *lock(&server.resolution) = Some(Resolution::At(SocketAddr::new(answer.ip, port), weight));
+        lock(&server.target).clone_from(&answer.host);
+        let mut address = server.address.write().unwrap_or_else(PoisonError::into_inner);
+        let mut overruled = lock(&server.overruled);
+        let stands = |ip| address.is_some_and(|at| answer.leads_to(SocketAddr::new(ip, at.port())));
+        *overruled = overruled.filter(|ip| stands(*ip));
+        let ip = overruled.and(*address).map_or(answer.ip, |ordered| ordered.ip());
+        let new = SocketAddr::new(ip, port);
+        let old = address.replace(new);
+        drop((overruled, address));
+        if old != Some(new) {
+            server.idle.empty();
+            self.proxy.follow_address(server);
+        }
+        if let Some(weight) = weight.filter(|_| !server.config.ignores_weight) {
+            let mut pool = lock(&self.proxy.pool);
+            if let Some(place) = self.proxy.place(&pool, server) {
+                let usual = server.config.weight;
+                let was_emptied =
+                    server.checks.is_emptied_by_record.swap(weight == 0, Ordering::Relaxed);
+                // A weight that is refused ends the 0 of a record, but not that of an operator or an agent.
+                if pool.takes_weight(weight, usual) {
+                    pool.set_weight(place, weight);
+                } else if was_emptied {
+                    pool.set_weight(place, usual);
+                }
+            }
+            drop(pool);
+            self.proxy.serve_queue();
+        }
+        let release = || tell(&self.world, &self.proxy, server, event, None);
+        let is_first = server.awaits_name.swap(false, Ordering::Relaxed);
+        if old == Some(new) {
+            return release();
+        }
+        let logs = &self.proxy.config.logs;
+        let name = format!("{}/{}", self.proxy.config.name, server.config.name);
+        let before = old.map_or_else(|| "(none)".to_owned(), |old| old.ip().to_string());
+        let text = format!(
+            "{name} changed its IP from {before} to {} by {}.",
+            new.ip(),
+            self.section.name
+        );
+        self.world.logger().event(logs, level::NOTICE, &text);
+        release();
+        if is_first {
+            // The check that follows a reload may have gone to the former address.
+            lock(&server.health).repeat_chance();
+            server.checks.soon.notify_one();
+        }
+        if old.is_none() {
+            let text = format!("Server {name} administratively READY thanks to valid DNS answer.");
+            self.world.logger().event(logs, level::NOTICE, &text);
+        }
+    }
+
+    /// `is_answer`: name servers have said that there is no address; else they have failed.
+    fn lose(&self, server: &ServerState, reason: &str, is_answer: bool) {
+        *lock(&server.resolution) = is_answer.then_some(Resolution::Nowhere);
+        server.last_port.store(server.port(), Ordering::Relaxed);
+        *server.address.write().unwrap_or_else(PoisonError::into_inner) = None;
+        *lock(&server.overruled) = None;
+        let reason = Some(reason);
+        tell(&self.world, &self.proxy, server, Event::Resolved(false), reason);
+    }
+}
+
+/// Whether a server had an SRV record, and none with that port has its host or its address now.
+fn is_gone(server: &ServerState, answers: &[Answer]) -> bool {
+    let host = lock(&server.target).clone();
+    let Some((host, at)) = host.zip(server.address()) else { return false };
+    !answers.iter().any(|answer| answer.means(Some(&host), at))
+}
+
+/// A name that one name server is asked for.
+struct Question {
+    name: String,
+    families: Families,
+    source: Source,
+    /// The other name servers of the section, and how long they are waited for.
+    others: Rc<[Rc<Client>]>,
+    patience: Duration,
+    /// Hosts that are not waited for: see [`silent`].
+    silent: HashSet<String>,
+}
+
+impl Question {
+    async fn ask(&self) -> Result<Vec<Record>, Trouble> {
+        let Families { order, both } = self.families;
+        if !is_service(&self.name) {
+            let resolver = &self.source.resolver;
+            let mut found = addresses(resolver, order, &self.name).await?;
+            if both {
+                let mut others = addresses(resolver, &[!order[0], order[0]], &self.name).await?;
+                others.retain(|ip| !found.contains(ip));
+                found.extend(others);
+            }
+            let record = |ip| Record { target: String::new(), ips: Ok(vec![ip]), service: None };
+            return Ok(found.into_iter().map(record).collect());
+        }
+        let resolver = &self.source.resolver;
+        let found = resolver.ask(&self.name, RecordType::SRV).await?;
+        let services = found.answers.iter().filter_map(|record| match &record.data {
+            RData::SRV(service) => Some(service),
+            _ => None,
+        });
+        // A record that comes twice is one server.
+        let mut known = BTreeSet::new();
+        let services = services.filter(|service| known.insert((&service.target, service.port)));
+        let services: Vec<_> = services.collect();
+        let weighs = services.iter().any(|service| service.weight > 0);
+        let mut all = Vec::with_capacity(services.len());
+        for some in services.chunks(TARGETS_AT_ONCE) {
+            let mut lookups = JoinSet::new();
+            for service in some {
+                // 0 takes a service out, unless all have it: then there are no weights.
+                let weight = if weighs { u32::from(service.weight).div_ceil(256) } else { 1 };
+                let told = told_addresses(&found.additionals, &service.target, order);
+                let service = (service.port, weight, service.target.to_ascii());
+                let resolver = Rc::clone(resolver);
+                let (others, patience) = (Rc::clone(&self.others), self.patience);
+                let is_silent = self.silent.contains(&service.2);
+                lookups.spawn_local(async move {
+                    let (port, weight, target) = service;
+                    let ips = match told.is_empty() {
+                        false => Ok(told),
+                        true if is_silent => Err(Trouble::Timeout),
+                        true => match addresses(&resolver, order, &target).await {
+                            Err(why) => {
+                                ask_others(&others, patience, order, &target).await.ok_or(why)
+                            }
+                            found => found,
+                        },
+                    };
+                    // The same one stands for a host in whatever order they come, and IPv4 goes first.
+                    let ips = ips.map(|ips| BTreeSet::from_iter(ips).into_iter().collect());
+                    Record { target, ips, service: Some((port, weight)) }
+                });
+            }
+            all.extend(lookups.join_all().await);
+        }
+        match all.iter().find_map(|record| record.ips.as_ref().err().copied()) {
+            // Without any address it is no answer: another name server may know more, and what is known stays for a
+            // while.
+            Some(trouble) if all.iter().all(|record| record.ips.is_err()) => Err(trouble),
+            _ => Ok(all),
+        }
+    }
+}
+
+/// The name server that has an SRV record need not know its host: Consul knows no other domains.
+async fn ask_others(
+    others: &[Rc<Client>],
+    patience: Duration,
+    order: Order,
+    host: &str,
+) -> Option<Vec<IpAddr>> {
+    let mut questions = JoinSet::new();
+    for resolver in others {
+        let (resolver, host) = (Rc::clone(resolver), host.to_owned());
+        questions.spawn_local(async move { addresses(&resolver, order, &host).await });
+    }
+    let is_poor = |ips: &Vec<IpAddr>| lacks_ipv4(order, ips);
+    timeout(patience, first_answer(questions, patience, patience / 2, is_poor)).await.ok()?.ok()
+}
+
+/// The addresses of a host that came with the SRV records: then nobody need ask for them. HAProxy takes the first
+/// one whatever is preferred, and name servers put IPv4 first.
+fn told_addresses(additionals: &[rr::Record], host: &Name, order: Order) -> Vec<IpAddr> {
+    let records = additionals.iter().filter(|record| record.name == *host);
+    let addresses = records.filter_map(|record| record.data.ip_addr());
+    addresses.filter(|ip| !ip.is_unspecified() && order.contains(&ip.is_ipv4())).collect()
+}
+
+/// The addresses of the preferred family, or of the other one if it has none.
+async fn addresses(resolver: &Client, order: &[bool], name: &str) -> Result<Vec<IpAddr>, Trouble> {
+    let ask = |ipv4: bool| async move {
+        let found = resolver.ask(name, if ipv4 { RecordType::A } else { RecordType::AAAA }).await?;
+        let all = found.answers.iter().filter_map(|record| record.data.ip_addr());
+        let mut known = BTreeSet::new();
+        let all: Vec<_> = all.filter(|ip| !ip.is_unspecified() && known.insert(*ip)).collect();
+        if all.is_empty() { Err(Trouble::NoName) } else { Ok(all) }
+    };
+    let (why, other) = match (ask(order[0]).await, order.get(1)) {
+        // Silence does not say that it has none.
+        (Err(why @ (Trouble::Timeout | Trouble::Unasked)), _) => return Err(why),
+        (Err(why), Some(other)) => (why, *other),
+        (first, _) => return first,
+    };
+    match ask(other).await {
+        // That one family does not exist says nothing if the other was not answered.
+        Err(_) if !why.is_denial() => Err(why),
+        second => second,
+    }
+}
+
+/// Asks the name servers of a section for an address (`do-resolve`).
+pub(crate) async fn look_up(section: &Resolvers, ipv4_first: bool, name: &str) -> Option<IpAddr> {
+    ask_all(section, ipv4_first, name).await.first().copied()
+}
+
+/// The addresses of a host that scripts or ACME connect to. Name servers need not know `localhost` (RFC 6761).
+pub(crate) async fn look_up_host(section: &Resolvers, ipv4_first: bool, host: &str) -> Vec<IpAddr> {
+    match host.rsplit('.').next() {
+        Some("localhost") => vec![Ipv4Addr::LOCALHOST.into()],
+        _ => ask_all(section, ipv4_first, host).await,
+    }
+}
+
+/// The addresses of a host. The system's `/etc/hosts` goes first. The section is asked alone if it was chosen for this,
+/// or if `chroot` has taken the system's files away.
+/// Without `ipv4_first` the system has its own order, and name servers are asked for IPv4 first.
+pub(crate) async fn look_up_anywhere(
+    asker: hosts::Asker,
+    section: Option<&Resolvers>,
+    ipv4_first: Option<bool>,
+    host: &str,
+    port: u16,
+) -> Vec<SocketAddr> {
+    let is_alone = match section.filter(|_| host.parse::<IpAddr>().is_err()) {
+        Some(section) => section.name != "default" || hosts::lacks_files().await,
+        None => false,
+    };
+    let of_system = hosts::look_up(asker, host, port);
+    let of_section = async {
+        let Some(section) = section else { return Vec::new() };
+        let found = look_up_host(section, ipv4_first.unwrap_or(true), host).await;
+        found.into_iter().map(|ip| SocketAddr::new(ip, port)).collect()
+    };
+    let mut addresses: Vec<SocketAddr> = match is_alone {
+        true => of_section.await,
+        false => either(of_system, of_section).await,
+    };
+    addresses.sort_by_key(|it| ipv4_first == Some(it.is_ipv6()));
+    addresses
+}
+
+/// Whether IPv4 is preferred, and these have none: then IPv6 may well be out of reach.
+fn lacks_ipv4(order: Order, ips: &[IpAddr]) -> bool {
+    order[0] && !ips.iter().any(IpAddr::is_ipv4)
+}
+
+/// The first good answer of name servers that were asked at once. When one has said that there is no such name, the
+/// others have `patience` to know better: a silent one is not waited for to the end. After an answer that `is_poor` they
+/// have `grace`.
+async fn first_answer<T: 'static>(
+    mut questions: JoinSet<Result<T, Trouble>>,
+    patience: Duration,
+    grace: Duration,
+    is_poor: impl Fn(&T) -> bool,
+) -> Result<T, Trouble> {
+    let (mut trouble, mut limit, mut poor) = (Trouble::Timeout, Duration::MAX, None);
+    while let Ok(Some(answer)) = timeout(limit, questions.join_next()).await {
+        match answer.unwrap_or(Err(Trouble::Other)) {
+            Ok(found) if is_poor(&found) => poor = poor.or(Some(found)),
+            Ok(found) => return Ok(found),
+            // What another one has answered says more.
+            Err(Trouble::Timeout) => {}
+            Err(Trouble::Unasked) if trouble != Trouble::Timeout => {}
+            Err(why) => trouble = why,
+        }
+        if poor.is_some() {
+            limit = grace;
+        } else if trouble.is_denial() {
+            limit = patience;
+        }
+    }
+    poor.ok_or(trouble)
+}
+
+/// TXT records of a name, from the first name server of a section that answers.
+pub(crate) async fn texts(section: &Resolvers, name: &str) -> Vec<String> {
+    for server in &section.servers {
+        let Ok(resolver) = Client::new(section, server) else { continue };
+        match resolver.ask(name, RecordType::TXT).await {
+            Ok(found) => {
+                let texts = found.answers.iter().filter_map(|record| match &record.data {
+                    RData::TXT(text) => Some(text.txt_data.concat()),
+                    _ => None,
+                });
+                return texts.map(|text| String::from_utf8_lossy(&text).into_owned()).collect();
+            }
+            Err(why) if why.is_denial() => return Vec::new(),
+            Err(_) => {}
+        }
+    }
+    Vec::new()
+}
+
+/// Whether a server's name is followed by this section.
+pub(super) fn follows<'a>(server: &'a Server, section: &str) -> Option<&'a str> {
+    match (&server.resolvers, &server.address.host) {
+        (Some(own), Host::Name(name, _)) if own == section => Some(name),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests;

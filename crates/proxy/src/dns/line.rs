@@ -1,0 +1,105 @@
+//! The socket of a question by UDP. `maxconn` leaves a client one more descriptor, not one for each name server: so
+//! questions of clients that wait at the same time share a socket. It is closed with the last of them.
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::{Duration, Instant};
+
+use proxy_io::lock::lock;
+use tokio::net::UdpSocket;
+use tokio::sync::mpsc::{Receiver, Sender, channel};
+
+use super::ports::connected;
+
+/// Questions on one socket at a time: its buffer has room for so many answers of the usual size.
+/// Of a burst of larger ones some may be lost, and are asked for again.
+const MOST_QUESTIONS: usize = 32;
+/// So long a socket takes new questions. A forger gets little more time to find its port.
+const OPEN_FOR: Duration = Duration::from_millis(250);
+/// Datagrams that are kept for a question until it reads them.
+const UNREAD: usize = 4;
+
+thread_local! {
+    /// The newest socket for each name server and size of answers: who reads for others needs as much room as they do.
+    static NEWEST: RefCell<HashMap<(SocketAddr, u16), Weak<Socket>>> = RefCell::default();
+}
+
+struct Socket {
+    udp: UdpSocket,
+    since: Instant,
+    /// By the id of the question.
+    waiting: Mutex<HashMap<u16, Sender<Vec<u8>>>>,
+}
+
+/// The place of one question on a socket.
+pub(super) struct Line {
+    socket: Arc<Socket>,
+    id: u16,
+    /// What other questions have read for this one.
+    passed: Receiver<Vec<u8>>,
+}
+
+impl Line {
+    pub(super) fn own(socket: std::net::UdpSocket, id: u16) -> io::Result<Self> {
+        let udp = UdpSocket::from_std(socket)?;
+        let socket = Socket { udp, since: Instant::now(), waiting: Mutex::default() };
+        Ok(Self::join(Arc::new(socket), id))
+    }
+
+    pub(super) fn shared(to: SocketAddr, payload: u16, id: u16) -> io::Result<Self> {
+        let has_room = |it: &Arc<Socket>| {
+            let waiting = lock(&it.waiting);
+            it.since.elapsed() < OPEN_FOR
+                && waiting.len() < MOST_QUESTIONS
+                && !waiting.contains_key(&id)
+        };
+        NEWEST.with_borrow_mut(|all| {
+            let newest = all.entry((to, payload)).or_default();
+            if let Some(socket) = newest.upgrade().filter(has_room) {
+                return Ok(Self::join(socket, id));
+            }
+            let line = Self::own(connected(0, to)?, id)?;
+            *newest = Arc::downgrade(&line.socket);
+            Ok(line)
+        })
+    }
+
+    fn join(socket: Arc<Socket>, id: u16) -> Self {
+        let (sender, passed) = channel(UNREAD);
+        lock(&socket.waiting).insert(id, sender);
+        Self { socket, id, passed }
+    }
+
+    pub(super) async fn send(&self, bytes: &[u8]) -> io::Result<usize> {
+        match self.socket.udp.send(bytes).await {
+            // The error may be that of an earlier datagram.
+            Err(_) => self.socket.udp.send(bytes).await,
+            sent => sent,
+        }
+    }
+
+    /// The next datagram that is not for another question.
+    pub(super) async fn recv(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        loop {
+            let length = tokio::select! {
+                biased;
+                Some(bytes) = self.passed.recv() => return io::Read::read(&mut bytes.as_slice(), buffer),
+                length = self.socket.udp.recv(buffer) => length?,
+            };
+            let id = buffer[..length].first_chunk::<2>().map(|it| u16::from_be_bytes(*it));
+            let waiting = lock(&self.socket.waiting);
+            let other = id.filter(|id| *id != self.id).and_then(|id| waiting.get(&id));
+            let Some(other) = other else { return Ok(length) };
+            let _ = other.try_send(buffer[..length].to_vec());
+        }
+    }
+}
+
+impl Drop for Line {
+    fn drop(&mut self) {
+        lock(&self.socket.waiting).remove(&self.id);
+    }
+}

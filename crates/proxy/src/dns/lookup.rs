@@ -1,0 +1,201 @@
+//! A name is asked for once, however many backends have it: name servers limit how often they answer.
+
+use std::cell::RefCell;
+use std::collections::{HashMap, HashSet};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use haproxy_cfg::model::section::Resolvers;
+use hickory_resolver::net::NetError;
+use proxy_core::build::is_service;
+use proxy_core::state::Process;
+use tokio::sync::Mutex;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use super::client::Client;
+use super::silent::Silent;
+use super::tally::{Tallies, Tally};
+use super::{Families, Question, Record, Trouble, first_answer};
+
+/// The least time between two questions for a name.
+const SHORTEST: Duration = Duration::from_millis(10);
+
+/// The names that are followed, by section and name.
+#[derive(Default)]
+pub(crate) struct Lookups(RefCell<HashMap<(String, String), Rc<Lookup>>>);
+
+impl Lookups {
+    /// The one that all share who ask this section for this name.
+    pub(super) fn of(
+        &self,
+        process: &Process,
+        section: &Resolvers,
+        name: &str,
+    ) -> Result<Rc<Lookup>, NetError> {
+        let (mut all, key) = (self.0.borrow_mut(), (section.name.clone(), name.to_owned()));
+        if let Some(known) = all.get(&key).filter(|known| known.section == *section) {
+            return Ok(Rc::clone(known));
+        }
+        // All names of a section share its connections.
+        let sources = match all.values().find(|other| other.section == *section) {
+            Some(other) => other.sources.clone(),
+            None => Source::all(process, section)?,
+        };
+        let (name, section) = (name.to_owned(), section.clone());
+        let new = Rc::new(Lookup { name, section, sources, last: Default::default() });
+        all.insert(key, Rc::clone(&new));
+        Ok(new)
+    }
+
+    /// Forgets the names that nobody follows any more.
+    pub(crate) fn forget_unused(&self) {
+        self.0.borrow_mut().retain(|_, lookup| Rc::strong_count(lookup) > 1);
+    }
+}
+
+/// A name, and who is asked for it.
+pub(super) struct Lookup {
+    name: String,
+    section: Resolvers,
+    sources: Vec<Source>,
+    /// By the preferred family, and by whether both are wanted. Who asks holds the lock.
+    last: [[Mutex<Last>; 2]; 2],
+}
+
+/// The last round, and the hosts that were silent in it.
+type Last = (Option<Round>, Silent);
+
+/// A name server, and what is counted of it.
+#[derive(Clone)]
+pub(super) struct Source {
+    pub(super) resolver: Rc<Client>,
+    tally: Arc<Tally>,
+}
+
+/// What came of asking all name servers once.
+#[derive(Clone)]
+pub(super) struct Round {
+    pub(super) answers: Result<Vec<Record>, Trouble>,
+    /// When they are to be asked again.
+    pub(super) due: Instant,
+}
+
+impl Source {
+    fn all(process: &Process, section: &Resolvers) -> Result<Vec<Self>, NetError> {
+        let sources = section.servers.iter().map(|server| {
+            let resolver = Rc::new(Client::new(section, server)?);
+            Ok(Self {
+                resolver,
+                tally: process.extension::<Tallies>().of(&section.name, &server.name),
+            })
+        });
+        sources.collect()
+    }
+}
+
+impl Lookup {
+    /// A round that the caller has not had: that of another backend, or a new one. `known`: [`Round::due`] of its last.
+    pub(super) async fn next(&self, families: Families, known: Option<Instant>) -> Round {
+        let interval = self.section.interval.max(SHORTEST);
+        // A first round must end after this call: a reload may be made because the name has moved.
+        let least = Instant::now() + if known.is_none() { interval } else { Duration::ZERO };
+        let mut guard =
+            self.last[usize::from(families.order[0])][usize::from(families.both)].lock().await;
+        let (last, silent) = &mut *guard;
+        if let Some(round) = last.as_ref().filter(|it| it.due > least && Some(it.due) != known) {
+            return round.clone();
+        }
+        let before = last.as_ref().and_then(|it| it.answers.as_deref().ok()).unwrap_or_default();
+        let began = Instant::now();
+        let mut answers = self.ask(families, before, &silent.hosts()).await;
+        // A moment's trouble must not count for a whole round, which may be longer than `hold`.
+        let is_news = last.as_ref().is_none_or(|it| it.answers.is_ok());
+        for tried in 1..self.section.retries.max(2) {
+            let trouble = match &answers {
+                Ok(records) => self.loss(before, records, interval + began.elapsed()),
+                Err(why) => is_news.then_some(*why),
+            };
+            let is_early = began.elapsed() < self.section.timeout.saturating_mul(tried);
+            let asks_again = trouble.is_some_and(|why| match why {
+                // Who is silent has been asked again already, but not who refuses a connection.
+                Trouble::Timeout => is_early,
+                Trouble::Refused | Trouble::Other => is_early || tried == 1,
+                Trouble::NoName | Trouble::NoRecord | Trouble::Unasked => tried == 1,
+            });
+            if !asks_again {
+                break;
+            }
+            sleep(self.section.timeout.min(interval)).await;
+            answers = self.ask(families, before, &silent.hosts()).await;
+        }
+        let records = answers.as_deref().unwrap_or_default();
+        let pause = self.section.timeout.max(SHORTEST);
+        silent.watch(records, &self.sources, families.order, pause);
+        let due = Instant::now() + interval;
+        last.insert(Round { answers, due }).clone()
+    }
+
+    /// Why the host of an SRV record would lose the address that it had `before`, in a round of this `age`. `None` also if other
+    /// records have changed: that must not wait.
+    fn loss(&self, before: &[Record], now: &[Record], age: Duration) -> Option<Trouble> {
+        let why = now.iter().find_map(|record| {
+            let why = *record.ips.as_ref().err()?;
+            let had_one = |old: &Record| old.ips.is_ok() && old.target == record.target;
+            (why.hold(&self.section.hold) <= age && before.iter().any(had_one)).then_some(why)
+        })?;
+        let is_known = |it: &Record| {
+            let mut same = before.iter().filter(|old| old.target == it.target);
+            same.any(|old| old.service == it.service && (it.ips.is_err() || old.ips == it.ips))
+        };
+        (now.len() == before.len() && now.iter().all(is_known)).then_some(why)
+    }
+
+    /// Asks all name servers at once; the first good answer counts. `before`: that of the last round.
+    async fn ask(
+        &self,
+        families: Families,
+        before: &[Record],
+        silent: &HashSet<String>,
+    ) -> Result<Vec<Record>, Trouble> {
+        let mut questions = JoinSet::new();
+        for source in &self.sources {
+            let all = self.sources.iter().map(|it| Rc::clone(&it.resolver));
+            let others = all.filter(|it| !Rc::ptr_eq(it, &source.resolver)).collect();
+            let (name, patience) = (self.name.clone(), self.section.timeout);
+            let (source, silent) = (source.clone(), silent.clone());
+            let question = Question { name, families, source, others, patience, silent };
+            questions.spawn_local(async move {
+                Tally::count(&question.source.tally.sent);
+                let answer = question.ask().await;
+                question.source.tally.judge(answer.as_ref().err());
+                answer
+            });
+        }
+        // Who has the SRV records may still be asking for their hosts: that another one has none must not end that.
+        let patience = if is_service(&self.name) { Duration::MAX } else { self.section.timeout };
+        let is_poor = |records: &Vec<Record>| lacks_family(families, before, records);
+        first_answer(questions, patience, self.section.timeout, is_poor).await
+    }
+}
+
+/// Whether a host has no address of a preferred family, which another name server may know. IPv6 is preferred by default,
+/// and most hosts have none: it is missed only where it was there `before`.
+fn lacks_family(families: Families, before: &[Record], now: &[Record]) -> bool {
+    let (before, now) = (families_of(before), families_of(now));
+    now.iter().any(|&(host, ipv4)| {
+        let other = (host, !ipv4);
+        let is_wanted = families.both || families.order[0] != ipv4;
+        is_wanted && !now.contains(&other) && (!ipv4 || before.contains(&other))
+    })
+}
+
+/// Each host with each family that it has: `true` is IPv4.
+fn families_of(records: &[Record]) -> HashSet<(&str, bool)> {
+    let mut all = HashSet::new();
+    for record in records {
+        all.extend(record.ips.iter().flatten().map(|ip| (record.target.as_str(), ip.is_ipv4())));
+    }
+    all
+}

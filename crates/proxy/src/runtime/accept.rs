@@ -1,0 +1,490 @@
+//! Accepting connections and dealing them out: each goes to the thread that has the fewest. What is
+//! more than allowed stays in the system's queue.
+
+mod counters;
+
+use std::cell::RefCell;
+use std::convert::Infallible;
+use std::io;
+use std::net::SocketAddr;
+use std::os::fd::{AsRawFd as _, OwnedFd};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use haproxy_cfg::model::action::Admission;
+use haproxy_cfg::model::bind::Endpoint;
+use haproxy_cfg::model::proxy::TcpProbes;
+use haproxy_cfg::model::{Config, Proxy};
+use proxy_core::session::{self, Admitted, Arrival, Origin, is_session_at_once};
+use proxy_core::state::{Awaited, Counted, NOBODY, World, count};
+use proxy_core::txn::Transaction;
+use proxy_io::lock::lock;
+use proxy_io::reserve::is_exhausted;
+use proxy_io::thread::here;
+use proxy_io::{clock, memory};
+use proxy_transport::accept::{BindState, Current, Ends, Frontend, is_privileged};
+use proxy_transport::listen::persist;
+use proxy_transport::transport::Stream;
+use proxy_transport::{sockopt, tls};
+use sample::inputs::{Connection, Transport};
+use socket2::SockRef;
+use sys::accept::Choice;
+use tokio::io::Interest;
+use tokio::net::TcpStream;
+use tokio::sync::Notify;
+
+use super::worker::{BoundSocket, Order, Worker};
+use crate::pause::{SWITCHING, listen, stop_listening};
+use crate::running::Notices;
+
+pub(crate) use self::counters::SocketCounters;
+
+/// Clients that have sent their first bytes with their first packet, and are not accepted yet.
+const FAST: i32 = 1024;
+
+/// A listener at work, and what it deals connections out by. A reload changes that while it waits.
+#[derive(Debug)]
+pub(crate) struct ListenerContext {
+    pub(crate) bound: BoundSocket,
+    pub(crate) world: Arc<World>,
+    pub(crate) workers: Arc<[Worker]>,
+}
+
+pub(crate) type SharedContext = Rc<RefCell<Rc<ListenerContext>>>;
+
+/// Options of a listening socket, which its connections have from the start.
+#[derive(Debug, PartialEq)]
+struct Wanted<'a> {
+    probes: Option<&'a TcpProbes>,
+    receive: Option<u32>,
+    send: Option<u32>,
+    defer: bool,
+    fast_open: bool,
+}
+
+impl ListenerContext {
+    fn wanted(&self) -> Wanted<'_> {
+        let (options, bind) = (&self.bound.front.config.options, &self.bound.bind_state.bind);
+        let tune = &self.world.config.global.tune;
+        Wanted {
+            probes: options.keep_alive_client.then_some(&options.probes_client),
+            receive: match self.bound.listening.endpoint {
+                Endpoint::Datagram(_) => tune.datagrams_receive.or(tune.client_receive),
+                _ => tune.client_receive,
+            },
+            send: tune.client_send,
+            defer: bind.defer_accept,
+            fast_open: bind.fast_open,
+        }
+    }
+
+    /// Sets the options of the socket that `before` did not set, and listens.
+    pub(crate) fn prepare(&self, before: Option<&Self>) {
+        let socket = SockRef::from(&self.bound.socket);
+        let alone = lock(&SWITCHING);
+        // A socket that somebody else bound, or `shutdown frontend` closed, may not listen yet.
+        if !self.bound.front.paused.load(Ordering::Relaxed) {
+            listen(&socket, &self.bound.bind_state.bind, &self.bound.front, &self.world);
+        } else if let Endpoint::Ip(_) = self.bound.listening.endpoint {
+            // The master may have bound it for the reload: clients would wait there, and not try elsewhere.
+            stop_listening(&socket);
+        }
+        drop(alone);
+        let wanted = self.wanted();
+        if before.is_some_and(|before| before.wanted() == wanted) {
+            return;
+        }
+        // A unix socket knows none of them.
+        let _ = socket.set_tcp_nodelay(true);
+        let _ = match wanted.probes {
+            Some(probes) => sockopt::probe(&socket, probes),
+            None => socket.set_keepalive(false),
+        };
+        // A size that is meant for one client must not shrink a buffer that all share. The system doubles each size.
+        let is_shared = matches!(self.bound.listening.endpoint, Endpoint::Datagram(_));
+        let suits = |size: u32, now: io::Result<usize>| {
+            !is_shared || now.is_ok_and(|now| now / 2 < size as usize)
+        };
+        if let Some(size) = wanted.receive.filter(|&size| suits(size, socket.recv_buffer_size())) {
+            let _ = socket.set_recv_buffer_size(size as usize);
+        }
+        if let Some(size) = wanted.send.filter(|&size| suits(size, socket.send_buffer_size())) {
+            let _ = socket.set_send_buffer_size(size as usize);
+        }
+        let _ = sys::accept::set(&*self.bound.socket, Choice::DeferAccept(wanted.defer.into()));
+        let pending = if wanted.fast_open { FAST } else { 0 };
+        let _ = sys::accept::set(&*self.bound.socket, Choice::FastOpen(pending));
+    }
+}
+
+/// What counts now.
+pub(crate) fn current(shared: &SharedContext) -> Rc<ListenerContext> {
+    let mut context = shared.borrow_mut();
+    // The runtime API may have changed servers.
+    if let Some(world) = context.world.process.newer(&context.world)
+        && let Some(place) = world.frontends.get(&context.bound.front.config.name)
+        // Who is judged by the old `bind` line must not pass for a client of the new one, and stay.
+        && Arc::ptr_eq(&world.proxies[*place].demands, &context.bound.front.demands)
+        && world.proxies[*place].listening.iter().any(|it| it.is_like(&context.bound.listening))
+    {
+        let front = Arc::clone(&world.proxies[*place]);
+        let bound = BoundSocket { front, ..context.bound.clone() };
+        let workers = Arc::clone(&context.workers);
+        *context = Rc::new(ListenerContext { bound, world, workers });
+    }
+    Rc::clone(&context)
+}
+
+/// Accepts on one socket until `closing` rings, and then those who wait there already: the system resets them when
+/// the socket closes.
+pub(crate) async fn accept(shared: SharedContext, closing: Rc<Notify>) {
+    let _awaited = Awaited::begin(&current(&shared).world.process);
+    tokio::select! {
+        biased;
+        () = closing.notified() => {}
+        Err(error) = accept_all(&shared) => return log::error!("cannot listen: {error}"),
+    }
+    // The socket closes with this context, if no other process has it.
+    let context = current(&shared);
+    drop(shared);
+    while !is_full(&context) {
+        match sys::accept::accept(&*context.bound.socket) {
+            Ok((client, address)) => {
+                let _ = deal(&context, client, address.as_socket());
+            }
+            Err(error) if is_of_client(&error) => {}
+            Err(_) => return,
+        }
+    }
+}
+
+/// A descriptor of our own, for the event loop. Of `TcpStream` only the wait for readiness is used, which is the same
+/// for any socket.
+async fn register(shared: &SharedContext) -> TcpStream {
+    let endpoint = current(shared).bound.listening.endpoint.clone();
+    persist(&endpoint, || TcpStream::from_std(current(shared).bound.socket.try_clone()?.into()))
+        .await
+}
+
+/// Returns only if the event loop ends.
+async fn accept_all(shared: &SharedContext) -> io::Result<Infallible> {
+    let mut socket = register(shared).await;
+    let mut is_short = false;
+    loop {
+        for _ in 0..64 {
+            let ready = socket.ready(Interest::READABLE).await?;
+            let has_waited = room(shared).await;
+            let take = || socket.try_io(Interest::READABLE, || sys::accept::accept(&socket));
+            let taken = if is_short { proxy_io::reserve::sparing(take) } else { take() };
+            is_short = taken.as_ref().is_err_and(is_exhausted);
+            match taken {
+                Ok((client, address)) => {
+                    if let Err(error) = deal(&current(shared), client, address.as_socket()) {
+                        log::debug!("a connection was dropped: {error}");
+                    }
+                }
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    // It was paused, and listens again. For the event loop what was closed once is ready for ever.
+                    if ready.is_read_closed() {
+                        socket = match socket.into_std().and_then(TcpStream::from_std) {
+                            Ok(socket) => socket,
+                            Err(_) => register(shared).await,
+                        };
+                    }
+                }
+                Err(error) if is_exhausted(&error) => {
+                    let last =
+                        lock(&current(shared).world.process.extension::<Notices>().exhausted)
+                            .replace(clock::now());
+                    // It goes on until connections end, which needs no further lines.
+                    if last.is_none_or(|last| clock::now().saturating_sub(last) > 10_000) {
+                        log::error!("cannot accept connections: {error}");
+                    }
+                    current(shared).world.process.events.tell_limit(
+                        "descriptors-reached",
+                        "",
+                        || format!("no connection can be accepted: {error}"),
+                    );
+                    tokio::time::sleep(Duration::from_millis(100)).await;
+                }
+                // The client, or its network, has gone already.
+                Err(error) if is_of_client(&error) => {}
+                Err(error) => {
+                    log::error!("cannot accept connections: {error}");
+                    tokio::time::sleep(Duration::from_secs(1)).await;
+                }
+            }
+            // Other sockets that wait for a place get the next one.
+            if has_waited {
+                break;
+            }
+        }
+        tokio::task::yield_now().await;
+    }
+}
+
+fn is_of_client(error: &io::Error) -> bool {
+    use io::ErrorKind as Kind;
+    use nix::libc::{ENETDOWN, ENOPROTOOPT, EPERM, EPROTO};
+    matches!(
+        error.kind(),
+        Kind::ConnectionAborted
+            | Kind::Interrupted
+            | Kind::HostUnreachable
+            | Kind::NetworkUnreachable
+    ) || matches!(error.raw_os_error(), Some(EPROTO | EPERM | ENETDOWN | ENOPROTOOPT))
+}
+
+/// Waits until process, frontend and socket may have another connection. `false`: they may at once.
+async fn room(shared: &SharedContext) -> bool {
+    let mut has_waited = false;
+    loop {
+        let context = current(shared);
+        let freed = context.world.process.room.notified();
+        if !is_full(&context) {
+            return has_waited;
+        }
+        has_waited = true;
+        tell_limit(&context, "wait");
+        // Limits may also be changed by an operator, and rates fall with time.
+        let _ = tokio::time::timeout(Duration::from_millis(50), freed).await;
+    }
+}
+
+/// Reports that a `maxconn` or the memory limit keeps clients out. `fate`: what they do then.
+pub(crate) fn tell_limit(context: &ListenerContext, fate: &str) {
+    let (process, front) = (&context.world.process, &context.bound.front);
+    memory::report_if_full(&**process);
+    let of_process = (process.connections.load(Ordering::Relaxed), process.places());
+    let of_front = (front.front.places_taken(), front.maxconn.load(Ordering::Relaxed));
+    let limits =
+        [(of_process, &process.maxconn, ""), (of_front, &*front.maxconn, &*front.config.name)];
+    for ((now, places), most, name) in limits {
+        if places > 0 && now >= places {
+            let most = most.load(Ordering::Relaxed);
+            let text = || format!("maxconn {most} reached: new clients {fate}");
+            return process.events.tell_limit("maxconn-reached", name, text);
+        }
+    }
+}
+
+/// Process, frontend or socket may have no other client now.
+pub(crate) fn is_full(context: &ListenerContext) -> bool {
+    free_places(context) == 0
+}
+
+/// How many more clients process, frontend and socket may have now.
+pub(crate) fn free_places(context: &ListenerContext) -> u32 {
+    let ListenerContext { bound, world, .. } = context;
+    let (process, front) = (&world.process, &bound.front);
+    let is_secured = bound.bind_state.tls.is_some();
+    // A datagram that finds no place is lost.
+    let can_wait = !matches!(bound.listening.endpoint, Endpoint::Datagram(_));
+    if front.paused.load(Ordering::Relaxed)
+        || front.maxconn.load(Ordering::Relaxed) == NOBODY
+        || process.is_hurried(is_secured, can_wait)
+        || front.config.session_rate.is_some_and(|most| {
+            // Rules may refuse all who are arriving.
+            let are_counted = can_wait || is_session_at_once(front, &bound.bind_state);
+            let arriving =
+                if are_counted { Arc::strong_count(&front.arriving) as u32 - 1 } else { 0 };
+            front.front.session_rate.reaches(most.saturating_sub(arriving))
+        })
+    {
+        return 0;
+    }
+    let secured = world.config.global.max_tls_connections.filter(|_| is_secured);
+    let open = process.connections.load(Ordering::Relaxed);
+    [
+        (open, process.places()),
+        (tls::SECURED.load(Ordering::Relaxed), secured.unwrap_or(0)),
+        (front.front.places_taken(), front.maxconn.load(Ordering::Relaxed)),
+        (bound.connections.load(Ordering::Relaxed), bound.bind_state.bind.maxconn.unwrap_or(0)),
+    ]
+    .into_iter()
+    .filter(|(_, most)| *most > 0)
+    .map(|(now, most)| most.saturating_sub(now))
+    .fold(memory::free_connections(open), u32::min)
+}
+
+fn deal(
+    context: &ListenerContext,
+    client: socket2::Socket,
+    source: Option<SocketAddr>,
+) -> io::Result<()> {
+    if context.world.config.global.rejects_privileged_ports && source.is_some_and(is_privileged) {
+        return Ok(());
+    }
+    let destination = match source {
+        Some(source) => asked(&context.bound, &client, source)?,
+        None => None,
+    };
+    let id = context.world.socket_id(&client);
+    context.world.process.reserve.taken(client.as_raw_fd(), &context.world);
+    admit(context, Origin::Connection(client), (source, destination), id);
+    Ok(())
+}
+
+/// The address that a client has connected to, also where the firewall of this machine has led it to another one.
+fn asked(
+    bound: &BoundSocket,
+    client: &socket2::Socket,
+    source: SocketAddr,
+) -> io::Result<Option<SocketAddr>> {
+    // Before `REDIRECT` or `DNAT`. As in HAProxy, sockets of IPv6 are not asked.
+    if source.is_ipv4()
+        && let Ok(original) = client.original_dst_v4()
+    {
+        return Ok(original.as_socket());
+    }
+    // `TPROXY` brings connections to any address.
+    let is_exact = !bound.bind_state.bind.transparent;
+    Ok(match bound.listening.endpoint {
+        Endpoint::Ip(address) if is_exact && !address.ip().is_unspecified() => Some(address),
+        _ => client.local_addr()?.as_socket(),
+    })
+}
+
+/// Counts a client, and gives it to the thread that has the fewest. `ends`: its address, and the one that it asked.
+pub(crate) fn admit(
+    context: &ListenerContext,
+    socket: Origin,
+    (source, destination): Ends,
+    id: Option<Box<Transport>>,
+) {
+    let ListenerContext { bound, world, workers } = context;
+    let process = &world.process;
+    process.connections.fetch_add(1, Ordering::Relaxed);
+    count(&process.connections_total);
+    process.connection_rate.count();
+    let expected = if is_session_at_once(&bound.front, &bound.bind_state) {
+        process.count_session(bound.bind_state.tls.is_some());
+        [None, None]
+    } else {
+        process.expect_session(bound.bind_state.tls.is_some())
+    };
+    bound.front.front.connection_rate.count();
+    count(&bound.front.front.connections_total);
+    bound.connections.fetch_add(1, Ordering::Relaxed);
+    // Among equals this thread itself: nobody needs to be woken.
+    let load =
+        |worker: &Worker| (worker.connections.load(Ordering::Relaxed), worker.number != here());
+    let Some(worker) = workers.iter().min_by_key(|worker| load(worker)) else { return };
+    worker.connections.fetch_add(1, Ordering::Relaxed);
+    let counters = &bound.listening.counters;
+    let own = bound.front.config.options.socket_stats.then(|| Arc::clone(counters));
+    if let Some(own) = &own {
+        own.begin();
+    }
+    let served = process.clients.enter(world.generation, &bound.front, own, source, worker.number);
+    let connection = self::connection(context, (source, destination), id);
+    let admitted = Admitted::new(
+        Arc::clone(process),
+        Arc::clone(&bound.connections),
+        Arc::clone(&worker.connections),
+        Arc::clone(&served),
+    );
+    let arrival = Arrival {
+        socket,
+        connection,
+        bind_state: Arc::clone(&bound.bind_state),
+        front: Arc::clone(&bound.front),
+        world: Arc::clone(world),
+        counted: Counted::arrive(&bound.front.front),
+        served,
+        arriving: bound.front.config.session_rate.map(|_| Arc::clone(&bound.front.arriving)),
+        expected,
+    };
+    let arrived = Box::new((arrival, admitted));
+    if worker.number == here() {
+        serve(arrived);
+    } else {
+        let _ = worker.orders.send(Order::Serve(arrived));
+    }
+}
+
+/// What is known of a connection that has just begun.
+fn connection(
+    context: &ListenerContext,
+    (source, destination): Ends,
+    id: Option<Box<Transport>>,
+) -> Connection {
+    // A link-local address keeps its interface: without that the system cannot tell whose it is.
+    let plain = |mut address: SocketAddr| {
+        address.set_ip(address.ip().to_canonical());
+        address
+    };
+    Connection {
+        source: source.map(plain),
+        destination: destination.map(plain),
+        mapped: match source {
+            Some(SocketAddr::V6(source)) => source.ip().to_ipv4_mapped(),
+            _ => None,
+        },
+        listener: context.bound.listening.id,
+        listener_name: context.bound.listening.name.clone(),
+        transport: id,
+        ..Connection::default()
+    }
+}
+
+/// What expressions see of a client of QUIC that is nobody's yet.
+fn stranger(context: &ListenerContext, ends: Ends) -> Transaction {
+    let (world, front) = (Arc::clone(&context.world), Arc::clone(&context.bound.front));
+    Transaction::new(world, front, connection(context, ends, None), true)
+}
+
+/// Serves a connection on this thread.
+pub(crate) fn serve(arrived: Box<(Arrival, Admitted)>) {
+    tokio::task::spawn_local(session::serve(arrived));
+}
+
+impl Frontend for ListenerContext {
+    fn socket(&self) -> &OwnedFd {
+        &self.bound.socket
+    }
+
+    fn endpoint(&self) -> &Endpoint {
+        &self.bound.listening.endpoint
+    }
+
+    fn bind_state(&self) -> &BindState {
+        &self.bound.bind_state
+    }
+
+    fn section(&self) -> &Proxy {
+        &self.bound.front.config
+    }
+
+    fn config(&self) -> &Config {
+        &self.world.config
+    }
+
+    fn free_places(&self) -> u32 {
+        free_places(self)
+    }
+
+    fn tell_limit(&self, fate: &str) {
+        tell_limit(self, fate);
+    }
+
+    fn initial_rules(&self, ends: Ends) -> Option<Admission> {
+        let has_rules = !self.bound.front.config.initial_rules.is_empty();
+        has_rules.then(|| session::quic_initial_rules(&stranger(self, ends)))?
+    }
+
+    fn handshake_failed(&self, ends: Ends, error: &io::Error) {
+        session::log_failed_quic_handshake(stranger(self, ends), error);
+    }
+
+    fn admit(&self, stream: Stream, ends: Ends) {
+        admit(self, Origin::Ready(stream), ends, None);
+    }
+}
+
+/// How a UDP or QUIC listener finds its frontend.
+pub(crate) fn frontend_of(shared: SharedContext) -> Current {
+    Box::new(move || current(&shared))
+}

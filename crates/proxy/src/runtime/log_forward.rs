@@ -1,0 +1,190 @@
+//! `log-forward`: takes the log lines of others, from datagrams and streams, and sends them on.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use haproxy_cfg::model::bind::{Bind, Endpoint, ServerTls};
+use haproxy_cfg::model::section::LogForward;
+use proxy_core::state::Access;
+use proxy_core::state::log::message::{first, first_line};
+use proxy_io::buffer::Buffer;
+use proxy_io::socket::Socket;
+use proxy_transport::listen::{Listener, persist};
+use proxy_transport::preface::skip_proxy_header;
+use proxy_transport::tls::Acceptor;
+use proxy_transport::transport::Stream;
+use tokio::net::UdpSocket;
+use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::task::JoinSet;
+
+use crate::running::Running;
+
+/// The longest line that is taken from a stream.
+const LONGEST: usize = 65536;
+/// Stands for another process that has come by a unix socket.
+const NAMELESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
+
+/// Serves these sockets until the sender of `stopped` is dropped, and then their clients until they have gone.
+pub(crate) async fn serve_all(
+    sockets: Vec<(Listener, Arc<LogForward>, Bind)>,
+    running: Arc<dyn Running>,
+    mut stopped: watch::Receiver<()>,
+) {
+    let mut listening = JoinSet::new();
+    let (alive, mut senders) = mpsc::channel(1);
+    for (listener, section, bind) in sockets {
+        let name = listener.to_string();
+        let serving = serve(listener, Arc::clone(&running), section, bind, alive.clone());
+        listening.spawn_local(async move {
+            if let Err(error) = serving.await {
+                log::error!("log-forward {name}: {error}");
+            }
+        });
+    }
+    let _ = stopped.changed().await;
+    listening.shutdown().await;
+    drop(alive);
+    senders.recv().await;
+}
+
+/// Serves one socket of a section, as long as it is polled. Call it on a `LocalSet` or its like.
+/// `bind`: the line of the socket. Its clients go on without it, and each has a copy of `alive` until it ends.
+///
+/// # Errors
+/// The socket cannot be used.
+async fn serve(
+    listener: Listener,
+    running: Arc<dyn Running>,
+    section: Arc<LogForward>,
+    bind: Bind,
+    alive: mpsc::Sender<()>,
+) -> io::Result<()> {
+    let process = Arc::clone(&running.world().process);
+    let (generation, mut bind) = (running.world().generation, Arc::new(bind));
+    if matches!(listener.endpoint, Endpoint::Datagram(_)) {
+        if let Some(size) = running.world().config.global.tune.datagrams_receive {
+            let _ = socket2::SockRef::from(&*listener.socket).set_recv_buffer_size(size as usize);
+        }
+        let begin = || UdpSocket::from_std(listener.socket.try_clone()?.into());
+        let socket = persist(&listener.endpoint, begin).await;
+        let mut room = vec![0; LONGEST];
+        loop {
+            // An error belongs to one datagram.
+            if let Ok((length, from)) = socket.recv_from(&mut room).await {
+                process.logger.forward(&section, Some(from.ip()), &room[..length]);
+            }
+        }
+    }
+    let listening = persist(&listener.endpoint, || listener.readiness()).await;
+    let acceptor =
+        |bind: &Bind| bind.tls.as_deref().map(|tls| Acceptor::new(tls).map(Arc::new)).transpose();
+    let (mut tls, proxied) = (acceptor(&bind).map_err(io::Error::other)?, bind.accept_proxy);
+    let room = Arc::new(Semaphore::new(section.connections as usize));
+    loop {
+        let Ok(permit) = Arc::clone(&room).acquire_owned().await else { return Ok(()) };
+        let Ok((client, from)) = listener.accept(&listening).await else {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            continue;
+        };
+        // An order or ACME may have brought another certificate.
+        let world = running.world();
+        let mut lines = world.config.forwards.iter().flat_map(|it| &it.binds);
+        if let Some(line) =
+            lines.find(|it| it.endpoints == bind.endpoints && it.network == bind.network)
+            && line.tls != bind.tls
+            && let Ok(renewed) = acceptor(line)
+        {
+            (bind, tls) = (Arc::new(line.clone()), renewed);
+        }
+        let (running, section, tls) = (Arc::clone(&running), Arc::clone(&section), tls.clone());
+        let sender = from.map(|from| from.ip());
+        let from = from.or_else(|| (!is_own(&client)).then_some(NAMELESS));
+        let held = (permit, alive.clone(), from.map(|from| process.logger.enter_sender(from)));
+        let (bind, endpoint) = (Arc::clone(&bind), listener.endpoint.clone());
+        tokio::task::spawn_local(async move {
+            tokio::select! {
+                // Who has gone has said everything.
+                _ = stream(client, sender, &*running, &section, proxied, tls.as_deref()) => {}
+                () = shut_out(&*running, generation, &section.name, &bind, &endpoint) => {
+                    log::warn!("hard-stop-after: closing a sender of log-forward {}.", section.name);
+                }
+            }
+            drop(held);
+        });
+    }
+}
+
+/// Returns when `hard-stop-after` is over for this `generation`, and the section has no such line any more. Other senders
+/// stay: they go by the new file, and would lose lines.
+async fn shut_out(
+    running: &dyn Running,
+    generation: u64,
+    section: &str,
+    bind: &Bind,
+    endpoint: &Endpoint,
+) {
+    let is_alike = |line: &Bind| {
+        let [old, new] = [bind, line].map(|it| it.tls.as_deref().map(ServerTls::demands));
+        line.endpoints.contains(endpoint) && Access::of(line) == Access::of(bind) && old == new
+    };
+    let mut overdue = running.world().process.former.overdue.subscribe();
+    // The process lives as long as this task.
+    while overdue.changed().await.is_ok() {
+        let world = running.world();
+        let now = world.config.forwards.iter().filter(|it| it.name == section);
+        if *overdue.borrow() > generation && !now.flat_map(|it| &it.binds).any(is_alike) {
+            return;
+        }
+    }
+}
+
+/// Whether the client of a unix socket is this process.
+fn is_own(client: &Socket) -> bool {
+    let caller = client.options().and_then(|socket| sys::process::at_other_end(&*socket));
+    caller == Some(std::process::id())
+}
+
+async fn stream(
+    client: Socket,
+    sender: Option<IpAddr>,
+    running: &dyn Running,
+    section: &LogForward,
+    proxied: bool,
+    tls: Option<&Acceptor>,
+) -> io::Result<()> {
+    let patience = section.timeout.unwrap_or(Duration::MAX);
+    let mut client = tokio::time::timeout(patience, greet(client, proxied, tls)).await??;
+    let (mut input, mut news) = (Vec::new(), Buffer::default());
+    while tokio::time::timeout(patience, news.fill(&mut client)).await?? > 0 {
+        input.extend_from_slice(news.bytes());
+        news.clear();
+        // A connection may last for months: its lines go where the file says now.
+        let world = running.world();
+        let now = world.config.forwards.iter().find(|it| it.name == section.name);
+        let now = now.unwrap_or(section);
+        let next = if now.only_lines { first_line } else { first };
+        let mut rest = &input[..];
+        while let Some((message, after)) = next(rest) {
+            world.logger().forward(now, sender, message);
+            rest = after;
+        }
+        input.drain(..input.len() - rest.len());
+        if input.len() > LONGEST {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// What comes before the lines: a PROXY header, then the handshake of TLS.
+async fn greet(mut socket: Socket, proxied: bool, tls: Option<&Acceptor>) -> io::Result<Stream> {
+    if proxied && !skip_proxy_header(&mut socket).await? {
+        return Err(io::ErrorKind::InvalidData.into());
+    }
+    match tls {
+        Some(acceptor) => Ok(Stream::accept_tls(acceptor, socket, &mut None).await?.0),
+        None => Ok(Stream::Plain(socket)),
+    }
+}

@@ -1,0 +1,264 @@
+//! The threads that serve clients, each with an event loop and connections of its own.
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::io;
+use std::os::fd::{AsRawFd as _, OwnedFd, RawFd};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::time::Duration;
+
+use haproxy_cfg::model::Config;
+use haproxy_cfg::model::bind::Endpoint;
+use proxy_core::filters::{script, spoe};
+use proxy_core::pool::idle;
+use proxy_core::session::{Admitted, Arrival};
+use proxy_core::state::{Listening, ProxyState, World, slot};
+use proxy_core::upstream::private;
+use proxy_io::thread::{self, here};
+use proxy_io::{background, buffer, clock, memory, outbox};
+use proxy_transport::accept::{BindState, udp};
+use tokio::sync::{Notify, mpsc};
+use tokio::task::AbortHandle;
+
+use super::accept::{self, ListenerContext, SharedContext};
+use crate::admin::watchers::Watchers;
+
+/// A thread as others see it.
+#[derive(Debug)]
+pub(crate) struct Worker {
+    pub(crate) number: u32,
+    pub(crate) orders: mpsc::UnboundedSender<Order>,
+    pub(crate) connections: Arc<AtomicU32>,
+}
+
+/// What a thread is told.
+pub(crate) enum Order {
+    /// Serve this connection.
+    Serve(Box<(Arrival, Admitted)>),
+    /// Listen on these from now on, and on nothing else, and deal connections out to these threads.
+    Listen(Arc<World>, Vec<BoundSocket>, Arc<[Worker]>),
+    /// End connections that wait for a request.
+    Part,
+    /// Drop this when what has happened until now is dealt with.
+    CatchUp(crate::running::Token),
+    /// Drop this, as a sign of life.
+    Respond(Sender<()>),
+}
+
+/// A socket that listens, and what belongs to its line.
+#[derive(Clone, Debug)]
+pub(crate) struct BoundSocket {
+    pub(crate) socket: Arc<OwnedFd>,
+    pub(crate) listening: Arc<Listening>,
+    pub(crate) bind_state: Arc<BindState>,
+    /// Its connections now.
+    pub(crate) connections: Arc<AtomicU32>,
+    pub(crate) front: Arc<ProxyState>,
+}
+
+/// Starts a thread that serves clients.
+///
+/// # Errors
+/// The system has no thread or no descriptors for it.
+pub(crate) fn start(number: u32, config: &Config) -> io::Result<Worker> {
+    let (orders, received) = mpsc::unbounded_channel();
+    let connections = Arc::new(AtomicU32::new(0));
+    let worker = Worker { number, orders, connections };
+    let processors = config.global.processors.of(number + 1);
+    background::spawn(format!("proxy {number}"), move || {
+        thread::set_number(number);
+        sys::heap::count_in_batches();
+        let bound = processors.map(|processors| sys::sched::set_affinity(&processors));
+        if let Some(Err(error)) = bound {
+            log::warn!("cpu-map: thread {}: {error}", number + 1);
+        }
+        work(received)
+    })?;
+    Ok(worker)
+}
+
+/// Whether one of these threads takes no order within this time.
+pub(crate) fn any_hangs(workers: &[Worker], patience: Duration) -> bool {
+    /// A pause of the whole machine uses up only one of them.
+    const STEPS: u32 = 10;
+    let (token, dropped) = channel();
+    for worker in workers {
+        let _ = worker.orders.send(Order::Respond(token.clone()));
+    }
+    drop(token);
+    (0..STEPS).all(|_| dropped.recv_timeout(patience / STEPS) == Err(RecvTimeoutError::Timeout))
+}
+
+/// What takes clients of a socket.
+enum Task {
+    Plain(AbortHandle),
+    /// It accepts connections.
+    Accepting(Rc<Notify>),
+    /// It also hears those who are being served.
+    #[cfg(feature = "http3")]
+    Quic(proxy_transport::accept::quic::Closing),
+}
+
+impl Task {
+    fn begin(shared: SharedContext) -> Self {
+        let bound = shared.borrow().bound.clone();
+        #[cfg(feature = "http3")]
+        if bound.bind_state.bind.quic.is_some() {
+            let closing = proxy_transport::accept::quic::Closing::default();
+            tokio::task::spawn_local(proxy_transport::accept::quic::receive(
+                accept::frontend_of(shared),
+                Rc::clone(&closing),
+            ));
+            return Self::Quic(closing);
+        }
+        if let Endpoint::Datagram(_) = bound.listening.endpoint {
+            return Self::Plain(
+                tokio::task::spawn_local(udp::receive(accept::frontend_of(shared))).abort_handle(),
+            );
+        }
+        let closing = Rc::new(Notify::new());
+        tokio::task::spawn_local(accept::accept(shared, Rc::clone(&closing)));
+        Self::Accepting(closing)
+    }
+
+    /// Nobody new comes.
+    fn end(&self) {
+        match self {
+            Self::Plain(task) => task.abort(),
+            Self::Accepting(closing) => closing.notify_one(),
+            #[cfg(feature = "http3")]
+            Self::Quic(closing) => closing.notify_one(),
+        }
+    }
+}
+
+/// What a thread has to do.
+#[derive(Default)]
+struct Work {
+    /// By the number of the socket.
+    listening: HashMap<RawFd, (Task, SharedContext)>,
+    world: Option<Arc<World>>,
+    /// When the present period of failures began.
+    period: clock::Millis,
+}
+
+/// Accepts connections, and serves those that it is given.
+async fn work(mut orders: mpsc::UnboundedReceiver<Order>) {
+    tokio::task::spawn_local(outbox::deliver());
+    let mut work = Work::default();
+    let mut second = tokio::time::interval(Duration::from_secs(1));
+    second.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
+    loop {
+        tokio::select! {
+            order = orders.recv() => match order {
+                None => return,
+                Some(Order::Serve(arrived)) => accept::serve(arrived),
+                Some(Order::Listen(world, sockets, workers)) => {
+                    // Only a thread that has had a turn is missed, and its first client may stop it.
+                    world.process.extension::<Watchers>().turn();
+                    work.listen(&world, sockets, &workers);
+                    spoe::end_former(&world);
+                    script::forget_former(&world);
+                    work.world = Some(world);
+                }
+                Some(Order::Part) => work.part(),
+                Some(Order::Respond(token)) => drop(token),
+                Some(Order::CatchUp(token)) => {
+                    tokio::task::spawn_local(async move {
+                        // The thread looks at its sockets before it comes back here.
+                        tokio::task::yield_now().await;
+                        drop(token);
+                    });
+                }
+            },
+            _ = second.tick() => work.look_round(),
+        }
+    }
+}
+
+impl Work {
+    /// What is due every second.
+    fn look_round(&mut self) {
+        // A thread that never sleeps does not read the clock otherwise.
+        clock::tick();
+        let Some(world) = &mut self.world else { return };
+        if let Some(now) = world.process.newer(world) {
+            *world = now;
+        }
+        world.process.extension::<Watchers>().turn();
+        spoe::end_former(world);
+        if here() == 0 {
+            world.process.activity.beat(world);
+            if clock::now() >= self.period + proxy_core::state::failures::PERIOD {
+                self.period = clock::now();
+                proxy_core::state::failures::next_period(world);
+            }
+        }
+        if memory::free_connections(world.process.connections.load(Ordering::Relaxed)) == 0
+            || memory::is_short()
+        {
+            buffer::free_spares();
+        }
+        slot::warm_up_awaited();
+        idle::purge();
+        private::purge();
+    }
+
+    /// Listens on these sockets, and on no others. Who accepts on one of them already goes on.
+    fn listen(&mut self, now: &Arc<World>, sockets: Vec<BoundSocket>, workers: &Arc<[Worker]>) {
+        let mut before = std::mem::take(&mut self.listening);
+        for bound in sockets {
+            let number = bound.socket.as_raw_fd();
+            let (world, workers) = (Arc::clone(now), Arc::clone(workers));
+            let context = Rc::new(ListenerContext { bound, world, workers });
+            let before = before.remove(&number).filter(|(task, shared)| {
+                let old = shared.borrow();
+                let is_quic = |it: &ListenerContext| it.bound.bind_state.bind.quic.is_some();
+                // The number may be that of another socket by now. And QUIC has another task than `mode udp`.
+                let same = Arc::ptr_eq(&old.bound.socket, &context.bound.socket)
+                    && is_quic(&old) == is_quic(&context);
+                if !same {
+                    task.end();
+                }
+                same
+            });
+            let at_work = match before {
+                Some((task, shared)) => {
+                    context.prepare(Some(&*shared.borrow()));
+                    shared.replace(context);
+                    (task, shared)
+                }
+                None => {
+                    context.prepare(None);
+                    let shared = Rc::new(RefCell::new(context));
+                    (Task::begin(Rc::clone(&shared)), shared)
+                }
+            };
+            self.listening.insert(number, at_work);
+        }
+        before.into_values().for_each(|(task, _)| task.end());
+    }
+
+    /// Ends connections that wait for a request: those of this thread, since others may get one at this moment.
+    fn part(&self) {
+        let Some(world) = &self.world else { return };
+        let spread = world.config.global.close_spread;
+        let all = world.process.clients.all().into_iter();
+        for served in all.filter(|served| u32::from(served.thread) == here()) {
+            match spread.map(|spread| spread.as_millis() as u64) {
+                None | Some(0) => served.part(),
+                Some(_) if spread == Some(Duration::MAX) => {}
+                Some(window) => {
+                    let delay = Duration::from_millis(fastrand::u64(0..window));
+                    tokio::task::spawn_local(async move {
+                        tokio::time::sleep(delay).await;
+                        served.part();
+                    });
+                }
+            }
+        }
+    }
+}
