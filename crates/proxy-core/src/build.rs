@@ -6,7 +6,8 @@ pub mod restore;
 mod server;
 
 use std::collections::{HashMap, HashSet, VecDeque};
-use std::sync::atomic::{AtomicI64, AtomicU32, Ordering};
+use std::sync::atomic::Ordering::{self, Relaxed};
+use std::sync::atomic::{AtomicI64, AtomicU32};
 use std::sync::{Arc, LazyLock, Mutex, OnceLock};
 use std::time::Duration;
 
@@ -22,14 +23,16 @@ use proxy_io::lock::lock;
 
 use self::reload::{Reload, keeps_table};
 use self::server::{continued, member};
+use crate::body::compress::CompressionLimits;
 use crate::cache::Cache;
-use crate::filters::spoe::EngineState;
+use crate::extension::SharedExtensions;
+use crate::filters::{script, spoe};
 use crate::state::edit::Edit;
+use crate::state::phases::{Features, Phases};
 use crate::state::{
     Access, Counters, Entrances, Label, Listening, Process, ProxyState, ServerState, World,
-    limit_for,
+    limit_for, time,
 };
-use crate::txn::time;
 
 pub use self::server::{first_address, first_port, is_service, new_server};
 
@@ -53,6 +56,67 @@ impl World {
         generation: u64,
     ) -> Self {
         Self::build(config, process, before, generation, false, None)
+    }
+
+    /// Closes connections that wait at servers or for engines which another configuration does not have, and empties such
+    /// caches: one client that stays may hold this configuration for days.
+    pub fn close_what_is_not_in(&self, other: &Self) {
+        let idle = |server: &ServerState| Arc::as_ptr(&server.idle);
+        let known: HashSet<_> = other.servers_apart_from(self).map(|it| idle(it)).collect();
+        let gone = self.servers_apart_from(other).filter(|it| !known.contains(&idle(it)));
+        gone.for_each(|server| server.idle.close());
+        let engines = self.proxies_apart_from(other).flat_map(|(_, proxy)| spoe::engines(proxy));
+        engines.for_each(|engine| engine.retire(self));
+        for (name, cache) in &self.caches {
+            if other.caches.get(name).is_none_or(|it| !Arc::ptr_eq(it, cache)) {
+                cache.clear();
+            }
+        }
+    }
+
+    /// At least the servers that `other` does not share. An order changes one of thousands.
+    fn servers_apart_from<'a>(
+        &'a self,
+        other: &'a Self,
+    ) -> impl Iterator<Item = &'a Arc<ServerState>> {
+        self.proxies_apart_from(other).flat_map(|(place, proxy)| {
+            let others = other.proxies.get(place).map_or(&[][..], |it| &it.servers);
+            &proxy.servers[Edit::between(others, &proxy.servers, Arc::ptr_eq).new]
+        })
+    }
+
+    fn proxies_apart_from<'a>(
+        &'a self,
+        other: &'a Self,
+    ) -> impl Iterator<Item = (usize, &'a Arc<ProxyState>)> {
+        let all = self.proxies.iter().enumerate();
+        all.filter(|(place, proxy)| !other.has_at(*place, proxy))
+    }
+
+    /// What `global` says of the process counts from now on.
+    pub fn configure_process(&self) {
+        let global = &self.config.global;
+        self.set_limits();
+        proxy_transport::tls::sessions::configure(global);
+        crate::filters::script::configure(self);
+        proxy_io::profile::measure(global.profile_tasks);
+        self.set_variables(&global.variables);
+        // The line of a chunk must not take the place of data that rules wait for.
+        proxy_io::buffer::make_room(global.tune.buffer + http::h1::LONGEST_CHUNK_LINE);
+        http::h1::allow_trailers(global.tune.buffer);
+    }
+
+    /// Sets the rate limits of `global`.
+    pub fn set_limits(&self) {
+        let global = &self.config.global;
+        let rates = [global.max_connection_rate, global.max_session_rate, global.max_tls_rate];
+        for (limit, most) in self.process.rate_limits.iter().zip(rates) {
+            limit.store(most.unwrap_or(0), Relaxed);
+        }
+        self.process
+            .extension::<CompressionLimits>()
+            .most
+            .store(global.max_compression.unwrap_or(0), Relaxed);
     }
 
     /// The next generation. `maxconn`: that of the process from then on, if it changes.
@@ -80,6 +144,7 @@ impl World {
         let maxconn = maxconn.unwrap_or_else(|| process.hard_maxconn.load(Ordering::Relaxed));
         let fullconns = fullconns(&config, maxconn);
         let stuck_to = stuck_to(&config);
+        let features = Features::of(&config);
         let reload = before.filter(|_| is_reload).map(|before| Reload {
             generation,
             states: States::of(&config),
@@ -101,7 +166,7 @@ impl World {
                 }
                 let table = proxy.stick_table.as_ref().map(|it| table(&proxy.name, it));
                 let settings = pool_settings(&config.global, proxy, fullconn);
-                Arc::new(state(proxy, settings, table, &old, reload.as_ref()))
+                Arc::new(state(proxy, features, settings, table, &old, reload.as_ref()))
             })
             .collect();
         // Each tunnel may keep another state alive, and each `add server` makes one.
@@ -134,6 +199,8 @@ impl World {
             generation,
             loaded: generation,
             files: Arc::clone(&config),
+            features,
+            call_script: script::look,
             tunnel_ends: OnceLock::new(),
             replaced: Arc::default(),
             variables: Arc::default(),
@@ -205,6 +272,7 @@ fn stick_table(settings: balance::stick::Settings, old: Option<&Arc<Table>>) -> 
 
 fn state(
     proxy: &Arc<Proxy>,
+    features: Features,
     settings: select::Settings,
     table: Option<Arc<Table>>,
     &Namesakes { front, back: old }: &Namesakes<'_>,
@@ -278,11 +346,8 @@ fn state(
             .map_or_else(Arc::default, |old| Arc::clone(&old.paused)),
         waiters,
         pool,
-        engines: proxy
-            .engines
-            .iter()
-            .map(|it| Arc::new(EngineState::new(Arc::clone(it))))
-            .collect(),
+        phases: Phases::of(proxy, features),
+        extensions: SharedExtensions::default(),
         table,
         servers,
         names: OnceLock::new(),

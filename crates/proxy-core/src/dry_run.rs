@@ -24,15 +24,18 @@ use proxy_transport::proxy_protocol::{self, ClientInfo};
 use proxy_transport::transport::Stream;
 use sample::inputs::{Connection, Tls};
 
-use crate::session::connection::{End, Session};
-use crate::session::handshake;
+use crate::filters::script::service;
+use crate::filters::{reports, unless_rule_failed};
+use crate::session::{Session, handshake};
 use crate::state::health::with_tracked;
-use crate::state::{Counted, Process, ProxyState, ServerState, World};
+use crate::state::{Counted, Process, ProxyState, ServerState, World, time};
+use crate::txn::Transaction;
+use crate::txn::termination::End;
 use crate::txn::trace::Trace;
-use crate::txn::{Transaction, time};
+use crate::upstream::select::Attempts;
 
 pub use crate::txn::trace::{Change, Fact, Step};
-pub use crate::upstream::select::AffinityReason;
+pub use crate::upstream::affinity::AffinityReason;
 
 /// A configuration in which requests can be tried.
 #[derive(Debug)]
@@ -251,22 +254,24 @@ async fn request(session: &mut Session, trace: &Trace) -> Result<Arc<ProxyState>
     let Some(mut rest) = session.next().await else {
         // What was no request is answered already; this is that answer.
         let status = session.txn.record.status;
-        return Err(if status == 0 { End::Close } else { session.error(status) });
+        return Err(if status == 0 { End::Close } else { session.txn.error(status) });
     };
     trace.rest(&session.txn);
-    let (back, _) = session.decide(&mut rest).await?;
-    let Some(reporting) = session.txn.reporting.take() else { return Ok(back) };
-    session.txn.response.clone_from(&reporting.head);
-    Err(End::Answer(Some(reporting.report.whole(&session.txn.world).await.into())))
+    let (back, _) = session.route_request(&mut rest).await?;
+    match reports::whole(&mut session.txn).await {
+        Some(report) => Err(End::Answer(Some(report.into()))),
+        None => Ok(back),
+    }
 }
 
 /// The server that the backend gives.
 fn choose(session: &mut Session, back: &Arc<ProxyState>) -> Result<Ending, End> {
-    if let Some(service) = &session.txn.service {
-        return Ok(Ending::Service(Arc::clone(service.name())));
+    if let Some(name) = service::requested(&session.txn) {
+        return Ok(Ending::Service(Arc::clone(name)));
     }
-    let wish = session.wish(back, &mut Vec::new());
-    session.unless_rule_failed()?;
+    let mut attempts = Attempts::new(&session.txn, back);
+    let wish = session.dispatch(back, &mut attempts).wish();
+    unless_rule_failed(&mut session.txn)?;
     if back.config.dispatch.is_some() && wish.server.is_none() {
         return Ok(Ending::Direct);
     }
@@ -275,7 +280,7 @@ fn choose(session: &mut Session, back: &Arc<ProxyState>) -> Result<Ending, End> 
     let name = |place: usize| Arc::clone(&back.config.servers[place].name);
     let Answer::Server(place) = pool.ask(&wish, time()) else {
         drop(pool);
-        return Err(session.error(503));
+        return Err(session.txn.error(503));
     };
     let why = match belongs.filter(|_| wish.server == Some(place)) {
         Some(belongs) => Why::Affinity(belongs),

@@ -1,8 +1,25 @@
 //! Optional features of requests. Each keeps its state in an extension of the transaction.
 
-mod auth;
+pub(crate) mod auth;
 pub(crate) mod cache;
 pub(crate) mod reports;
 pub(crate) mod resolve;
 pub mod script;
 pub mod spoe;
+
+use crate::txn::Transaction;
+use crate::txn::termination::End;
+use crate::txn::verdict::Verdict;
+
+/// To be called after a decision outside the lists of rules.
+///
+/// # Errors
+/// It ran into an error: see [`script::refusal`].
+pub(crate) fn unless_rule_failed(txn: &mut Transaction) -> Result<(), End> {
+    let of_response = txn.response.status() != 0;
+    let Some(Verdict::Answer { body, .. }) = script::refusal(txn, of_response, None) else {
+        return Ok(());
+    };
+    txn.letters(if of_response { b"PH" } else { b"PR" });
+    Err(if txn.record.http && !txn.is_given_up() { End::Answer(body) } else { End::Close })
+}

@@ -2,153 +2,24 @@
 //! to wait for bytes, and goes on where it stopped, or starts over (`starts_over`).
 
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use balance::stick::Data;
-use findings::source::Span;
-use haproxy_cfg::model::action::{Action, AuthRequest, Message, Refused, Reply, Rule, Set};
-use haproxy_cfg::model::{Proxy, When};
+use haproxy_cfg::model::action::{Action, Message, Refused, Rule, Set};
 use http::Head;
 use proxy_io::clock::{self, Millis};
-use proxy_transport::transport::Disconnect;
-use sample::inputs::{Bytes, Inputs, Overrides, ProcessView as _, Tracked};
-use sample::record::RuleError;
+use proxy_transport::sockopt::Disconnect;
+use sample::inputs::{Inputs, Overrides, Tracked};
 use sample::variables::Conditions;
-use sample::{Condition, Expression, Format, Found, Holds, Needs, Series, Value};
+use sample::{Expression, Found, Holds, Needs, Value};
 
 use crate::body::bandwidth::Brake;
-use crate::filters::{cache, script};
-use crate::session::connection::ClientProtocol;
-use crate::state::log::level;
-use crate::state::{ProxyState, World, count};
-use crate::txn::local_response::{self, Body};
-use crate::txn::{Opening, Rewriting, Stage, Transaction, size, time};
-
-/// The least time between two warnings about errors in rules: any client can cause them.
-const WARNING_PAUSE: Millis = 60_000;
-
-/// What came of a list.
-#[derive(Debug)]
-pub enum Verdict<'a> {
-    /// Go on.
-    Pass,
-    /// More bytes are needed.
-    Wait,
-    /// Likewise, by an action: the list does not start over for them.
-    WaitHere,
-    /// Wait for the body: so long, and for at least so many bytes.
-    Body(Option<std::time::Duration>, Option<u64>),
-    /// A service is to be asked whether the request may go on.
-    Ask(&'a AuthRequest),
-    /// This name is to be looked up first, for an [`Action::Resolve`].
-    Resolve(&'a Action, String),
-    /// The connection ends without an answer.
-    Reject(Disconnect),
-    /// This answer was denied (`deny`) or is what was asked for. `None`: nothing is sent.
-    Answer {
-        /// Its head stands in [`Transaction::response`].
-        body: Option<Body>,
-        /// It is a refusal.
-        denied: bool,
-    },
-    /// This answer comes after `timeout tarpit`.
-    Tarpit(&'a Reply),
-    /// A PROXY header must follow.
-    ExpectProxy,
-    /// NetScaler's header must follow.
-    ExpectNetscaler,
-    /// The session goes on as HTTP.
-    Http(Option<ClientProtocol>),
-    /// The metrics are wanted.
-    Prometheus,
-    /// The next rule comes after so many milliseconds.
-    Pause(Millis),
-    /// An agent is to get a group of messages: the engine and the group.
-    SendGroup(&'a str, &'a str),
-    /// The client is to be told of [`Transaction::hints`].
-    Hint,
-    /// The server's connection ends; what came over it goes on, and no further rule counts.
-    Part,
-    /// A script is to be run: [`Action::Script`].
-    Script(&'a Action),
-    /// This service answers.
-    Service(&'a Arc<str>),
-    /// The next rule.
-    Go,
-}
-
-impl Verdict<'_> {
-    /// How the connection ends when this is not [`Verdict::Pass`].
-    pub fn disconnect(&self) -> Disconnect {
-        if let Self::Reject(how) = self { *how } else { Disconnect::Reset }
-    }
-
-    /// No further rule of the list counts.
-    fn is_final(&self) -> bool {
-        use Verdict::{Answer, Pass, Prometheus, Reject, Service, Tarpit};
-        matches!(self, Pass | Answer { .. } | Reject(_) | Tarpit(_) | Prometheus | Service(_))
-    }
-}
-
-/// The bytes that rules can look at.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Received<'a> {
-    /// Of the stream, where rules inspect it.
-    pub payload: Option<Bytes<'a>>,
-    /// Of the message's body.
-    pub body: Bytes<'a>,
-}
-
-impl<'a> Received<'a> {
-    /// What an expression can look at.
-    pub(crate) fn inputs(self, txn: &'a Transaction) -> Inputs<'a> {
-        let nothing = Bytes { data: &[], complete: true };
-        txn.inputs(self.payload.unwrap_or(nothing), self.body)
-    }
-}
-
-/// Whether a condition holds. What needs bytes that have not come yet, and cannot be waited for, does
-/// not hold.
-pub fn holds(condition: Option<&Condition>, txn: &Transaction, received: Received<'_>) -> bool {
-    condition.is_none_or(|condition| condition.holds(&received.inputs(txn)) == Holds::Yes)
-}
-
-/// Whether a line counts.
-pub fn applies(when: &When, txn: &Transaction, received: Received<'_>) -> bool {
-    applies_in(&mut Series::new(&received.inputs(txn)), when, txn)
-}
-
-/// What `take` makes of the first of these lines that counts. With `None` it passes a line over.
-pub(crate) fn first_applying<'a, T, U>(
-    lines: &'a [T],
-    when: impl Fn(&T) -> &When,
-    txn: &Transaction,
-    received: Received<'_>,
-    take: impl FnMut(&'a T) -> Option<U>,
-) -> Option<U> {
-    if lines.is_empty() {
-        return None;
-    }
-    let inputs = received.inputs(txn);
-    let mut series = Series::new(&inputs);
-    lines.iter().filter(|&line| applies_in(&mut series, when(line), txn)).find_map(take)
-}
-
-fn applies_in<'a>(series: &mut Series<'_, 'a>, when: &'a When, txn: &Transaction) -> bool {
-    let applies = when.condition.as_ref().is_none_or(|it| series.holds(it) == Holds::Yes);
-    if let Some(trace) = &txn.trace {
-        trace.chose(when.place, applies);
-    }
-    applies
-}
-
-/// Text from a format.
-pub fn text(format: &Format, txn: &Transaction, received: Received<'_>) -> Vec<u8> {
-    let mut out = Vec::new();
-    format.render(&received.inputs(txn), &mut out);
-    out
-}
+use crate::filters::cache;
+use crate::filters::script::{action, refusal};
+use crate::state::{count, time};
+use crate::txn::accounting::counters_of;
+use crate::txn::conditions::{Received, set_variable, text};
+use crate::txn::verdict::{Verdict, controls_access};
+use crate::txn::{Opening, Rewriting, Stage, Transaction, local_response, size};
 
 /// Runs a list from `at` on, which is moved behind the last rule that was looked at.
 pub fn run<'a>(
@@ -244,58 +115,6 @@ fn judge(
     }
 }
 
-fn controls_access(rule: &Rule) -> bool {
-    use Action::{Allow, AskService, Authenticate, Deny, Reject, SilentDrop, Tarpit};
-    matches!(
-        rule.action,
-        Allow | Deny(_) | Authenticate(_) | AskService(_) | Reject | SilentDrop { .. } | Tarpit(_)
-    )
-}
-
-/// Makes the changes that Lua fetches have left to do, and refuses the message if an error has occurred, such as in `rule`.
-#[inline]
-pub(crate) fn refusal(
-    txn: &mut Transaction,
-    of_response: bool,
-    rule: Option<&Rule>,
-) -> Option<Verdict<'static>> {
-    script::catch_up(txn);
-    let error = txn.record.rule_error.take()?;
-    // The server has carried the request out: a script that only edits the response must not withhold it.
-    if of_response && matches!(error, RuleError::Script) && !rule.is_some_and(controls_access) {
-        return None;
-    }
-    warn_of_error(txn, error, rule.map(|it| it.place));
-    let body = local_response::error(txn, if of_response { 502 } else { 500 });
-    // An error in the format of that page changes nothing.
-    txn.record.rule_error.set(None);
-    Some(Verdict::Answer { body, denied: true })
-}
-
-/// Logs why traffic is refused.
-#[cold]
-fn warn_of_error(txn: &Transaction, error: RuleError, place: Option<Span>) {
-    static DUE: AtomicU64 = AtomicU64::new(0);
-    let cause = match error {
-        RuleError::Regex => "a regular expression took too many steps",
-        RuleError::FrameSize => {
-            "an SPOE message does not fit into a frame, and its agent has no 'option set-on-error'"
-        }
-        // The failure has a log line of its own.
-        RuleError::Script => return,
-    };
-    let now = clock::now();
-    let next = |due| (now >= due).then_some(now + WARNING_PAUSE);
-    if DUE.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_err() {
-        return;
-    }
-    let line = place.and_then(|place| txn.world.line(place));
-    let line = line.map(|(file, line)| format!(" at {file}:{line}")).unwrap_or_default();
-    let text = format!("Proxy {} refused a request{line}: {cause}.", txn.front.config.name);
-    log::warn!("{text}");
-    txn.world.logger().process_event(&txn.world.config.global, level::WARNING, &text);
-}
-
 /// Whether a list that begins to wait now starts over afterwards: with more bytes, at their end, or at the `deadline` of
 /// `inspect-delay`. So it is in HAProxy. Scripts that find too little count on it, and a server may come up meanwhile.
 pub(crate) fn starts_over(deadline: Millis, txn: &Transaction) -> bool {
@@ -303,100 +122,35 @@ pub(crate) fn starts_over(deadline: Millis, txn: &Transaction) -> bool {
     clock::now() < deadline && txn.trace.is_none()
 }
 
-/// Runs a list on a connection of which nothing is read yet, and nothing will be before the next list.
-pub fn run_early<'a>(rules: &'a [Rule], at: &mut usize, txn: &mut Transaction) -> Verdict<'a> {
-    let payload = Bytes { data: b"", complete: true };
-    loop {
-        match run(rules, at, txn, Received { payload: Some(payload), ..Received::default() }) {
-            // What does not come cannot hold.
+/// Runs a list that cannot wait: `tcp-request connection`, `tcp-request session` or `http-after-response`. A rule that needs
+/// bytes which have not arrived does not match, and a Lua action must not yield.
+pub(crate) fn run_at_once<'a>(
+    rules: &'a [Rule],
+    at: &mut usize,
+    txn: &mut Transaction,
+    received: Received<'_>,
+) -> Verdict<'a> {
+    while *at < rules.len() {
+        let verdict = match run(rules, at, txn, received) {
+            Verdict::Script(action) => action::run_at_once(action, txn, received),
+            verdict => verdict,
+        };
+        match verdict {
             Verdict::Wait => *at += 1,
+            Verdict::Go => {}
             verdict => return verdict,
         }
     }
+    Verdict::Pass
 }
 
-/// Whether a list of `tcp-request connection` or `session` would end this connection if it came now. No action is run.
-pub(crate) fn would_reject(rules: &[Rule], txn: &Transaction) -> bool {
-    rejecting(rules, txn).next().is_some()
-}
+/// What `early-hint` has for the client. An extension of the transaction.
+#[derive(Default)]
+struct Hints(Head);
 
-/// Likewise, but not by a rule that would have ended it in the `old` list too. That one has let it in: it is a limit for
-/// newcomers, which this connection itself may have filled. A list of addresses is none: `add acl` has changed it since.
-pub(crate) fn would_ban(new: &[Rule], old: &[Rule], txn: &Transaction) -> bool {
-    let limits: Vec<_> = rejecting(old, txn).collect();
-    let is_listed = |it: &Condition| it.holds_by_addresses(&Received::default().inputs(txn));
-    rejecting(new, txn).any(|it| it.is_some_and(is_listed) || !limits.contains(&it))
-}
-
-/// The conditions of all rules that would end this connection, up to the first `accept` that holds.
-/// One that has an effect is not evaluated again: it has let the connection in.
-fn rejecting<'a>(
-    rules: &'a [Rule],
-    txn: &'a Transaction,
-) -> impl Iterator<Item = Option<&'a Condition>> {
-    let applies = move |rule: &Rule| holds(rule.condition.as_ref(), txn, Received::default());
-    let decides = move |rule: &&Rule| match rule.action {
-        Action::Allow => condition_has_effect(rule) || applies(rule),
-        Action::Reject | Action::SilentDrop { .. } => !condition_has_effect(rule) && applies(rule),
-        _ => false,
-    };
-    let rules = rules.iter().filter(decides);
-    let rules = rules.take_while(|rule| !matches!(rule.action, Action::Allow));
-    rules.map(|rule| rule.condition.as_ref())
-}
-
-/// Whether its condition changes a counter or a variable, or runs a fetch of Lua.
-fn condition_has_effect(rule: &Rule) -> bool {
-    rule.condition.as_ref().is_some_and(|it| it.needs().contains(Needs::EFFECT))
-}
-
-/// Whether these rules would want the header of another proxy from this client: an `accept` before them may exempt it.
-pub(crate) fn would_expect(rules: &[Rule], txn: &Transaction) -> bool {
-    let decides = |rule: &&Rule| {
-        matches!(rule.action, Action::Allow | Action::ExpectProxy | Action::ExpectNetscaler)
-            && holds(rule.condition.as_ref(), txn, Received::default())
-    };
-    rules.iter().find(decides).is_some_and(|rule| !matches!(rule.action, Action::Allow))
-}
-
-/// The counters and tables by which a frontend follows connections from their beginning. One that began with others would
-/// escape limits and bans for as long as it is kept.
-pub(crate) fn counted_in<'a>(
-    front: &'a ProxyState,
-    world: &'a World,
-) -> impl Iterator<Item = (usize, &'a str, balance::stick::KeyType)> + 'a {
-    let rules = front.config.connection_rules.iter().chain(&front.config.session_rules);
-    rules.filter_map(|rule| {
-        let Action::Track { counter, table, .. } = &rule.action else { return None };
-        let name = table.as_deref().unwrap_or(&front.config.name);
-        Some((*counter, name, world.tables.get(name)?.settings().kind))
-    })
-}
-
-/// The counters, keys and tables by which rules would follow this client: conditions, or an `accept` before them, may
-/// exempt it.
-pub(crate) fn would_track<'a>(
-    rules: &'a [Rule],
-    txn: &'a Transaction,
-) -> impl Iterator<Item = (usize, &'a str, Option<&'a str>)> + 'a {
-    let applies = move |rule: &&Rule| {
-        matches!(rule.action, Action::Allow | Action::Track { .. })
-            && holds(rule.condition.as_ref(), txn, Received::default())
-    };
-    rules.iter().filter(applies).map_while(|rule| match &rule.action {
-        Action::Track { counter, key, table } => Some((*counter, key.text(), table.as_deref())),
-        _ => None,
-    })
-}
-
-/// Whether a frontend gives connections something at their beginning: variables, other addresses, marks. A condition
-/// may do so too, as by `src_inc_gpc0`.
-pub(crate) fn sets_early(front: &Proxy) -> bool {
-    let mut rules = front.connection_rules.iter().chain(&front.session_rules);
-    rules.any(|rule| {
-        matches!(rule.action, Action::SetVariable(..) | Action::Edit(_) | Action::Script { .. })
-            || condition_has_effect(rule)
-    })
+/// Takes the 103 response that [`Verdict::Hint`] announces.
+pub(crate) fn take_hints(txn: &mut Transaction) -> Head {
+    txn.extensions.take::<Hints>().map(|hints| hints.0).unwrap_or_default()
 }
 
 /// The action takes a part of the stream that has not come yet. No later rule need wait for that, so it does itself.
@@ -476,7 +230,7 @@ fn act<'a>(
         Action::ExpectProxy => return Some(Verdict::ExpectProxy),
         Action::ExpectNetscaler => return Some(Verdict::ExpectNetscaler),
         Action::SwitchToHttp(protocol) => {
-            return Some(Verdict::Http(protocol.as_deref().map(ClientProtocol::only)));
+            return Some(Verdict::Http(protocol.as_deref()));
         }
         Action::Prometheus => return Some(Verdict::Prometheus),
         Action::WaitForBody(time, least) => return Some(Verdict::Body(*time, *least)),
@@ -536,10 +290,11 @@ fn act<'a>(
         }
         Action::EarlyHint(name, value) => {
             let value = text(value, txn, received);
-            if txn.hints.status() == 0 {
-                txn.hints.begin_response(103, b"Early Hints", http::Version::Http11);
+            let Hints(hints) = txn.extensions.get_or_default();
+            if hints.status() == 0 {
+                hints.begin_response(103, b"Early Hints", http::Version::Http11);
             }
-            txn.hints.add(name.as_bytes(), &value);
+            hints.add(name.as_bytes(), &value);
         }
         Action::UseCache(cache) => cache::visit(txn, cache),
         Action::StoreInCache(cache) => cache::store(txn, cache),
@@ -630,28 +385,6 @@ impl Message for Edited<'_> {
     }
 }
 
-/// Sets a variable, or forgets it.
-pub fn set_variable(
-    txn: &mut Transaction,
-    name: &sample::variables::Name,
-    value: Option<Value<'static>>,
-) {
-    let process = &txn.world.variables;
-    let mut shared;
-    let variables = if name.scope == sample::variables::Scope::Process {
-        shared = process.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        &mut *shared
-    } else {
-        txn.variables.get_mut()
-    };
-    let room = &txn.world.config.global.tune.variables;
-    match value {
-        Some(value) if !variables.has_room(name, &value, room) => {}
-        Some(value) => variables.set(name, value),
-        None => variables.unset(name),
-    }
-}
-
 /// `track-sc`: the counter follows an entry from now on, if it follows none yet.
 fn track(
     txn: &mut Transaction,
@@ -684,17 +417,4 @@ fn track(
         }
         txn.tracked.follow(counter, Tracked { table, key }, of_session);
     }
-}
-
-/// What counts the server's answer in a stick table.
-pub(crate) fn counters_of(txn: &Transaction) -> impl Iterator<Item = Data> + use<> {
-    let (status, codes) = (txn.response.status(), &txn.world.config.global.counted_codes);
-    let counts = |which: usize, usual: bool| {
-        let last = codes[which].iter().rfind(|(range, _)| range.contains(&status));
-        last.map_or(usual, |(_, counts)| *counts)
-    };
-    let is_error = counts(0, matches!(status, 400..=499));
-    let is_failure = counts(1, matches!(status, 500 | 502..=504 | 506..=599));
-    let all = [is_error.then_some(Data::ErrorCount), is_failure.then_some(Data::FailureCount)];
-    all.into_iter().flatten()
 }

@@ -3,6 +3,7 @@
 pub mod activity;
 pub mod control;
 mod counters;
+pub mod descriptors;
 pub mod draining;
 pub(crate) mod edit;
 pub mod errors;
@@ -12,6 +13,7 @@ pub mod health;
 mod listening;
 pub mod log;
 pub(crate) mod outage;
+pub(crate) mod phases;
 pub mod sessions;
 pub mod slot;
 pub mod tail;
@@ -32,17 +34,17 @@ use balance::stick::Table;
 use haproxy_cfg::model::proxy::Mode;
 use haproxy_cfg::model::server::{Cookie, HashKey, Host, Port, Server};
 use haproxy_cfg::model::{Config, Proxy};
-use proxy_io::clock::Millis;
+use proxy_io::clock::{self, Millis};
 use proxy_io::lock::lock;
 use proxy_io::memory;
-use sample::{raw, xxh32, xxh64};
+use sample::inputs::{Call, Inputs};
+use sample::{Value, raw, xxh32, xxh64};
 
 use self::control::ControlPlane;
-use self::edit::Edit;
+use self::phases::{Features, Phases};
 use self::slot::Waiter;
 use crate::cache::Cache;
 use crate::extension::SharedExtensions;
-use crate::filters::spoe::EngineState;
 use crate::pool::idle::Idle;
 
 pub use self::counters::{Counted, Counters, Rate, Times, count};
@@ -80,6 +82,10 @@ pub struct World {
     pub replaced: Arc<OnceLock<u64>>,
     /// Variables of scope `proc`. Orders keep them; after a reload only requests from before have the old ones.
     pub variables: Arc<Mutex<sample::variables::Variables>>,
+    /// The optional features that any of its proxies uses.
+    pub(crate) features: Features,
+    /// Runs a Lua fetch or converter for an expression.
+    pub(crate) call_script: fn(&Self, Call<'_>, &Inputs<'_>) -> Option<Value<'static>>,
     /// Of the whole process.
     pub process: Arc<Process>,
 }
@@ -119,41 +125,6 @@ impl World {
     /// All servers.
     pub fn servers(&self) -> impl Iterator<Item = &Arc<ServerState>> {
         self.proxies.iter().flat_map(|proxy| &proxy.servers)
-    }
-
-    /// Closes connections that wait at servers or for engines which another configuration does not have, and empties such
-    /// caches: one client that stays may hold this configuration for days.
-    pub fn close_what_is_not_in(&self, other: &Self) {
-        let idle = |server: &ServerState| Arc::as_ptr(&server.idle);
-        let known: HashSet<_> = other.servers_apart_from(self).map(|it| idle(it)).collect();
-        let gone = self.servers_apart_from(other).filter(|it| !known.contains(&idle(it)));
-        gone.for_each(|server| server.idle.close());
-        let engines = self.proxies_apart_from(other).flat_map(|(_, proxy)| &proxy.engines);
-        engines.for_each(|engine| engine.retire(self));
-        for (name, cache) in &self.caches {
-            if other.caches.get(name).is_none_or(|it| !Arc::ptr_eq(it, cache)) {
-                cache.clear();
-            }
-        }
-    }
-
-    /// At least the servers that `other` does not share. An order changes one of thousands.
-    fn servers_apart_from<'a>(
-        &'a self,
-        other: &'a Self,
-    ) -> impl Iterator<Item = &'a Arc<ServerState>> {
-        self.proxies_apart_from(other).flat_map(|(place, proxy)| {
-            let others = other.proxies.get(place).map_or(&[][..], |it| &it.servers);
-            &proxy.servers[Edit::between(others, &proxy.servers, Arc::ptr_eq).new]
-        })
-    }
-
-    fn proxies_apart_from<'a>(
-        &'a self,
-        other: &'a Self,
-    ) -> impl Iterator<Item = (usize, &'a Arc<ProxyState>)> {
-        let all = self.proxies.iter().enumerate();
-        all.filter(|(place, proxy)| !other.has_at(*place, proxy))
     }
 
     /// Whether this very proxy stands at that place.
@@ -226,7 +197,7 @@ pub struct Process {
     /// Who sees requests as they pass.
     pub tails: crate::state::tail::Tails,
     /// Descriptors that waiting connections to servers leave to others.
-    pub reserve: crate::pool::idle::Reserve,
+    pub reserve: descriptors::Reserve,
     /// What happens, for the journal.
     pub events: crate::state::events::Events,
 }
@@ -378,8 +349,10 @@ pub struct ProxyState {
     pub servers: Vec<Arc<ServerState>>,
     /// Their places by name, made when somebody asks first.
     pub(crate) names: OnceLock<HashMap<Arc<str>, usize>>,
-    /// `filter spoe`, in their order.
-    pub engines: Vec<Arc<EngineState>>,
+    /// The phases that its requests go through.
+    pub(crate) phases: Phases,
+    /// What optional features keep for it.
+    pub(crate) extensions: SharedExtensions,
     /// Its own stick table.
     pub table: Option<Arc<Table>>,
 }
@@ -551,4 +524,9 @@ impl Drop for Awaited {
     fn drop(&mut self) {
         self.0.awaited.fetch_sub(1, Ordering::Relaxed);
     }
+}
+
+/// The time as `balance` wants it.
+pub fn time() -> balance::Time {
+    balance::Time::from_millis(clock::now())
 }

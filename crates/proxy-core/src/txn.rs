@@ -1,12 +1,18 @@
 //! What is known of a session and of its request: what expressions look at, rules change, and logs
 //! tell.
 
+pub(crate) mod accounting;
 pub(crate) mod checkcache;
+pub mod conditions;
 mod forwarded;
 pub(crate) mod headers;
+mod inspection;
 pub(crate) mod local_response;
 pub(crate) mod pages;
+pub(crate) mod renew;
+pub(crate) mod termination;
 pub(crate) mod trace;
+pub(crate) mod verdict;
 
 use std::any::Any;
 use std::cell::RefCell;
@@ -14,38 +20,20 @@ use std::net::SocketAddr;
 use std::ops::Deref;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 
 use balance::stick::Table;
-use haproxy_cfg::model::{Config, Proxy};
+use haproxy_cfg::model::Proxy;
 use http::Head;
-use http::h2::Role;
 use proxy_io::buffer::Text;
 use proxy_io::clock::{self, Millis};
-use sample::Needs;
 use sample::inputs::{Bytes, Connection, Inputs, Overrides, Tracked};
 use sample::record::{Record, UniqueId};
 use sample::variables::{Scope, Variables};
 
 use self::trace::Trace;
-use crate::body::bandwidth::Brake;
-use crate::filters::cache::Visit;
-use crate::filters::reports::Reporting;
-use crate::filters::script::filter;
-use crate::filters::script::service::Service;
-use crate::filters::spoe::EngineRun;
-use crate::rules::{counted_in, sets_early, would_expect, would_reject, would_track};
-use crate::state::{Counters, ProxyState, ServerState, World, count};
-
-/// Whether a connection that began `before` has what it would get `now`: its settings of HTTP/2, and what is noted
-/// only where an expression asks for it.
-fn sets_up_alike(before: &Config, now: &Config) -> bool {
-    let settings =
-        |config: &Config| proxy_transport::mux::settings(&config.global.tune, Role::Server);
-    before.global.tune.buffer == now.global.tune.buffer
-        && settings(before) == settings(now)
-        && before.needs.contains(now.needs & (Needs::SOCKET | Needs::KEYS))
-}
+use crate::extension::Extensions;
+use crate::state::{Counters, ProxyState, ServerState, World, count, time};
 
 /// A request with its response, or a session of TCP, and the connection that it belongs to.
 #[derive(Debug)]
@@ -96,22 +84,8 @@ pub struct Transaction {
     pub marks: (Option<u8>, Option<u32>),
     /// Bytes from and to the client that are counted already (`option contstats`).
     pub counted: (u64, u64),
-    /// `set-bandwidth-limit`, for what comes from the client and what it gets.
-    pub(crate) brakes: [Option<Box<Brake>>; 2],
-    /// `early-hint`: what the client is told next.
-    pub hints: Head,
-    /// `auth-request … give`: fields for the response, whoever makes it.
-    pub(crate) given: Option<Box<Head>>,
-    /// `auth-request … take`: servers believe some fields, which the client must not bring behind the body.
-    pub(crate) drops_trailers: bool,
     /// It is the question of an `auth-request`: its `Host` is that of the guarded site, not of the service.
     pub(crate) is_question: bool,
-    /// `auth-request`: a digest of the questions so far, each with the status of its answer.
-    pub(crate) verdicts: u64,
-    /// What `cache-use` found out.
-    pub(crate) visit: Option<Box<Visit>>,
-    /// What `filter spoe` did for this request.
-    pub(crate) engine_runs: Vec<EngineRun>,
     /// The first bytes of a stream, for everything that looks at them after the inspection.
     pub payload: Vec<u8>,
     /// The body of the request as far as it had come when rules looked at it, for everything that is decided
@@ -119,18 +93,12 @@ pub struct Transaction {
     pub body: Vec<u8>,
     /// What scripts keep with the request.
     pub private: RefCell<Option<Box<dyn Any>>>,
+    /// What optional features keep for this request.
+    pub(crate) extensions: Extensions,
+    /// The statistics page or the metrics respond in place of a server.
+    pub(crate) is_report: bool,
     /// Of the request, and of the response.
     pub rewriting: [Rewriting; 2],
-    /// `use-service lua.name`: who answers in a server's place.
-    pub(crate) service: Option<Box<Service>>,
-    /// The statistics or metrics that answer in a server's place.
-    pub(crate) reporting: Option<Rc<Reporting>>,
-    /// `filter lua.name`
-    pub(crate) filters: Option<filter::Shared>,
-    /// What scripts have said to the server before there was one.
-    pub ahead: Vec<u8>,
-    /// An action in Lua has said something to the client of a stream.
-    pub(crate) script_answered: bool,
     /// What is known of a request at the beginning of a stream.
     pub opening: Opening,
     /// The connection became HTTP while it was inspected: its first request is not inspected again.
@@ -313,37 +281,6 @@ impl Transaction {
         own.or_else(|| self.world.tables.get(name)).cloned()
     }
 
-    /// Counts it among those of the process, which gives it its number (`%rt`).
-    pub(crate) fn take_number(&mut self) {
-        self.record.number = self.world.process.requests.fetch_add(1, Ordering::Relaxed);
-    }
-
-    /// Notes for the log how long everything took until now.
-    pub(crate) fn take_times(&mut self) {
-        let total = (clock::now() - self.accepted) as i64;
-        let record = &mut self.record;
-        record.total = total;
-        let before = match record.http {
-            true => [record.request, record.queue, record.connect, record.response],
-            false => [record.handshake, record.queue, record.connect, 0],
-        };
-        if before.iter().all(|time| *time >= 0) {
-            let whole = if record.http { record.active } else { record.total };
-            record.data = (whole - before.iter().sum::<i64>()).max(0);
-        }
-    }
-
-    /// Notes for the log how many connections there are: of the process, frontend, backend and server.
-    pub(crate) fn see_connections(&mut self) {
-        let sessions = |counters: &Counters| counters.sessions.load(Ordering::Relaxed);
-        self.record.connections = [
-            self.world.process.connections.load(Ordering::Relaxed),
-            sessions(&self.front.front),
-            self.back.as_ref().map_or(0, |back| sessions(&back.back)),
-            self.server.as_ref().map_or(0, |server| sessions(&server.counters)),
-        ];
-    }
-
     /// `capture cookie`. Unlike fields it is taken behind the rules, which may have masked it.
     pub(crate) fn capture_cookie(&mut self) {
         if let Some((name, begins, length)) = &self.front.config.captured_cookie {
@@ -373,16 +310,6 @@ impl Transaction {
         proxy.options.abort_on_close
             || self.request.version() == http::Version::Http2
             || self.world.config.global.written_for.is_at_least(3, 2)
-    }
-
-    /// A rule denied the response: everybody counts that.
-    pub(crate) fn denied_response(&self) {
-        self.count_front(|counters| &counters.denied_responses);
-        let back = self.back.as_ref().map(|back| &back.back);
-        let server = self.server.as_ref().map(|server| &server.counters);
-        for counters in [back, server].into_iter().flatten() {
-            count(&counters.denied_responses);
-        }
     }
 
     /// A connection that was just accepted.
@@ -430,96 +357,6 @@ impl Transaction {
     pub(crate) fn connection(&self) -> u64 {
         let own = || self.served.as_ref().map_or(0, |served| served.number);
         self.carrier.unwrap_or_else(own)
-    }
-
-    /// Goes over to the configuration that is in force now, for the next request of a connection that
-    /// stands. `false`: that request is the last one, as the frontend is gone, has lost our socket, would not let
-    /// this client in, would count it in other tables, or asks more or less in a handshake than it did of this one.
-    pub fn renew(&mut self) -> bool {
-        let Some(world) = self.world.process.newer(&self.world) else { return true };
-        self.variables.get_mut().refresh();
-        let Some(front) = self.front_in(&world) else { return false };
-        self.client.listener = self.socket_in(&front).unwrap_or(self.client.listener);
-        if let Some(socket) = front.listening.iter().find(|it| it.id == self.client.listener) {
-            self.client.listener_name.clone_from(&socket.name);
-        }
-        self.captured_request = vec![None; front.config.captured_request.len()];
-        self.captured_response = vec![None; front.config.captured_response.len()];
-        if !matches!(self.record.unique_id.get_mut(), UniqueId::Made(_)) {
-            self.record.unique_id = unique_id(&front);
-        }
-        if let Some(served) = &self.served {
-            served.goes_by(world.generation);
-        }
-        if world.loaded != self.world.loaded {
-            // What streams under way set by the old rules is not for the new ones.
-            self.variables.replace_with(|it| it.detached());
-            self.tracked.move_to(&self.world, &world);
-        }
-        self.front = front;
-        self.world = world;
-        true
-    }
-
-    /// Our frontend in a newer configuration, if this connection can [go over](Self::renew) to it.
-    pub(crate) fn front_in(&mut self, world: &World) -> Option<Arc<ProxyState>> {
-        let place = world.frontends.get(&self.front.config.name);
-        let front = place.map(|place| Arc::clone(&world.proxies[*place]));
-        let plain = self.client.tls.is_none();
-        front.filter(|front| {
-            front.config.mode == self.front.config.mode
-                && self.leads_to(front)
-                && sets_up_alike(&self.world.config, &world.config)
-                && (world.loaded == self.world.loaded || !self.is_behind_own_tunnel())
-                && (world.loaded == self.world.loaded || !self.would_begin_otherwise(&front.config))
-                && counted_in(front, world).eq(counted_in(&self.front, &self.world))
-                && (plain || Arc::ptr_eq(&front.demands, &self.front.demands))
-        })
-    }
-
-    /// The number of our socket in a newer frontend. Sockets are numbered by their place, which may be another one.
-    fn socket_in(&self, front: &ProxyState) -> Option<u32> {
-        let old = self.front.listening.iter().find(|it| it.id == self.client.listener)?;
-        let same = front.listening.iter().filter(|it| it.is_like(old));
-        same.min_by_key(|it| (it.name != old.name, it.id != old.id)).map(|it| it.id)
-    }
-
-    /// Whether new clients of our socket come to this frontend. If not, a connection that is kept would go on with other
-    /// rules than theirs for as long as it likes.
-    fn leads_to(&self, front: &ProxyState) -> bool {
-        let has_socket = self.front.listening.iter().any(|it| it.id == self.client.listener);
-        (!has_socket || self.socket_in(front).is_some()) && !front.config.disabled
-    }
-
-    /// Whether the frontend has changed, and rejects this client now, expects another header, tracks it otherwise or
-    /// might give it other variables or addresses: who is banned by a reload must not go on over a connection that it
-    /// keeps, and rules must not miss what they count on.
-    fn would_begin_otherwise(&mut self, front: &Arc<Proxy>) -> bool {
-        let before = Arc::clone(&self.front.config);
-        if Arc::ptr_eq(front, &before) {
-            return false;
-        }
-        // First: a condition that counts or bans must not be evaluated for the same connection again.
-        if sets_early(front) || sets_early(&before) {
-            return true;
-        }
-        let differ = |new, old, txn: &Self| {
-            would_reject(new, txn)
-                || would_expect(new, txn) != would_expect(old, txn)
-                || would_track(new, txn).ne(would_track(old, txn))
-        };
-        // Rules of the connection come before a PROXY header: they judge who has sent it, not whom it names.
-        let named = (self.client.source, self.client.destination);
-        (self.client.source, self.client.destination) = self.client.ends();
-        let for_sender = differ(&front.connection_rules, &before.connection_rules, self);
-        // Those of the session come before a request's `set-src`.
-        (self.client.source, self.client.destination) = self.session_ends.unwrap_or(named);
-        let for_client = differ(&front.session_rules, &before.session_rules, self);
-        (self.client.source, self.client.destination) = named;
-        for_sender
-            || for_client
-            // The old rules have made them: a login, or the name of a backend.
-            || self.variables.get_mut().iter().any(|(name, _)| name.scope == Scope::Session)
     }
 
     /// What an expression can look at now. `payload`: bytes under inspection, `body`: those of the
@@ -680,22 +517,12 @@ impl SessionState {
             overrides: Overrides::default(),
             marks,
             counted: (0, 0),
-            brakes: [None, None],
-            hints: Head::default(),
-            given: None,
-            drops_trailers: false,
             is_question: false,
-            verdicts: 0,
-            visit: None,
-            engine_runs: Vec::new(),
+            extensions: Extensions::default(),
+            is_report: false,
             payload: Vec::new(),
             body: Vec::new(),
             private: RefCell::default(),
-            service: None,
-            reporting: None,
-            filters: None,
-            ahead: Vec::new(),
-            script_answered: false,
             rewriting: Default::default(),
             carrier: None,
             inspected: false,
@@ -714,11 +541,6 @@ fn unique_id(front: &ProxyState) -> RefCell<UniqueId> {
         Some((format, _)) => UniqueId::From(Arc::clone(format)),
         None => UniqueId::None,
     })
-}
-
-/// The time as `balance` wants it.
-pub fn time() -> balance::Time {
-    balance::Time::from_millis(clock::now())
 }
 
 /// How large a head is as HAProxy counts it (`%B`, `%U`, `bytes_in_cnt`).

@@ -1,5 +1,6 @@
 //! Gets a request a connection to a server: selection, queue, retries, connecting and reuse.
 
+pub(crate) mod affinity;
 pub(crate) mod connect;
 pub(crate) mod cookie;
 pub mod fcgi;
@@ -8,4 +9,4 @@ pub mod multiplexed;
 pub mod private;
 pub(crate) mod select;
 pub mod spec;
-mod stick;
+pub(crate) mod stick;

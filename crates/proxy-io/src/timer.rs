@@ -4,6 +4,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
@@ -23,15 +24,27 @@ pub trait Cancellation: std::fmt::Debug + Send + Sync {
     fn poll_cancelled(&self, context: &Context<'_>) -> bool;
 }
 
-/// The timer.
-#[derive(Debug, Default)]
-pub struct Timer {
+impl Cancellation for Infallible {
+    fn cancel(&self, _: u8) {}
+
+    fn cause(&self) -> Option<u8> {
+        None
+    }
+
+    fn poll_cancelled(&self, _: &Context<'_>) -> bool {
+        false
+    }
+}
+
+/// The timer of a task. Its waits also end when the session `C` that it belongs to is cancelled.
+#[derive(Debug)]
+pub struct Timer<C = Infallible> {
     /// Its place in this thread's [`List`], with `rings`; 0: it has none.
     number: u32,
     /// When it wakes its task.
     rings: Millis,
     /// Whose it is: when that session is to end, all time is over.
-    cancellation: Option<Arc<dyn Cancellation>>,
+    cancellation: Option<Arc<C>>,
 }
 
 /// The time is over.
@@ -109,10 +122,16 @@ async fn ring() {
     .await;
 }
 
-impl Timer {
+impl<C> Default for Timer<C> {
+    fn default() -> Self {
+        Self { number: 0, rings: 0, cancellation: None }
+    }
+}
+
+impl<C: Cancellation> Timer<C> {
     /// A timer whose waits also end when the session is cancelled.
-    pub fn for_session(session: Option<Arc<impl Cancellation + 'static>>) -> Self {
-        Self { number: 0, rings: 0, cancellation: session.map(|it| it as _) }
+    pub fn for_session(session: Option<Arc<C>>) -> Self {
+        Self { number: 0, rings: 0, cancellation: session }
     }
 
     /// Swaps the sessions that two timers belong to. Each keeps its wake-up, which belongs to its task.
@@ -191,7 +210,7 @@ impl Timer {
     }
 }
 
-impl Drop for Timer {
+impl<C> Drop for Timer<C> {
     fn drop(&mut self) {
         if self.number != 0 {
             with_list(|list| list.waiting.remove(&(self.rings, self.number)));
@@ -207,14 +226,14 @@ mod tests {
     fn timers_ring_by_their_deadlines_and_leave_nothing() {
         crate::runtime::runtime().unwrap().block_on(async {
             let start = clock::tick();
-            let mut late = Timer::default();
+            let mut late = <Timer>::default();
             let far = poll_fn(|context| Poll::Ready(late.poll(context, start + 60_000))).await;
             assert_eq!(far, Poll::Pending);
 
             // The list waits for the late one already: an earlier one must move it forward.
             let order = RefCell::new(Vec::new());
             let one = async |after: Millis| {
-                Timer::default().until(start + after).await;
+                <Timer>::default().until(start + after).await;
                 assert!(clock::now() >= start + after);
                 order.borrow_mut().push(after);
             };

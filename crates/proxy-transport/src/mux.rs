@@ -28,7 +28,7 @@ use proxy_io::clock::{self, Millis};
 use proxy_io::timer::Cancellation;
 
 use crate::linger::Lingering;
-use crate::transport::Disconnect;
+use crate::sockopt::Disconnect;
 
 pub use self::codec::{Codec, Stderr};
 pub use self::stream::{Greeting, Stream};

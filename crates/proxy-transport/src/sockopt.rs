@@ -111,3 +111,14 @@ pub fn bind_device(socket: &SockRef<'_>, interface: Option<&str>) {
         });
     }
 }
+
+/// How a rule ends a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Disconnect {
+    /// With a reset.
+    Reset,
+    /// Without a packet: the other side waits in vain.
+    Silent,
+    /// With a reset that routers drop after so many hops.
+    ResetWithin(u8),
+}

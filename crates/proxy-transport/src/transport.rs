@@ -13,18 +13,8 @@ use sample::inputs;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsStream;
 
+use crate::sockopt::Disconnect;
 use crate::tls::{self, Secured};
-
-/// How a rule ends a connection.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Disconnect {
-    /// With a reset.
-    Reset,
-    /// Without a packet: the other side waits in vain.
-    Silent,
-    /// With a reset that routers drop after so many hops.
-    ResetWithin(u8),
-}
 
 /// A connection.
 #[derive(Debug)]

@@ -13,11 +13,12 @@ use balance::stick::{Data, Key, Table};
 use haproxy_cfg::model::proxy::{BandwidthLimit, Mode};
 use proxy_io::clock::{self, Millis};
 use proxy_io::lock::lock;
-use proxy_io::timer::Timer;
 use sample::Found;
 
-use crate::rules::Received;
-use crate::txn::{Transaction, time};
+use crate::state::sessions::Timer;
+use crate::state::time;
+use crate::txn::Transaction;
+use crate::txn::conditions::Received;
 
 /// A round in which each user of a limit has a portion takes so long, unless the period is short.
 const ROUND: Duration = Duration::from_millis(50);
@@ -38,6 +39,10 @@ pub(crate) struct Brake {
     booked: Option<(u64, Millis)>,
     timer: Timer,
 }
+
+/// The limiters that rules have set, to the server and to the client. An extension of the transaction.
+#[derive(Default)]
+struct Brakes([Option<Box<Brake>>; 2]);
 
 /// A filter that applies.
 #[derive(Debug)]
@@ -91,7 +96,14 @@ impl Brake {
         // A datagram stays in one piece.
         let least = if txn.front.config.mode == Mode::Udp { u16::MAX.into() } else { filter.least };
         let limit = Limit::new(Arc::clone(filter), txn.world.loaded, rate, least, shared);
-        txn.brakes[usize::from(!filter.upload)].get_or_insert_default().add(limit);
+        let Brakes(brakes) = txn.extensions.get_or_default();
+        brakes[usize::from(!filter.upload)].get_or_insert_default().add(limit);
+    }
+
+    /// Takes the limiter that rules have set for one direction.
+    #[inline]
+    pub(crate) fn take(txn: &mut Transaction, to_client: bool) -> Option<Box<Self>> {
+        txn.extensions.get_mut::<Brakes>()?.0[usize::from(to_client)].take()
     }
 
     /// Takes over what later rules have set.

@@ -20,8 +20,8 @@ use http::{Head, Version, list};
 
 use self::engine::{Checksum, Flush, Frame, Machine};
 use crate::cache::Copying;
-use crate::state::{Process, ProxyState, count};
-use crate::txn::{Transaction, time};
+use crate::state::{Process, ProxyState, count, time};
+use crate::txn::Transaction;
 
 const SECOND: Duration = Duration::from_secs(1);
 /// Megabytes for frames of Zstandard where `maxzlibmem` says nothing.

@@ -9,16 +9,17 @@ use std::task::{Context, Poll, ready};
 use http::h1::{Body, Framing};
 use proxy_io::buffer::Text;
 use proxy_io::clock::{self, Millis};
-use proxy_io::timer::Timer;
 use proxy_transport::side::Side;
 
 use super::bandwidth::Brake;
 use super::compress::BodyCompressor;
 use super::meter::Meter;
 use crate::cache::Copying;
-use crate::filters::script::filter::Sieve;
+use crate::state::sessions::Timer;
+use crate::txn::Transaction;
+use crate::txn::termination::End;
 
-pub(crate) use self::both::{Exchange, Halt, Remainder, SilenceLimits, more};
+pub(crate) use self::both::{Exchange, Remainder, SilenceLimits, more};
 
 /// The beginning of a body that is copied behind its head.
 const SHORT: usize = 1024;
@@ -65,7 +66,7 @@ pub(crate) struct Flow {
     /// The body is compressed on its way.
     pub compressor: Option<Box<BodyCompressor>>,
     /// Scripts see the body on its way, and may change it.
-    pub sieve: Option<Box<Sieve>>,
+    pub sieve: Option<Box<dyn BodyFilter>>,
     /// Who hears how much came while it goes on.
     pub meter: Option<Box<Meter>>,
     /// It may not go as fast as it could.
@@ -106,6 +107,28 @@ enum Fault {
     Source,
     Broken,
     Sink,
+}
+
+/// Sees the data of one direction on its way, and may change or refuse it.
+pub(crate) trait BodyFilter: std::fmt::Debug {
+    /// Takes what has arrived of the body, and writes what is forwarded for it to `out`. Returns how many bytes it took, and
+    /// how many of them were data. `None`: the body is invalid or refused.
+    fn take(
+        &mut self,
+        body: (&mut Body, &[u8]),
+        compressor: Option<&mut BodyCompressor>,
+        copies: &mut [Copying],
+        out: &mut Vec<u8>,
+    ) -> Option<(usize, u64)>;
+
+    /// Ends a body whose source has closed. `None`: it is incomplete or refused.
+    fn finish(&mut self, copies: &mut [Copying], out: &mut Vec<u8>) -> Option<()>;
+
+    /// Shows it what rules have set since it was created.
+    fn refresh(&self, txn: &Transaction);
+
+    /// Its own response, if it has refused the body of a request with one.
+    fn answer(&self, txn: &mut Transaction) -> Option<End>;
 }
 
 impl Flow {

@@ -7,8 +7,8 @@ use balance::stick::Data;
 use proxy_io::clock::{self, Millis};
 use sample::inputs::Tracked;
 
-use crate::state::Counters;
-use crate::txn::{Transaction, time};
+use crate::state::{Counters, time};
+use crate::txn::Transaction;
 
 /// How often counters are told, in milliseconds.
 const EVERY: Millis = 5000;

@@ -26,8 +26,7 @@ use proxy_io::lock::lock;
 
 use super::{first_port, is_service, new_server, restore};
 use crate::state::health::{align_pool, tracked_view};
-use crate::state::{Entrances, ProxyState, Resolution, ServerState, World};
-use crate::txn::time;
+use crate::state::{Entrances, ProxyState, Resolution, ServerState, World, time};
 
 /// What the servers of a new generation are built from, beside their lines.
 pub(crate) struct Reload<'a> {

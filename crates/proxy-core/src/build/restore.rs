@@ -13,8 +13,7 @@ use haproxy_cfg::model::Config;
 use haproxy_cfg::model::server::{Host, Port, Server};
 use proxy_io::lock::lock;
 
-use crate::state::{ServerState, World, health};
-use crate::txn::time;
+use crate::state::{ServerState, World, health, time};
 
 // The columns of `show servers state`.
 const ADDRESS: usize = 4;

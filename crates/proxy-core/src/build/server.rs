@@ -11,8 +11,7 @@ use haproxy_cfg::model::server::{Host, Port, Server};
 use proxy_io::lock::lock;
 
 use super::new_counters;
-use crate::state::ServerState;
-use crate::txn::time;
+use crate::state::{ServerState, time};
 
 /// A server as it starts. Of a `namesake` it keeps the counters, and the TLS sessions if their settings are equal.
 pub fn new_server(line: &Arc<Server>, namesake: Option<&ServerState>) -> ServerState {

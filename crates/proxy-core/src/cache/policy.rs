@@ -9,7 +9,7 @@ use sha2::{Digest as _, Sha256};
 pub(crate) type Key = [u8; 32];
 
 /// The key of some text.
-pub(super) fn digest(parts: &[&[u8]]) -> Key {
+pub(crate) fn digest(parts: &[&[u8]]) -> Key {
     parts.iter().fold(Sha256::new(), Sha256::chain_update).finalize().into()
 }
 

@@ -6,30 +6,16 @@ use std::sync::Arc;
 
 use balance::hash::digest;
 use haproxy_cfg::model::action::AuthRequest;
-use haproxy_cfg::model::proxy::{ConnectionMode, Reuse};
-use http::h1::{self, Framing};
-use http::{Head, Version, list, url};
-use proxy_io::clock;
-use proxy_io::timer::Timer;
-use proxy_transport::side::{Gone, Side, unless_gone};
-use proxy_transport::transport::Stream;
+use http::{Head, Version, h1, list, url};
 use sample::Value;
 use sample::variables::{Name, Scope};
 
-use crate::body::flow::Halt;
-use crate::rules::set_variable;
-use crate::session::connection::{End, Session};
-use crate::session::http::request::Rest;
-use crate::session::http::send::Asked;
+use crate::state::ProxyState;
 use crate::state::log::level;
-use crate::state::{Counted, ProxyState, count};
 use crate::txn::Transaction;
+use crate::txn::conditions::set_variable;
 use crate::txn::local_response::Body;
-use crate::upstream::private::OwnLinks;
-use crate::upstream::{connect, fetch};
-
-/// More than this of an answer is not passed on.
-const LARGEST: usize = 1 << 20;
+use crate::txn::termination::End;
 
 /// What concerns the body or the connection of one message alone.
 const OWN: &[&[u8]] = &[
@@ -83,156 +69,129 @@ const TOLD: &[&[u8]] = &[
 ];
 
 /// The answer of a service.
-struct Judgement {
+pub(crate) struct Judgement {
     head: Head,
     body: Body,
 }
 
-impl Session {
-    /// Asks the service.
-    ///
-    /// # Errors
-    /// It has refused, and the client gets its answer; or there is none, and the client gets an error.
-    pub(crate) async fn authorize(&mut self, service: &AuthRequest) -> Result<(), End> {
-        // Requests within a tunnel would go on unasked.
-        if self.txn.request.method() == b"CONNECT" {
-            self.letters(b"PR");
-            return Err(self.error(405));
-        }
-        // The service would judge another page than the server sends.
-        if !h1::is_unequivocal(&self.txn.request) {
-            self.letters(b"PR");
-            return Err(self.error(400));
-        }
-        self.txn.drops_trailers |= !service.taken.is_empty();
-        let world = Arc::clone(&self.txn.world);
-        // Who only tries a configuration asks nobody.
-        let Some(back) = world.backend(&service.backend).filter(|_| !self.txn.leaves_out()) else {
-            take(&service.taken, &Head::default(), &mut self.txn.request);
-            return Ok(());
-        };
-        let proxy = self.txn.back.as_ref().unwrap_or(&self.txn.front);
-        let may_leave = [back, proxy].iter().any(|it| it.config.options.abort_on_close);
-        let client = may_leave.then_some((&mut self.client, Gone::Anyhow));
-
-        let judging = judge(&self.txn, self.own.share(), service, back);
-        let judged = unless_gone(client, judging).await;
-        if let Some(served) = &self.txn.served {
-            match &self.txn.back {
-                Some(back) => served.goes_to(back, None),
-                None => served.goes_on(),
-            }
-            served.outlive_server();
-        }
-        let Some(judged) = judged.filter(|_| !self.is_given_up()) else {
-            self.halted(Halt::Client, b'R');
-            return Err(End::Close);
-        };
-        let status = judged.as_ref().map_or(0, |it| it.head.status());
-        let allowed = (200..300).contains(&status);
-        let txn = &mut self.txn;
-        txn.verdicts = digest((txn.verdicts, &service.backend, service.path.text(), status));
-        // Nothing is left of what another service has said.
-        txn.variables.get_mut().unset_all(Scope::Transaction, "auth_response_");
-        tell(txn, "successful", Value::Bool(allowed));
-        tell(txn, "code", Value::Int(status.into()));
-        let judgement = match judged {
-            Ok(judgement) => judgement,
-            Err(letters) => {
-                let why = String::from_utf8_lossy(&letters).into_owned();
-                let text =
-                    format!("auth-request: no response from backend {} ({why})", back.config.name);
-                self.txn.world.logger().event(&self.txn.front.config.logs, level::ERROR, &text);
-                if service.goes_on {
-                    take(&service.taken, &Head::default(), &mut self.txn.request);
-                    return Ok(());
-                }
-                self.letters(&letters);
-                return Err(self.error(503));
-            }
-        };
-        for (name, value) in judgement.head.fields() {
-            let name = String::from_utf8_lossy(name).replace(['-', ':'], "_");
-            tell(txn, &format!("header.{name}"), Value::Text(value.to_vec().into()));
-        }
-        if allowed || service.goes_on {
-            take(&service.taken, &judgement.head, &mut txn.request);
-            for (name, value) in judgement.head.fields() {
-                if is_among(&service.given, name) && !OF_RESOURCE.contains(&name) {
-                    txn.given.get_or_insert_default().add(name, value);
-                }
-            }
-            return Ok(());
-        }
-        txn.response = judgement.head;
-        self.judge_answer();
-        self.letters(b"PR");
-        Err(End::Answer(Some(judgement.body)))
+impl Judgement {
+    /// Keeps a response without the headers that concern only its connection.
+    pub(crate) fn new(mut head: Head, body: Body) -> Self {
+        let named = head.all(b"connection").collect::<Vec<_>>().join(&b',');
+        head.retain(|name, _| !OWN.contains(&name) && !list::has(&named, name));
+        Self { head, body }
     }
 }
 
-/// A request of our own, with all that the backend says about time-outs, retries and TLS. `links`: the client's,
-/// which may log in with its connection to the service.
+/// What the subrequests of a request have left. An extension of the transaction.
+#[derive(Default)]
+struct Subrequests {
+    /// `give`: headers for the response, whoever makes it.
+    given: Head,
+    /// `take`: servers trust some headers, which the client must not send as trailers.
+    drops_trailers: bool,
+    /// A digest of the subrequests so far, each with the status of its response.
+    verdicts: u64,
+}
+
+/// Checks that the service can judge the request, and returns its backend. `None`: no subrequest is sent.
 ///
 /// # Errors
-/// There is no answer; the log's letters tell why.
-async fn judge(
-    asking: &Transaction,
-
-    links: OwnLinks,
+/// The request is refused without a subrequest.
+pub(crate) fn begin(
+    txn: &mut Transaction,
     service: &AuthRequest,
-    back: &Arc<ProxyState>,
-) -> Result<Judgement, [u8; 2]> {
-    let mut txn = asking.of_question();
-    txn.request = question(asking, service);
-    txn.back = Some(Arc::clone(back));
-    // It ends with the sessions of the service's server.
-    txn.served.clone_from(&asking.served);
-    let timer = Timer::for_session(txn.served.clone());
-    let nobody = Side::new(Stream::silent());
-    let mut own = Session::new(txn, nobody, timer, (None, None));
-    own.own = links;
-    let _session = Counted::begin(&back.back);
-    let mut rest = Rest::default();
-    // Their body may be empty, but its length is told (RFC 9110, section 8.6).
-    if matches!(&*service.method, "POST" | "PUT" | "PATCH") {
-        rest.body = Framing::Length(0);
+) -> Result<Option<Arc<ProxyState>>, End> {
+    // Requests within a tunnel would go on unasked.
+    if txn.request.method() == b"CONNECT" {
+        txn.letters(b"PR");
+        return Err(txn.error(405));
     }
-    let keep_server = back.config.options.connection == ConnectionMode::KeepAlive;
-    let asked = own.ask(back, keep_server, &mut rest).await;
-    let why = |own: &Session| {
-        let [cause, phase, ..] = own.txn.record.termination;
-        [cause, phase]
+    // The service would judge another page than the server sends.
+    if !h1::is_unequivocal(&txn.request) {
+        txn.letters(b"PR");
+        return Err(txn.error(400));
+    }
+    txn.extensions.get_or_default::<Subrequests>().drops_trailers |= !service.taken.is_empty();
+    let world = Arc::clone(&txn.world);
+    // Who only tries a configuration asks nobody.
+    let Some(back) = world.backend(&service.backend).filter(|_| !txn.leaves_out()) else {
+        take(&service.taken, &Head::default(), &mut txn.request);
+        return Ok(None);
     };
-    let Ok(Asked { mut link, slot, parsed, .. }) = asked else { return Err(why(&own)) };
-    let limits = clock::span(back.config.timeouts.server);
-    let reading = fetch::body(&mut link.side, parsed.framing, LARGEST, None);
-    let read = own.timer.within(clock::now().saturating_add(limits), reading).await;
-    let head = std::mem::take(&mut own.txn.response);
-    let server = slot.as_ref().map(|slot| &slot.server().counters);
-    for counters in [Some(&back.back), server].into_iter().flatten() {
-        counters.response(head.status());
-        count(&counters.requests_total);
-    }
-    let Ok(Ok(body)) = read else {
-        own.letters(if read.is_err() { b"sD" } else { b"SD" });
-        return Err(why(&own));
+    Ok(Some(Arc::clone(back)))
+}
+
+/// Applies the service's response, or the termination state of a subrequest that got none.
+///
+/// # Errors
+/// The service has refused the request, and the client gets its response; or there is none, and the client gets an error.
+pub(crate) fn apply(
+    txn: &mut Transaction,
+    service: &AuthRequest,
+    back: &ProxyState,
+    judged: Result<Judgement, [u8; 2]>,
+) -> Result<(), End> {
+    let status = judged.as_ref().map_or(0, |it| it.head.status());
+    let allowed = (200..300).contains(&status);
+    let verdicts = &mut txn.extensions.get_or_default::<Subrequests>().verdicts;
+    *verdicts = digest((*verdicts, &service.backend, service.path.text(), status));
+    // Nothing is left of what another service has said.
+    txn.variables.get_mut().unset_all(Scope::Transaction, "auth_response_");
+    tell(txn, "successful", Value::Bool(allowed));
+    tell(txn, "code", Value::Int(status.into()));
+    let judgement = match judged {
+        Ok(judgement) => judgement,
+        Err(letters) => {
+            let why = String::from_utf8_lossy(&letters).into_owned();
+            let text =
+                format!("auth-request: no response from backend {} ({why})", back.config.name);
+            txn.world.logger().event(&txn.front.config.logs, level::ERROR, &text);
+            if service.goes_on {
+                take(&service.taken, &Head::default(), &mut txn.request);
+                return Ok(());
+            }
+            txn.letters(&letters);
+            return Err(txn.error(503));
+        }
     };
-    let may_stay = keep_server
-        && parsed.keep_alive
-        && (link.private || slot.is_some() && back.config.reuse != Reuse::Never)
-        && link.side.input.is_empty()
-        && parsed.framing != Framing::UntilClose
-        && !matches!(link.side.stream, Stream::Http2(_));
-    if may_stay {
-        own.put_back(link, slot.as_ref(), back);
-    } else {
-        connect::let_end(link, slot, &own.txn, back, limits);
+    for (name, value) in judgement.head.fields() {
+        let name = String::from_utf8_lossy(name).replace(['-', ':'], "_");
+        tell(txn, &format!("header.{name}"), Value::Text(value.to_vec().into()));
     }
-    let mut head = head;
-    let named = head.all(b"connection").collect::<Vec<_>>().join(&b',');
-    head.retain(|name, _| !OWN.contains(&name) && !list::has(&named, name));
-    Ok(Judgement { head, body })
+    if allowed || service.goes_on {
+        take(&service.taken, &judgement.head, &mut txn.request);
+        for (name, value) in judgement.head.fields() {
+            if is_among(&service.given, name) && !OF_RESOURCE.contains(&name) {
+                txn.extensions.get_or_default::<Subrequests>().given.add(name, value);
+            }
+        }
+        return Ok(());
+    }
+    txn.response = judgement.head;
+    txn.judge_answer();
+    txn.letters(b"PR");
+    Err(End::Answer(Some(judgement.body)))
+}
+
+/// Adds the headers of `give` to the response.
+#[inline]
+pub(crate) fn add_given_headers(txn: &mut Transaction) {
+    if let Some(subrequests) = txn.extensions.get_mut::<Subrequests>() {
+        for (name, value) in std::mem::take(&mut subrequests.given).fields() {
+            txn.response.add(name, value);
+        }
+    }
+}
+
+/// Whether the trailers of the request must not be forwarded.
+pub(crate) fn drops_trailers(txn: &Transaction) -> bool {
+    txn.extensions.get::<Subrequests>().is_some_and(|it| it.drops_trailers)
+}
+
+/// A digest of the subrequests so far and their results; 0 without any.
+pub(super) fn verdicts(txn: &Transaction) -> u64 {
+    txn.extensions.get::<Subrequests>().map_or(0, |it| it.verdicts)
 }
 
 /// What later rules can see, also those for the response.
@@ -242,7 +201,7 @@ fn tell(txn: &mut Transaction, what: &str, value: Value<'static>) {
 }
 
 /// The head that the service gets: that of the request, and where it came from.
-fn question(txn: &Transaction, service: &AuthRequest) -> Head {
+pub(crate) fn question(txn: &Transaction, service: &AuthRequest) -> Head {
     let request = &txn.request;
     let mut path = Vec::new();
     service.path.render(&txn.plain(), &mut path);

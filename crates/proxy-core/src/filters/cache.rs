@@ -17,18 +17,15 @@ use proxy_transport::transport::Stream;
 
 use crate::cache::policy::{self, Key, Purpose};
 use crate::cache::variant::Accepts;
-use crate::cache::way::{Way, site};
+use crate::cache::way::{Guards, Way};
 use crate::cache::{Cache, Copying, Object};
-use crate::session::connection::Session;
-use crate::session::http::request::Rest;
-use crate::session::http::send::Asked;
 use crate::state::count;
 use crate::txn::Transaction;
 use crate::txn::checkcache::is_lasting;
 
 /// What `cache-use` found out about a request.
 #[derive(Debug)]
-pub(crate) struct Visit {
+struct Visit {
     key: Key,
     /// See [`site`].
     site: Option<Key>,
@@ -66,7 +63,7 @@ fn seconds_since_1970() -> u64 {
 
 /// `cache-use`
 pub(crate) fn visit(txn: &mut Transaction, name: &str) {
-    let before = txn.visit.take();
+    let before = txn.extensions.take::<Visit>();
     let purpose = policy::purpose(&txn.request);
     let purpose = before.as_ref().map_or(purpose, |it| purpose.after(it.purpose));
     let Some(cache) = txn.world.caches.get(name) else { return };
@@ -92,7 +89,7 @@ pub(crate) fn visit(txn: &mut Transaction, name: &str) {
     }
     let (is_private, copies) = (false, Vec::new());
     let visit = Visit { key, site, accepts, purpose, found, guarded, is_private, copies };
-    txn.visit = Some(Box::new(visit));
+    txn.extensions.insert(Box::new(visit));
 }
 
 /// Of lookups and of hits.
@@ -102,9 +99,12 @@ fn counters(txn: &Transaction) -> &[AtomicU64; 2] {
 
 /// `cache-store`
 pub(crate) fn store(txn: &mut Transaction, name: &str) {
-    let site = txn.visit.as_ref().and_then(|visit| visit.site);
-    let way = Way::of(txn, site, &txn.back.as_ref().unwrap_or(&txn.front).config);
-    let Some(visit) = txn.visit.as_mut().filter(|_| txn.record.cache.is_none()) else { return };
+    let site = txn.extensions.get::<Visit>().and_then(|visit| visit.site);
+    let way = way_of(txn, site, &txn.back.as_ref().unwrap_or(&txn.front).config);
+    let Some(visit) = txn.extensions.get_mut::<Visit>().filter(|_| txn.record.cache.is_none())
+    else {
+        return;
+    };
     let Some(cache) = txn.world.caches.get(name) else { return };
     match visit.purpose {
         Purpose::Change if matches!(txn.response.status(), 200..=399) => cache.forget(&visit.key),
@@ -129,86 +129,50 @@ fn stores_in(proxy: &Proxy, cache: &Cache) -> bool {
     actions.any(|it| matches!(it, Action::StoreInCache(name) if *name == cache.settings.name))
 }
 
-impl Transaction {
-    /// The rules of a proxy have run, and the request would go to `backend`. A guarded page in one of their caches becomes the
-    /// answer if it came the same way.
-    pub(crate) fn admit_to_cache(&mut self, backend: &Proxy) {
-        let Some(mut visit) = self.visit.take_if(|it| !it.guarded.is_empty()) else { return };
-        let way = Way::of(self, visit.site, backend);
-        let found = visit.guarded.drain(..).rev().find_map(|(cache, accepts)| {
-            let object = cache.find(&visit.key, accepts, way.as_ref())?;
-            Some(Found::new(cache, object, &self.request))
-        });
-        if found.is_some() {
-            let [_, hits] = counters(self);
-            count(hits);
-            visit.found = found;
-        }
-        self.visit = Some(visit);
+/// The rules of a proxy have run, and the request would go to `backend`. A guarded page in one of their caches becomes the
+/// answer if it came the same way.
+pub(crate) fn admit_to_cache(txn: &mut Transaction, backend: &Proxy) {
+    let Some(visit) = txn.extensions.get::<Visit>().filter(|it| !it.guarded.is_empty()) else {
+        return;
+    };
+    let way = way_of(txn, visit.site, backend);
+    let Some(mut visit) = txn.extensions.take::<Visit>() else { return };
+    let found = visit.guarded.drain(..).rev().find_map(|(cache, accepts)| {
+        let object = cache.find(&visit.key, accepts, way.as_ref())?;
+        Some(Found::new(cache, object, &txn.request))
+    });
+    if found.is_some() {
+        let [_, hits] = counters(txn);
+        count(hits);
+        visit.found = found;
     }
-
-    /// A cache has the answer.
-    pub(crate) fn is_cached(&self) -> bool {
-        self.visit.as_ref().is_some_and(|visit| visit.found.is_some())
-    }
-
-    /// What is to be copied of a response whose body came marked in one way, and is sent in another.
-    pub(crate) fn copies(&mut self, came: Framing, sent: Framing) -> Vec<Copying> {
-        let Some(visit) = &mut self.visit else { return Vec::new() };
-        let mut copies = std::mem::take(&mut visit.copies);
-        let front = &self.front.config;
-        if self.record.compression.is_some() && front.compression.is_some() {
-            // As in HAProxy. A site may never have noticed that its personal pages lack `private`.
-            copies.retain(|copy| stores_in(front, &copy.cache));
-        }
-        let proxies = [&self.front].into_iter().chain(&self.back);
-        let scripted = proxies.map(|it| &it.config).find(|it| !it.script_filters.is_empty());
-        let before = scripted.map_or(&[][..], |it| &it.caches_before_scripts);
-        for copy in &mut copies {
-            // Filters behind a cache see each of its answers: they must not find their own work there.
-            copy.is_unfiltered = before.contains(&copy.cache.settings.name);
-            copy.begin(if copy.is_unfiltered { came } else { sent });
-        }
-        copies.sort_by_key(|copy| !copy.is_unfiltered);
-        copies
-    }
+    txn.extensions.insert(visit);
 }
 
-impl Session {
-    /// The answer that a cache has, as if a server had given it.
-    pub(crate) fn recall(&mut self, rest: &mut Rest) -> Option<Asked> {
-        let Found { cache, object, known } = self.txn.visit.as_mut()?.found.take()?;
-        let txn = &mut self.txn;
-        let (came, age) = object.came;
-        let age = age + (clock::passed() - came) / 1000;
-        txn.response.clone_from(&object.head);
-        txn.response.add(b"age", age.to_string().as_bytes());
-        if known {
-            txn.response.set_status(304, b"Not Modified");
-        }
-        if txn.back.is_none() {
-            count(&txn.front.front.intercepted);
-        }
-        let record = &mut txn.record;
-        record.cache = Some(Arc::clone(&cache.settings.name));
-        record.server = Some("<CACHE>".into());
-        (record.queue, record.connect, record.response) = (0, 0, 0);
-        self.letters(b"LR");
+/// A cache has the answer.
+pub(crate) fn is_cached(txn: &Transaction) -> bool {
+    txn.extensions.get::<Visit>().is_some_and(|visit| visit.found.is_some())
+}
 
-        let framing = if known || rest.head_only { Framing::None } else { object.framing };
-        // A rule before `cache-store` may have taken the field away. It decides anew for each client.
-        if framing == Framing::Chunked && !self.txn.response.has(b"transfer-encoding") {
-            self.txn.response.add(b"transfer-encoding", b"chunked");
-        }
-        let mut side = Side::new(Stream::Plain(reader(object, framing).into()));
-        side.read_for(&self.client);
-        if framing != Framing::None {
-            // Its beginning is there at once, and leaves together with the head.
-            let mut context = Context::from_waker(Waker::noop());
-            let _ = side.input.poll_fill(&mut context, &mut side.stream);
-        }
-        Some(self.answered_inside(side, framing, rest))
+/// What is to be copied of a response whose body came marked in one way, and is sent in another.
+pub(crate) fn copies(txn: &mut Transaction, came: Framing, sent: Framing) -> Vec<Copying> {
+    let Some(visit) = txn.extensions.get_mut::<Visit>() else { return Vec::new() };
+    let mut copies = std::mem::take(&mut visit.copies);
+    let front = &txn.front.config;
+    if txn.record.compression.is_some() && front.compression.is_some() {
+        // As in HAProxy. A site may never have noticed that its personal pages lack `private`.
+        copies.retain(|copy| stores_in(front, &copy.cache));
     }
+    let proxies = [&txn.front].into_iter().chain(&txn.back);
+    let scripted = proxies.map(|it| &it.config).find(|it| !it.script_filters.is_empty());
+    let before = scripted.map_or(&[][..], |it| &it.caches_before_scripts);
+    for copy in &mut copies {
+        // Filters behind a cache see each of its answers: they must not find their own work there.
+        copy.is_unfiltered = before.contains(&copy.cache.settings.name);
+        copy.begin(if copy.is_unfiltered { came } else { sent });
+    }
+    copies.sort_by_key(|copy| !copy.is_unfiltered);
+    copies
 }
 
 /// Reads a cached body in the framing in which it came from its server.
@@ -222,4 +186,72 @@ fn reader(object: Arc<Object>, framing: Framing) -> Reader {
         }
     }
     Reader::new(begin, object, end)
+}
+
+/// The answer that a cache has, as if a server had given it.
+pub(crate) fn recall(
+    txn: &mut Transaction,
+    client: &Side,
+    head_only: bool,
+) -> Option<(Side, Framing)> {
+    let Found { cache, object, known } = txn.extensions.get_mut::<Visit>()?.found.take()?;
+    let (came, age) = object.came;
+    let age = age + (clock::passed() - came) / 1000;
+    txn.response.clone_from(&object.head);
+    txn.response.add(b"age", age.to_string().as_bytes());
+    if known {
+        txn.response.set_status(304, b"Not Modified");
+    }
+    if txn.back.is_none() {
+        count(&txn.front.front.intercepted);
+    }
+    let record = &mut txn.record;
+    record.cache = Some(Arc::clone(&cache.settings.name));
+    record.server = Some("<CACHE>".into());
+    (record.queue, record.connect, record.response) = (0, 0, 0);
+    txn.letters(b"LR");
+
+    let framing = if known || head_only { Framing::None } else { object.framing };
+    // A rule before `cache-store` may have taken the field away. It decides anew for each client.
+    if framing == Framing::Chunked && !txn.response.has(b"transfer-encoding") {
+        txn.response.add(b"transfer-encoding", b"chunked");
+    }
+    let mut side = Side::new(Stream::Plain(reader(object, framing).into()));
+    side.read_for(client);
+    if framing != Framing::None {
+        // Its beginning is there at once, and leaves together with the head.
+        let mut context = Context::from_waker(Waker::noop());
+        let _ = side.input.poll_fill(&mut context, &mut side.stream);
+    }
+    Some((side, framing))
+}
+
+/// Of a request that goes to `backend`. `None`: it has met no guard.
+fn way_of(txn: &Transaction, site: Option<Key>, backend: &Proxy) -> Option<Way> {
+    let guards = guards(txn)?;
+    Some(Way {
+        guards,
+        verdicts: super::auth::verdicts(txn),
+        site,
+        backend: Arc::clone(&backend.name),
+    })
+}
+
+/// Behind a guard: a digest of `Host` and SNI. Servers may go by them, and no key holds SNI.
+fn site(txn: &Transaction) -> Option<Key> {
+    guards(txn)?;
+    let host = txn.request.get(b"host").unwrap_or_default();
+    let sni = txn.client.tls.as_ref().and_then(|it| it.sni.as_deref()).unwrap_or_default();
+    Some(policy::digest(&[host, b"\n", sni.as_bytes()]))
+}
+
+fn guards(txn: &Transaction) -> Option<Guards> {
+    // A `listen` section that serves itself is passed once.
+    let back = txn.back.as_ref().filter(|back| !Arc::ptr_eq(back, &txn.front));
+    let guards = [Some(&txn.front), back].map(|proxy| {
+        let config = &proxy?.config;
+        let asks = config.request_rules.iter().any(|it| matches!(it.action, Action::AskService(_)));
+        asks.then(|| Arc::clone(&config.name))
+    });
+    guards.iter().any(Option::is_some).then_some(guards)
 }

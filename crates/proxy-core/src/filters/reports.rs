@@ -15,19 +15,20 @@ use proxy_transport::side::Side;
 use proxy_transport::transport::Stream;
 use sample::base64;
 
-use crate::rules::{self, Received};
-use crate::session::connection::{End, Session};
-use crate::session::http::request::Rest;
-use crate::session::http::send::Asked;
+use super::script::filter;
+use super::unless_rule_failed;
 use crate::state::ProxyState;
 use crate::state::control::{LocalBody, LocalResponse, PIECE, Report};
+use crate::state::sessions::Timer;
+use crate::txn::conditions::{self, Received};
+use crate::txn::termination::End;
 use crate::txn::{Transaction, local_response};
 
 /// A report that answers a request, with the head of that answer.
 #[derive(Debug)]
-pub(crate) struct Reporting {
-    pub head: Head,
-    pub report: Box<dyn Report>,
+struct Reporting {
+    head: Head,
+    report: Box<dyn Report>,
 }
 
 /// The statistics page of this proxy, if the request is for it.
@@ -59,7 +60,8 @@ fn take(txn: &mut Transaction, LocalResponse { mut head, body }: LocalResponse) 
 
     match body {
         LocalBody::Report(report) => {
-            txn.reporting = Some(Rc::new(Reporting { head, report }));
+            txn.extensions.insert(Box::new(Rc::new(Reporting { head, report })));
+            txn.is_report = true;
             Ok(())
         }
         LocalBody::Short(body) => {
@@ -67,60 +69,6 @@ fn take(txn: &mut Transaction, LocalResponse { mut head, body }: LocalResponse) 
             txn.response = head;
             Err(End::Answer(Some(body.into())))
         }
-    }
-}
-
-impl Session {
-    /// Answers a request that the rules of that page have let in. `body`: that of the request, if all of it came.
-    ///
-    /// # Errors
-    /// The answer is no report.
-    pub(crate) async fn statistics(
-        &mut self,
-        proxy: &ProxyState,
-        settings: &Stats,
-        body: Option<&[u8]>,
-    ) -> Result<(), End> {
-        let txn = &mut self.txn;
-        if !is_authorized(settings, txn) {
-            txn.count(Data::ErrorCount, 1);
-            return Err(End::Answer(local_response::authenticate(txn, &settings.realm)));
-        }
-        let admin =
-            settings.admin.iter().any(|when| rules::holds(when.as_ref(), txn, Received::default()));
-        self.unless_rule_failed()?;
-        let txn = &self.txn;
-        // An order is carried out at once, as it came. Filters see other requests on the way to their report.
-        let is_shown = txn.filters.is_some() && txn.request.method() == b"POST";
-        let order = is_shown.then(|| txn.request.clone());
-        if is_shown {
-            self.filter_head(false, body.is_some_and(<[u8]>::is_empty)).await?;
-            self.filter_end(false, body.unwrap_or_default())?;
-        }
-        let request = order.as_ref().unwrap_or(&self.txn.request);
-        let control = self.txn.world.process.control.ok_or(End::Close)?;
-        let answer = control.statistics_page(&self.txn.world, &proxy.config, request, body, admin);
-        take(&mut self.txn, answer.ok_or(End::Close)?)
-    }
-
-    /// The report that answers the request, as if a server had given it.
-    pub(crate) fn report(&mut self, rest: &mut Rest) -> Option<Asked> {
-        let reporting = self.txn.reporting.clone()?;
-        self.txn.response.clone_from(&reporting.head);
-        let framing = match self.txn.request.version() {
-            _ if rest.head_only => Framing::None,
-            Version::Http10 => Framing::UntilClose,
-            _ => Framing::Chunked,
-        };
-        // A piece ends with the object that has filled it.
-        let (ours, theirs) = Socket::pair(PIECE + PIECE / 4);
-        if framing != Framing::None {
-            let world = Arc::clone(&self.txn.world);
-            // It ends when our end of the pipe is dropped.
-            let writing = async move { reporting.report.send(&world, theirs, framing).await };
-            tokio::task::spawn_local(guarded(writing));
-        }
-        Some(self.answered_inside(Side::new(Stream::Plain(ours)), framing, rest))
     }
 }
 
@@ -142,4 +90,70 @@ pub(crate) fn knows_user(settings: &Stats, login: Option<&[u8]>) -> bool {
         given.as_deref().is_some_and(|given| *given == *sample::raw::show(known.as_bytes()))
     };
     settings.users.is_empty() || settings.users.iter().any(is_given)
+}
+
+/// Answers a request that the rules of that page have let in. `body`: that of the request, if all of it came.
+///
+/// # Errors
+/// The answer is no report.
+pub(crate) async fn statistics(
+    txn: &mut Transaction,
+    timer: &mut Timer,
+    proxy: &ProxyState,
+    settings: &Stats,
+    body: Option<&[u8]>,
+) -> Result<(), End> {
+    if !is_authorized(settings, txn) {
+        txn.count(Data::ErrorCount, 1);
+        return Err(End::Answer(local_response::authenticate(txn, &settings.realm)));
+    }
+    let admin = settings
+        .admin
+        .iter()
+        .any(|when| conditions::holds(when.as_ref(), txn, Received::default()));
+    unless_rule_failed(txn)?;
+    // An order is carried out at once, as it came. Filters see other requests on the way to their report.
+    let is_shown = filter::are_active(txn) && txn.request.method() == b"POST";
+    let order = is_shown.then(|| txn.request.clone());
+    if is_shown {
+        filter::filter_head(txn, timer, false, body.is_some_and(<[u8]>::is_empty)).await?;
+        filter::filter_end(txn, false, body.unwrap_or_default())?;
+    }
+    let request = order.as_ref().unwrap_or(&txn.request);
+    let control = txn.world.process.control.ok_or(End::Close)?;
+    let answer = control.statistics_page(&txn.world, &proxy.config, request, body, admin);
+    take(txn, answer.ok_or(End::Close)?)
+}
+
+/// The report that answers the request, as if a server had given it.
+pub(crate) fn report(txn: &mut Transaction, head_only: bool) -> Option<(Side, Framing)> {
+    let reporting = Rc::clone(txn.extensions.get::<Rc<Reporting>>()?);
+    txn.response.clone_from(&reporting.head);
+    let framing = match txn.request.version() {
+        _ if head_only => Framing::None,
+        Version::Http10 => Framing::UntilClose,
+        _ => Framing::Chunked,
+    };
+    // A piece ends with the object that has filled it.
+    let (ours, theirs) = Socket::pair(PIECE + PIECE / 4);
+    if framing != Framing::None {
+        let world = Arc::clone(&txn.world);
+        // It ends when our end of the pipe is dropped.
+        let writing = async move { reporting.report.send(&world, theirs, framing).await };
+        tokio::task::spawn_local(guarded(writing));
+    }
+    Some((Side::new(Stream::Plain(ours)), framing))
+}
+
+/// Whether `http-response` rules see the response: that of a server, or a report other than that of `stats uri`.
+pub(crate) fn is_ruled(txn: &Transaction) -> bool {
+    txn.extensions.get::<Rc<Reporting>>().is_none_or(|it| it.report.is_ruled())
+}
+
+/// For a dry run: puts the head of the report into the transaction, and returns its whole body.
+pub(crate) async fn whole(txn: &mut Transaction) -> Option<String> {
+    let reporting = txn.extensions.take::<Rc<Reporting>>()?;
+    txn.is_report = false;
+    txn.response.clone_from(&reporting.head);
+    Some(reporting.report.whole(&txn.world).await)
 }

@@ -28,6 +28,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use haproxy_cfg::model::action::Rule;
 use lua::{Datum, Kept, Kind, Step};
 use proxy_io::thread::here;
 use sample::inputs::{Call, Inputs};
@@ -37,6 +38,7 @@ use sample::{Type, Value};
 use self::host::{About, Stage};
 use crate::state::World;
 use crate::txn::Transaction;
+use crate::txn::verdict::{self, Verdict};
 
 pub(crate) use self::client::configure;
 pub use self::host::forget_former;
@@ -113,7 +115,7 @@ fn keep(inputs: &Inputs<'_>, kept: Option<Kept>) {
 
 /// Makes the changes that fetches have asked for.
 #[inline]
-pub(crate) fn catch_up(txn: &mut Transaction) {
+fn catch_up(txn: &mut Transaction) {
     let Some(private) = txn.private.get_mut() else { return };
     let Some(Private { changes, .. }) = private.downcast_mut() else { return };
     for (name, args) in std::mem::take(changes) {
@@ -153,4 +155,43 @@ fn datum(value: Value<'_>) -> Datum {
         Type::Bool | Type::Int => value.to_int().into(),
         _ => Datum::Text(value.into_bytes().into_owned()),
     }
+}
+
+/// Makes the changes that Lua fetches have left to do, and refuses the message if an error has occurred, such as in `rule`.
+#[inline]
+pub(crate) fn refusal(
+    txn: &mut Transaction,
+    of_response: bool,
+    rule: Option<&Rule>,
+) -> Option<Verdict<'static>> {
+    catch_up(txn);
+    verdict::rule_error(txn, of_response, rule)
+}
+
+/// What actions have sent on a TCP stream. An extension of the transaction.
+#[derive(Default)]
+struct Sent {
+    /// For the server, before there was one.
+    to_server: Vec<u8>,
+    has_responded: bool,
+}
+
+/// Keeps what an action has sent to the server until there is a connection.
+pub(crate) fn keep_for_server(txn: &mut Transaction, bytes: Vec<u8>) {
+    if !bytes.is_empty() {
+        txn.extensions.get_or_default::<Sent>().to_server.extend(bytes);
+    }
+}
+
+/// Takes what [`keep_for_server`] has kept.
+pub(crate) fn take_for_server(txn: &mut Transaction) -> Vec<u8> {
+    txn.extensions
+        .get_mut::<Sent>()
+        .map(|sent| std::mem::take(&mut sent.to_server))
+        .unwrap_or_default()
+}
+
+/// Whether an action has sent something to the client of a TCP stream.
+pub(crate) fn has_responded(txn: &Transaction) -> bool {
+    txn.extensions.get::<Sent>().is_some_and(|sent| sent.has_responded)
 }

@@ -12,15 +12,13 @@ use std::collections::HashMap;
 use std::fmt::Write as _;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
-use haproxy_cfg::model::proxy::Kind;
 use haproxy_cfg::model::spoe::{Engine, Event, Message};
 use http::h1::Framing;
 use proxy_io::clock::{self, Millis};
 use proxy_io::lock::lock;
 use proxy_io::thread::here;
-use proxy_io::timer::Timer;
 use proxy_transport::framing;
 use proxy_transport::side::Side;
 use sample::inputs::Bytes;
@@ -32,28 +30,27 @@ use tokio::sync::{Notify, Semaphore};
 use self::frame::{Action, Frame, Status};
 use self::line::Line;
 use self::way::{SPARES, Search, Way};
-use crate::body::flow::Halt;
-use crate::rules::{self, Received, set_variable};
-use crate::session::connection::{End, Session};
+use super::unless_rule_failed;
+use crate::pool::connection::Held;
 use crate::state::log::level;
+use crate::state::sessions::Timer;
 use crate::state::slot::Slot;
+use crate::state::view::taken_by;
 use crate::state::{Counted, ProxyState, Rate, ServerState, World, count};
 use crate::txn::Transaction;
-use crate::upstream::connect::{self, Held};
+use crate::txn::conditions::{self, Received, set_variable};
+use crate::txn::termination::{End, Halt};
+use crate::upstream::connect;
 
 pub use self::frame::frames;
 pub use self::line::end_former;
 
-/// Bytes of a frame that head and body leave to other arguments, however small `tune.maxrewrite` is.
-const LEAST_RESERVE: usize = 1024;
-/// Bytes of HAProxy's buffer that describe a message, and each of its fields. They too are left to other arguments.
-const OVERHEAD: (usize, usize) = (72, 8);
 /// An answer whose client has given its stream up is awaited no longer than this.
 const LONGEST_IN_VAIN: Millis = 5000;
 
 /// An engine of a proxy at work.
 #[derive(Debug)]
-pub struct EngineState {
+pub(crate) struct EngineState {
     config: Arc<Engine>,
     /// No other one calls itself so.
     id: String,
@@ -163,7 +160,7 @@ impl Drop for Busy<'_> {
 
 /// What an engine did for a request until now.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct EngineRun {
+struct EngineRun {
     /// The place of its [`EngineState`] in memory.
     engine: usize,
     /// It went wrong, and is not asked again.
@@ -190,10 +187,6 @@ impl News<'_> {
         }
     }
 }
-
-/// The bytes that came of a body: from whom (`None`: the client), and how it is marked.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Arrived<'a>(pub Option<&'a Side>, pub Framing);
 
 /// Why there is no answer, as `option set-on-error` tells it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -226,21 +219,18 @@ struct Times {
     answered: Cell<Option<Millis>>,
 }
 
-impl Session {
-    /// Where there are agents, a head may take no more than in HAProxy's buffer. A larger one may not fit into a frame.
-    ///
-    /// # Errors
-    /// It takes more.
-    pub(crate) fn check_size_for_agents(&mut self) -> Result<(), End> {
-        if taken_by(&self.txn.request) <= self.limits().head || !has_agents(&self.txn.world) {
-            return Ok(());
-        }
-        self.count_request();
-        self.txn.count_front(|counters| &counters.request_errors);
-        self.letters(b"PR");
-        Err(self.error(400))
-    }
+/// The agents of a session, as they are asked about one message.
+pub(crate) struct Agents<'a> {
+    pub(crate) txn: &'a mut Transaction,
+    pub(crate) timer: &'a mut Timer,
+    /// Where the message comes from: the client for a request, the server for a response.
+    pub(crate) source: &'a mut Side,
+    /// Of its body.
+    pub(crate) framing: Framing,
+    pub(crate) is_response: bool,
+}
 
+impl Agents<'_> {
     /// Tells the agents of the filters that hear of an event on the way to this backend.
     ///
     /// # Errors
@@ -249,17 +239,17 @@ impl Session {
         &mut self,
         back: Option<&Arc<ProxyState>>,
         event: Event,
-        body: Arrived<'_>,
     ) -> Result<(), End> {
         let front = &self.txn.front;
         let back = back.filter(|back| !Arc::ptr_eq(front, back));
-        if front.engines.is_empty() && back.is_none_or(|back| back.engines.is_empty()) {
+        if front.config.engines.is_empty() && back.is_none_or(|back| back.config.engines.is_empty())
+        {
             return Ok(());
         }
         let proxies: Vec<_> = [Some(front), back].into_iter().flatten().cloned().collect();
         for proxy in proxies {
-            for engine in &proxy.engines {
-                Box::pin(self.consult(engine, News::Event(event), body)).await?;
+            for engine in engines(&proxy) {
+                Box::pin(self.consult(engine, News::Event(event))).await?;
             }
         }
         Ok(())
@@ -269,17 +259,9 @@ impl Session {
     ///
     /// # Errors
     /// See [`Self::consult`].
-    pub(crate) async fn catch_up(
-        &mut self,
-        back: &ProxyState,
-        event: Event,
-        body: Arrived<'_>,
-    ) -> Result<(), End> {
-        if back.config.kind != Kind::Listen {
-            return Ok(());
-        }
-        for engine in &back.engines {
-            Box::pin(self.consult(engine, News::Event(event), body)).await?;
+    pub(crate) async fn catch_up(&mut self, back: &ProxyState, event: Event) -> Result<(), End> {
+        for engine in engines(back) {
+            Box::pin(self.consult(engine, News::Event(event))).await?;
         }
         Ok(())
     }
@@ -293,10 +275,9 @@ impl Session {
         proxy: &ProxyState,
         name: &str,
         group: &str,
-        body: Arrived<'_>,
     ) -> Result<(), End> {
-        if let Some(engine) = proxy.engines.iter().find(|engine| *engine.config.name == *name) {
-            Box::pin(self.consult(engine, News::Group(group), body)).await?;
+        if let Some(engine) = engines(proxy).iter().find(|engine| *engine.config.name == *name) {
+            Box::pin(self.consult(engine, News::Group(group))).await?;
         }
         Ok(())
     }
@@ -307,15 +288,14 @@ impl Session {
     /// The session was cut, or its stream given up, before the agent had answered. No later rule is run: it would take
     /// the message for a harmless one, and may put it into a cache. Or the message was too large, and the agent's
     /// section does not handle errors.
-    async fn consult(
-        &mut self,
-        engine: &Arc<EngineState>,
-        news: News<'_>,
-        body: Arrived<'_>,
-    ) -> Result<(), End> {
+    async fn consult(&mut self, engine: &Arc<EngineState>, news: News<'_>) -> Result<(), End> {
         let config = &engine.config;
         let place = Arc::as_ptr(engine).addr();
-        let run = self.txn.engine_runs.iter().find(|run| run.engine == place).copied();
+        let run = self
+            .txn
+            .extensions
+            .get::<Vec<EngineRun>>()
+            .and_then(|runs| runs.iter().find(|run| run.engine == place).copied());
         let mut run = run.unwrap_or(EngineRun { engine: place, failed: false, took: 0 });
         let hurried = config.error_rate.is_some_and(|most| engine.errors.read() >= most);
         // Who only tries a configuration asks nobody.
@@ -323,8 +303,8 @@ impl Session {
             return Ok(());
         }
         let began = clock::now();
-        let Some(payload) = self.payload(config, news, body) else {
-            return self.unless_rule_failed();
+        let Some(payload) = self.payload(config, news) else {
+            return unless_rule_failed(self.txn);
         };
         count(&engine.asked);
         let busy = Busy::begin(&engine.busy);
@@ -332,10 +312,10 @@ impl Session {
         let limit = clock::span(config.timeouts[2].or_else(|| back?.config.timeouts.server));
         let times = Times::default();
         let answer = {
-            let mut asking = pin!(ask(&self.txn, engine, &payload, &times));
+            let mut asking = pin!(ask(self.txn, engine, &payload, &times));
             let mut heard = self.timer.within(began.saturating_add(limit), asking.as_mut()).await;
             // A question that is dropped costs its connection. A client could use up `maxconnrate` so, and pass unjudged.
-            if heard.is_err() && self.is_given_up() && times.sent.get().is_some() {
+            if heard.is_err() && self.txn.is_given_up() && times.sent.get().is_some() {
                 let deadline = began.saturating_add(limit).min(clock::now() + LONGEST_IN_VAIN);
                 heard = Timer::default().within(deadline, asking).await;
             }
@@ -344,9 +324,9 @@ impl Session {
         drop(busy);
         // That is no failure of the agent: with `maxerrrate` it would not be asked about others.
         if answer.is_err() && self.timer.cut().is_some() {
-            let (phase, status) = if body.0.is_some() { (b'H', 502) } else { (b'R', 503) };
-            self.halted(Halt::Client, phase);
-            return Err(self.error(status));
+            let (phase, status) = if self.is_response { (b'H', 502) } else { (b'R', 503) };
+            self.txn.halted(Halt::Client, phase);
+            return Err(self.txn.error(status));
         }
         let took = clock::now() - began;
         run.took += took;
@@ -368,7 +348,7 @@ impl Session {
                 code
             }
         };
-        let txn = &mut self.txn;
+        let txn = &mut *self.txn;
         let mut tell = |name: &Option<Name>, number: u64| {
             if let Some(name) = name {
                 set_variable(txn, name, Some(Value::Int(number as i64)));
@@ -379,30 +359,31 @@ impl Session {
         if status != Code(0) {
             tell(&config.error, status.0.into());
         }
-        self.txn.engine_runs.retain(|run| run.engine != place);
-        self.txn.engine_runs.push(run);
+        let runs = self.txn.extensions.get_or_default::<Vec<EngineRun>>();
+        runs.retain(|run| run.engine != place);
+        runs.push(run);
         self.log_news(engine, news, status, began, &times);
-        self.unless_rule_failed()
+        unless_rule_failed(self.txn)
     }
 
     /// The messages that are to be sent now. `None`: there are none.
-    fn payload(&mut self, engine: &Engine, news: News<'_>, body: Arrived<'_>) -> Option<Vec<u8>> {
-        let Arrived(side, framing) = body;
+    fn payload(&mut self, engine: &Engine, news: News<'_>) -> Option<Vec<u8>> {
+        let (framing, is_response) = (self.framing, self.is_response);
         let messages = match news {
             News::Event(_) => &engine.messages,
             News::Group(name) => &engine.groups.iter().find(|(group, _)| **group == *name)?.1,
         };
         let messages = messages.iter().filter(|message| news.concerns(message));
-        if side.is_none() && framing != Framing::None && messages.clone().any(tells_of_body) {
-            self.show_latest_body(framing);
+        if !is_response && framing != Framing::None && messages.clone().any(tells_of_body) {
+            self.txn.show_latest_body(self.source, framing);
         }
-        let input = side.unwrap_or(&self.client).input.bytes();
+        let input = self.source.input.bytes();
         let data = framing::payload(input, framing);
-        let head = if side.is_some() { &self.txn.response } else { &self.txn.request };
-        let which = usize::from(side.is_some());
+        let head = if is_response { &self.txn.response } else { &self.txn.request };
+        let which = usize::from(is_response);
         // It never grows: `req.body_len` must hold for each agent that was asked.
         let before = self.txn.overrides.body_rooms[which].unwrap_or(usize::MAX);
-        let room = body_room(&self.txn.world, head).min(before);
+        let room = self.txn.world.body_room(head).min(before);
         let complete = data.len() <= room && framing::is_complete(input, framing);
         let received = Received {
             // Nobody waits for more of it: a condition must hold or not.
@@ -411,11 +392,11 @@ impl Session {
         };
         let wanted = |message: &&Message| match (news, &message.event) {
             (News::Event(_), Some((_, condition))) => {
-                rules::holds(condition.as_ref(), &self.txn, received)
+                conditions::holds(condition.as_ref(), self.txn, received)
             }
             _ => true,
         };
-        let mut inputs = received.inputs(&self.txn);
+        let mut inputs = received.inputs(self.txn);
         // What the transaction has kept stands in for no bytes at all, and must fit too.
         for bytes in [&mut inputs.body, &mut inputs.payload] {
             bytes.data = &bytes.data[..bytes.data.len().min(room)];
@@ -455,7 +436,7 @@ impl Session {
                 config.named_variables.contains(&name) || lock(variables).get(&name).is_some()
             };
             if may_make || is_known() {
-                set_variable(&mut self.txn, &name, value);
+                set_variable(self.txn, &name, value);
             }
         }
     }
@@ -509,24 +490,6 @@ impl Session {
 /// One of its arguments looks at a body.
 fn tells_of_body(message: &Message) -> bool {
     message.arguments.iter().any(|(_, it)| it.needs().contains(Needs::BODY))
-}
-
-/// How much of a body agents get: what HAProxy's buffer holds beside the head and its reserve. With more, a message that
-/// has head and body would not fit into a frame.
-pub(crate) fn body_room(world: &World, head: &http::Head) -> usize {
-    let tune = &world.config.global.tune;
-    let reserve = tune.rewrite.max(LEAST_RESERVE.min(tune.buffer / 4));
-    tune.buffer.saturating_sub(reserve + taken_by(head))
-}
-
-/// The bytes that a head takes of HAProxy's buffer.
-fn taken_by(head: &http::Head) -> usize {
-    OVERHEAD.0 + OVERHEAD.1 * head.fields().len() + head.size()
-}
-
-/// Any proxy has a `filter spoe`.
-pub(crate) fn has_agents(world: &World) -> bool {
-    world.proxies.iter().any(|proxy| !proxy.engines.is_empty())
 }
 
 /// After so many used connections have closed, a question gets a last, new one: it may be what crashes the agents.
@@ -624,4 +587,20 @@ async fn next(link: &mut Held) -> Result<Frame, Status> {
             _ => return Err(Status::IO),
         }
     }
+}
+
+/// The engines of a proxy, in the order of its `filter spoe` lines.
+pub(crate) fn engines(proxy: &ProxyState) -> &[Arc<EngineState>] {
+    if proxy.config.engines.is_empty() {
+        return &[];
+    }
+    let start = || {
+        proxy.config.engines.iter().map(|it| Arc::new(EngineState::new(Arc::clone(it)))).collect()
+    };
+    proxy.extensions.get::<OnceLock<Vec<Arc<EngineState>>>>().get_or_init(start)
+}
+
+/// Whether the head of the request takes more than in HAProxy's buffer. It might not fit into a frame then.
+pub(crate) fn is_too_large(txn: &Transaction) -> bool {
+    txn.world.features.has_agents && taken_by(&txn.request) > txn.limits().head
 }

@@ -2,18 +2,15 @@
 //! takes one of another thread's (`tune.idle-pool.shared`, `pool-low-conn`).
 
 use std::collections::VecDeque;
-use std::os::fd::RawFd;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use proxy_io::clock::{self, Millis};
 use proxy_io::lock::lock;
 use proxy_io::thread::here;
-use proxy_transport::linger;
 
-use crate::state::World;
-use crate::upstream::connect::Held;
-use crate::upstream::spec::{ConnectSpec, Protocol};
+use super::connection::Held;
+use super::spec::{ConnectSpec, Protocol};
 
 /// So many lists a server has; where there are more threads, some share one.
 const LISTS: usize = 64;
@@ -287,7 +284,7 @@ impl Idle {
         self.close_waiting();
     }
 
-    fn close_waiting(&self) {
+    pub(crate) fn close_waiting(&self) {
         for list in self.lists.get().into_iter().flatten() {
             let links = std::mem::take(&mut *lock(&list.links));
             self.count.fetch_sub(links.len() as u32, Ordering::Relaxed);
@@ -295,49 +292,13 @@ impl Idle {
     }
 }
 
-/// Connections that wait count for no `maxconn`. They give way before the process has no descriptors left for clients,
-/// checks and operators.
-#[derive(Debug, Default)]
-pub struct Reserve {
-    /// The first descriptor of the last eighth.
-    from: AtomicU64,
-    /// When they last gave way.
-    last: AtomicU64,
-}
-
-impl Reserve {
-    /// So seldom all servers are looked at.
-    const PAUSE: Millis = 10;
-
-    /// The limit of the process may have changed.
-    pub(crate) fn measure(&self) {
-        let limit = sys::limits::raise_descriptors(0).unwrap_or(u64::MAX);
-        self.from.store(limit - limit / 8, Ordering::Relaxed);
-        linger::set_descriptor_limit(limit);
-    }
-
-    /// A connection has got this descriptor. The system gives the lowest one that is free: all below it are taken.
-    pub fn taken(&self, descriptor: RawFd, world: &World) {
-        let is_late = || u64::from(descriptor.unsigned_abs()) >= self.from.load(Ordering::Relaxed);
-        if !is_late() || clock::tick() < self.last.load(Ordering::Relaxed) + Self::PAUSE {
-            return;
-        }
-        self.last.store(clock::now(), Ordering::Relaxed);
-        // An administrator may have raised the limit from outside (`prlimit`).
-        self.measure();
-        if is_late() {
-            let servers = world.servers().filter(|server| server.idle.count() > 0);
-            servers.for_each(|server| server.idle.close_waiting());
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::upstream::connect::Link;
     use proxy_transport::side::Side;
     use proxy_transport::transport::Stream;
+
+    use super::*;
+    use crate::pool::connection::Link;
 
     #[test]
     fn connections_of_former_clients_get_fewer_when_fewer_are_needed() {

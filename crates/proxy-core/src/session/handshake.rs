@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use haproxy_cfg::model::action::Admission;
 use proxy_io::clock::{self, Millis};
-use proxy_io::timer::{Elapsed, Timer};
+use proxy_io::timer::Elapsed;
 use proxy_transport::accept::BindState;
 use proxy_transport::proxy_protocol::{self, NoHeader};
 use proxy_transport::side::Side;
@@ -13,10 +13,13 @@ use proxy_transport::transport::Stream;
 use proxy_transport::{netscaler, preface, tls};
 use sample::Needs;
 
-use super::connection::{ClientProtocol, Session};
-use super::task::boxed;
-use crate::rules::{self, Received, Verdict};
+use super::connection::boxed;
+use super::{ClientProtocol, Session};
+use crate::rules;
+use crate::state::sessions::Timer;
 use crate::state::{Counted, ProxyState};
+use crate::txn::conditions::{self, Received};
+use crate::txn::verdict::Verdict;
 use crate::txn::{Stage, Transaction};
 
 /// Whether a client counts as a session when it is accepted: the next ones are accepted before it is served. It does
@@ -64,7 +67,7 @@ pub(crate) async fn begin(
     let mut preface = Preface { netscaler: bind.accept_netscaler, proxy: bind.accept_proxy };
     let mut at = 0;
     loop {
-        match rules::run_early(&config.connection_rules, &mut at, &mut txn) {
+        match rules::run_at_once(&config.connection_rules, &mut at, &mut txn, Received::default()) {
             Verdict::ExpectProxy => preface.proxy = true,
             Verdict::ExpectNetscaler => {
                 preface.netscaler = Some(bind.accept_netscaler.unwrap_or_default());
@@ -104,7 +107,7 @@ pub(crate) async fn begin(
     txn.record.handshake = (clock::now() - txn.accepted) as i64;
 
     // `tcp-request session`
-    match rules::run_early(&config.session_rules, &mut 0, &mut txn) {
+    match rules::run_at_once(&config.session_rules, &mut 0, &mut txn, Received::default()) {
         Verdict::Pass => {}
         verdict => {
             txn.count_front(|counters| &counters.denied_sessions);
@@ -277,7 +280,13 @@ fn pass_for(txn: &mut Transaction, from: SocketAddr, to: SocketAddr) {
 /// What the frontend's `quic-initial` rules decide for a client. `None`: no rule matches.
 pub fn quic_initial_rules(txn: &Transaction) -> Option<Admission> {
     let rules = &txn.front.config.initial_rules;
-    rules::first_applying(rules, |(_, when)| when, txn, Received::default(), |(it, _)| Some(*it))
+    conditions::first_applying(
+        rules,
+        |(_, when)| when,
+        txn,
+        Received::default(),
+        |(it, _)| Some(*it),
+    )
 }
 
 /// Counts and logs a QUIC handshake that failed before the client had a session.

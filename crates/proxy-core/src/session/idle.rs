@@ -5,14 +5,13 @@ use std::task::{Context, Poll, ready};
 
 use proxy_io::buffer::Buffer;
 use proxy_io::clock::{self, Millis};
-use proxy_io::timer::Timer;
 use proxy_transport::side::Side;
 use proxy_transport::transport::Stream;
 
-use super::connection::{ClientProtocol, Session};
+use super::{ClientProtocol, Session};
 use crate::state::Counted;
 use crate::state::draining::RESPITE;
-use crate::state::sessions::Served;
+use crate::state::sessions::{Served, Timer};
 use crate::txn::{SessionState, Transaction};
 use crate::upstream::private::OwnLinks;
 

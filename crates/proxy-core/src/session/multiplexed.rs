@@ -12,15 +12,14 @@ use http::h2::{Reason, Role};
 use proxy_io::clock::{self, Millis};
 use proxy_io::memory;
 use proxy_io::thread::here;
-use proxy_io::timer::Timer;
 use proxy_transport::driver::{Carrier, News};
 use proxy_transport::mux;
 use proxy_transport::side::Side;
 use proxy_transport::transport::Stream;
 
 use self::worker::Streams;
-use super::connection::Session;
-use crate::state::sessions::Listed;
+use super::Session;
+use crate::state::sessions::{Listed, Timer};
 use crate::txn::TrackedEntries;
 
 /// How long a client that was told to go may take to do so, when nothing is asked of us any more.
@@ -117,7 +116,7 @@ impl Session {
     /// reset, and throw that rest away.
     fn still_receives(&self, carrier: &Carrier) -> bool {
         let is_in_time = |pause| pause < self.txn.client_timeout();
-        self.timer.cut().is_none() && carrier.unsent_for().is_some_and(is_in_time)
+        self.txn.cut().is_none() && carrier.unsent_for().is_some_and(is_in_time)
     }
 
     /// Until when the connection may be silent.

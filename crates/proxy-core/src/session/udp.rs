@@ -7,12 +7,12 @@ use haproxy_cfg::model::proxy::Mode;
 use proxy_io::clock::{self, Millis, NEVER};
 use proxy_io::timer::Cancellation as _;
 
-use crate::rules::would_ban;
+use crate::pool::spec::{ConnectSpec, To};
 use crate::state::ProxyState;
 use crate::state::view::is_reached_from_itself;
 use crate::txn::Transaction;
-use crate::upstream::select::Affinity;
-use crate::upstream::spec::{ConnectSpec, To};
+use crate::txn::renew::would_ban;
+use crate::upstream::affinity::Affinity;
 
 /// A session that moves looks at its server so often.
 const LOOK: Millis = 1000;

@@ -4,11 +4,11 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 
-use haproxy_cfg::model::Config;
 use haproxy_cfg::outages;
 use proxy_io::clock::Millis;
 use tokio::sync::watch;
 
+use super::descriptors::descriptors;
 use super::{Counters, Process, World};
 
 /// What the process knows of such clients.
@@ -62,19 +62,3 @@ pub const REMINDER: Millis = 2000;
 /// A connection that is to end stays so long after its last answer, which did not say so: a busy client is about to ask
 /// again. It is no round number, or the end would cross the requests of those who ask every second.
 pub(crate) const RESPITE: Millis = 700;
-
-/// Descriptors that a configuration may need beside those of its connections.
-pub fn descriptors(config: &Config) -> u64 {
-    /// A listening socket, and its copy in the event loop.
-    const LISTENER: usize = 2;
-    /// An event loop.
-    const THREAD: usize = 3;
-    let proxies = || config.proxies.iter().filter(|proxy| !proxy.disabled);
-    let binds = proxies().flat_map(|proxy| &proxy.binds);
-    let listeners: usize = binds.map(|bind| bind.endpoints.len()).sum();
-    let questions = proxies().flat_map(|proxy| &proxy.servers).flat_map(|server| {
-        [server.check.enabled, server.check.agent.is_some(), server.resolvers.is_some()]
-    });
-    let questions = questions.filter(|is_asked| *is_asked).count();
-    (listeners * LISTENER + questions + config.global.wanted_threads() as usize * THREAD) as u64
-}

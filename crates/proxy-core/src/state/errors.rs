@@ -10,8 +10,7 @@ use http::h1::Malformed;
 use proxy_io::lock::lock;
 
 use super::log::accept_date;
-use super::{Label, ProxyState};
-use crate::txn::Transaction;
+use super::{Label, ProxyState, ServerState};
 
 /// Of all proxies, since the start.
 static TOTAL: AtomicU64 = AtomicU64::new(0);
@@ -36,16 +35,24 @@ struct Refused {
     bytes: Vec<u8>,
 }
 
+/// Who took part in the exchange of an invalid message.
+pub(crate) struct Parties<'a> {
+    pub(crate) client: Option<SocketAddr>,
+    /// The proxy on the side that did not send the message.
+    pub(crate) other: Option<&'a ProxyState>,
+    pub(crate) server: Option<&'a ServerState>,
+}
+
 impl Errors {
     /// Keeps a message. `response`: a server's.
-    pub(crate) fn keep(&self, txn: &Transaction, response: bool, why: Malformed, bytes: &[u8]) {
-        let other = if response { Some(&txn.front) } else { txn.back.as_ref() };
+    pub(crate) fn keep(&self, parties: Parties<'_>, response: bool, why: Malformed, bytes: &[u8]) {
+        let Parties { client, other, server } = parties;
         let refused = Refused {
             when: SystemTime::now(),
             number: TOTAL.fetch_add(1, Ordering::Relaxed),
-            client: txn.client.source,
+            client,
             other: other.map(|it| Arc::clone(&it.label)),
-            server: txn.server.as_ref().map(|it| (Arc::clone(&it.config.name), it.config.id)),
+            server: server.map(|it| (Arc::clone(&it.config.name), it.config.id)),
             why,
             bytes: bytes[..bytes.len().min(MOST)].to_vec(),
         };

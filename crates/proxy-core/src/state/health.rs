@@ -17,9 +17,8 @@ use proxy_io::clock;
 use proxy_io::lock::lock;
 
 use super::log::level;
-use super::{ProxyState, ServerState, World};
-use crate::txn::time;
-use crate::upstream::connect::{Failure, NoLink};
+use super::{ProxyState, ServerState, World, time};
+use crate::pool::connection::{Failure, NoLink};
 
 /// Something happened to a server: an operator's order, an error in traffic, a check. `reason` is for
 /// the log.

@@ -74,6 +74,9 @@ pub struct Served {
     waker: OnceLock<Waker>,
 }
 
+/// The timer of a session.
+pub(crate) type Timer = proxy_io::timer::Timer<Served>;
+
 /// Where a client is that has begun something, and has no backend yet. It is the identity of nothing.
 const UNDECIDED: usize = 1;
 

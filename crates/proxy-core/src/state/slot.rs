@@ -10,13 +10,11 @@ use std::time::Duration;
 use balance::select::{Algorithm, Answer, SelectionCriteria, Ticket, Unavailable};
 use proxy_io::clock::Millis;
 use proxy_io::lock::lock;
-use proxy_io::timer::Timer;
 use tokio::sync::oneshot;
 
-use super::sessions::Served;
-use super::{Counted, ProxyState, Seat, ServerState, Servers};
-use crate::txn::time;
-use crate::upstream::spec::ConnectSpec;
+use super::sessions::{Served, Timer};
+use super::{Counted, ProxyState, Seat, ServerState, Servers, time};
+use crate::pool::spec::ConnectSpec;
 
 /// The deadline of who does not wait for a slot at all.
 pub(crate) const AT_ONCE: Millis = 0;

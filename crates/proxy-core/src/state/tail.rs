@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use sample::inputs::Inputs;
 use sample::pattern::Net;
 use sample::record::Record;
 use sample::{Compiler, Condition, Holds, Needs, NoFiles};
@@ -18,7 +19,6 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 use super::World;
-use crate::txn::Transaction;
 
 /// Requests that wait for one who looks on.
 const QUEUE: usize = 1024;
@@ -69,14 +69,15 @@ impl Tails {
     }
 
     /// A request has ended.
-    pub(crate) fn tell(&self, txn: &Transaction, spent: Spent) {
+    pub(crate) fn tell<'a>(&self, inputs: impl FnOnce() -> Inputs<'a>, spent: Spent) {
         if self.many.load(Relaxed) == 0 {
             return;
         }
+        let inputs = inputs();
         for tail in &*self.all.read().unwrap_or_else(PoisonError::into_inner) {
-            if tail.filter.wants(txn, spent.total)
+            if tail.filter.wants(&inputs, spent.total)
                 && let Err(TrySendError::Full(_)) =
-                    tail.queue.try_send(passed(&txn.record, spent, tail.filter.values))
+                    tail.queue.try_send(passed(inputs.record, spent, tail.filter.values))
             {
                 tail.missed.fetch_add(1, Relaxed);
             }
@@ -139,8 +140,8 @@ impl Filter {
     }
 
     /// The cheap questions come first.
-    fn wants(&self, txn: &Transaction, total: u64) -> bool {
-        let record = &txn.record;
+    fn wants(&self, inputs: &Inputs<'_>, total: u64) -> bool {
+        let record = inputs.record;
         let found = [Some(&record.frontend), record.backend.as_ref(), record.server.as_ref()];
         let mut names = self.names.iter().zip(found);
         let ip = record.client.map(|client| client.ip());
@@ -155,7 +156,7 @@ impl Filter {
                 let target = asked(record).map_or(&[][..], |(_, target)| target);
                 http::url::path_and_query(target).starts_with(begin.as_bytes())
             })
-            && self.condition.as_ref().is_none_or(|it| it.holds(&txn.plain()) == Holds::Yes)
+            && self.condition.as_ref().is_none_or(|it| it.holds(inputs) == Holds::Yes)
     }
 }
 
@@ -331,6 +332,7 @@ mod tests {
 
     use super::*;
     use crate::state::Process;
+    use crate::txn::Transaction;
 
     const CONFIG: &str = "defaults\n mode http\n timeout client 1s\n timeout server 1s\n timeout connect 1s\n\
                           frontend www\n bind :80\n default_backend api\nbackend api\n server a 192.0.2.1:80\n";
@@ -360,7 +362,7 @@ mod tests {
         let world = world();
         let tails = &world.process.tails;
         let txn = ended(&world, "GET /api/x?id=5 HTTP/1.1", 504);
-        tails.tell(&txn, spent(&txn.record));
+        tails.tell(|| txn.plain(), spent(&txn.record));
         let fits = Choice {
             frontend: Some("www".into()),
             backend: Some("api".into()),
@@ -381,10 +383,10 @@ mod tests {
             Choice { condition: Some("METH_POST".into()), ..fits.clone() },
         ] {
             let filter = Filter::new(other.clone(), &world).unwrap();
-            assert!(!filter.wants(&txn, 5003), "{other:?}");
+            assert!(!filter.wants(&txn.plain(), 5003), "{other:?}");
         }
         for _ in 0..QUEUE + 3 {
-            tails.tell(&txn, spent(&txn.record));
+            tails.tell(|| txn.plain(), spent(&txn.record));
         }
         let first = reader.next().await;
         assert_eq!((first.requests.len(), first.missed), (BATCH, 3));

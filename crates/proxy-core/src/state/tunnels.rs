@@ -8,10 +8,10 @@ use std::net::{IpAddr, SocketAddr};
 use haproxy_cfg::model::bind::Endpoint;
 use haproxy_cfg::model::proxy::Mode;
 use haproxy_cfg::model::server::{Host, Port};
+use sample::inputs::Connection;
 
 use super::view::is_local;
-use super::{ServerState, World};
-use crate::txn::Transaction;
+use super::{ProxyState, ServerState, World};
 
 /// Where a tunnel ends.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -88,19 +88,19 @@ impl Entrances {
     }
 }
 
-impl Transaction {
+impl World {
     /// Whether this client may have come through a tunnel of our own. That goes by its old file for as long as the
     /// connection is kept: new bans and routes would not count, and `hard-stop-after` would cut it amid a request.
-    pub(crate) fn is_behind_own_tunnel(&self) -> bool {
-        let ends = self.world.tunnel_ends.get_or_init(|| TunnelEnd::all(&self.world));
-        let socket = self.front.listening.iter().find(|it| it.id == self.client.listener);
+    pub(crate) fn is_own_tunnel(&self, front: &ProxyState, client: &Connection) -> bool {
+        let ends = self.tunnel_ends.get_or_init(|| TunnelEnd::all(self));
+        let socket = front.listening.iter().find(|it| it.id == client.listener);
         match socket.map(|it| &it.endpoint) {
             Some(Endpoint::Unix(path)) => {
                 path.file_name().is_some_and(|it| ends.contains(&TunnelEnd::File(it.to_owned())))
             }
             Some(Endpoint::Abstract(name)) => ends.contains(&TunnelEnd::Abstract(name.clone())),
             Some(Endpoint::Ip(_) | Endpoint::Descriptor(_)) => {
-                let (_, asked) = self.client.ends();
+                let (_, asked) = client.ends();
                 asked.into_iter().flat_map(TunnelEnd::at).any(|end| ends.contains(&end))
             }
             Some(Endpoint::Datagram(_)) | None => false,

@@ -22,7 +22,6 @@ use sample::variables::{Conditions, Name, Room, Variables};
 use sample::{Needs, Value};
 
 use super::{ProxyState, World};
-use crate::body::compress::CompressionLimits;
 
 /// Whether this machine has the address.
 pub(crate) fn is_local(mut address: SocketAddr) -> bool {
@@ -117,30 +116,12 @@ impl World {
         age >= window || fastrand::u64(0..window) < age
     }
 
-    /// Sets the rate limits of `global`.
-    pub fn set_limits(&self) {
-        let global = &self.config.global;
-        let rates = [global.max_connection_rate, global.max_session_rate, global.max_tls_rate];
-        for (limit, most) in self.process.rate_limits.iter().zip(rates) {
-            limit.store(most.unwrap_or(0), Relaxed);
-        }
-        self.process
-            .extension::<CompressionLimits>()
-            .most
-            .store(global.max_compression.unwrap_or(0), Relaxed);
-    }
-
-    /// What `global` says of the process counts from now on.
-    pub fn configure_process(&self) {
-        let global = &self.config.global;
-        self.set_limits();
-        proxy_transport::tls::sessions::configure(global);
-        crate::filters::script::configure(self);
-        proxy_io::profile::measure(global.profile_tasks);
-        self.set_variables(&global.variables);
-        // The line of a chunk must not take the place of data that rules wait for.
-        proxy_io::buffer::make_room(global.tune.buffer + http::h1::LONGEST_CHUNK_LINE);
-        http::h1::allow_trailers(global.tune.buffer);
+    /// How much of a body agents get: what HAProxy's buffer holds beside the head and its reserve. With more, a message that
+    /// has head and body would not fit into a frame.
+    pub(crate) fn body_room(&self, head: &http::Head) -> usize {
+        let tune = &self.config.global.tune;
+        let reserve = tune.rewrite.max(LEAST_RESERVE.min(tune.buffer / 4));
+        tune.buffer.saturating_sub(reserve + taken_by(head))
     }
 
     /// A proxy by its name: the one with servers first.
@@ -230,8 +211,8 @@ impl inputs::ProcessView for World {
     }
 
     fn body_length(&self, head: &http::Head, came: usize) -> usize {
-        let room = crate::filters::spoe::body_room(self, head);
-        let is_cut = came > room && crate::filters::spoe::has_agents(self);
+        let room = self.body_room(head);
+        let is_cut = came > room && self.features.has_agents;
         if is_cut { room } else { came }
     }
 
@@ -244,7 +225,7 @@ impl inputs::ProcessView for World {
     }
 
     fn table_time(&self) -> balance::Time {
-        crate::txn::time()
+        crate::state::time()
     }
 
     fn process(&self) -> ProcessStatus {
@@ -318,7 +299,7 @@ impl inputs::ProcessView for World {
     }
 
     fn script(&self, call: Call<'_>, inputs: &inputs::Inputs<'_>) -> Option<Value<'static>> {
-        crate::filters::script::look(self, call, inputs)
+        (self.call_script)(self, call, inputs)
     }
 
     fn debug(&self, sink: &str, line: &[u8]) {
@@ -329,4 +310,14 @@ impl inputs::ProcessView for World {
         let seconds = at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         sys::logging::Local::of(seconds).offset * 60
     }
+}
+
+/// Bytes of a frame that head and body leave to other arguments, however small `tune.maxrewrite` is.
+const LEAST_RESERVE: usize = 1024;
+/// Bytes of HAProxy's buffer that describe a message, and each of its fields. They too are left to other arguments.
+const OVERHEAD: (usize, usize) = (72, 8);
+
+/// The bytes that a head takes of HAProxy's buffer.
+pub(crate) fn taken_by(head: &http::Head) -> usize {
+    OVERHEAD.0 + OVERHEAD.1 * head.fields().len() + head.size()
 }

@@ -6,8 +6,8 @@ use haproxy_cfg::model::action::{Content, Redirect, RedirectTo, Reply};
 use http::{Head, Version, h1};
 use sample::{Format, raw};
 
+use super::conditions::{self, Received};
 use super::{Transaction, pages};
-use crate::rules::{self, Received};
 
 /// An answer: its head stands in [`Transaction::response`].
 pub(crate) type Body = Vec<u8>;
@@ -194,7 +194,7 @@ pub(crate) fn redirect(
             place.extend_from_slice(query);
         }
     }
-    let text = |format| rules::text(format, txn, received);
+    let text = |format| conditions::text(format, txn, received);
     let cookie = rule.cookie.as_ref().map(text);
     let fields: Vec<_> = rule.fields.iter().map(|(name, value)| (name, text(value))).collect();
     let head = &mut txn.response;

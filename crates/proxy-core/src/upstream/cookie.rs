@@ -6,7 +6,7 @@ use http::cache_control::{Directive, directives};
 use proxy_io::clock;
 use sample::raw;
 
-use super::select::{Affinity, AffinityReason, PersistRule, is_up};
+use super::affinity::{Affinity, AffinityReason, PersistRule, is_up};
 use crate::state::ProxyState;
 use crate::txn::checkcache::{has_hint, has_plain_pragma, is_usually_kept};
 

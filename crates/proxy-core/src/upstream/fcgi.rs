@@ -17,11 +17,10 @@ use proxy_io::clock;
 use proxy_transport::framing;
 use proxy_transport::mux::Stderr;
 
-use crate::rules::{self, Received};
-use crate::session::connection::{End, Session};
 use crate::state::World;
 use crate::state::log::{Logger, level};
 use crate::txn::Transaction;
+use crate::txn::conditions::{self, Received};
 
 /// Fields that applications do not see without `pass-header`: those about a connection, those that tell a
 /// password, and one that programs would take for a setting of their own.
@@ -111,12 +110,13 @@ fn software() -> String {
 }
 
 /// The parameters of a request whose body has so many bytes.
-fn parameters(
+pub(crate) fn parameters(
     txn: &Transaction,
     application: &Application,
     length: u64,
 ) -> Result<Vec<u8>, Refused> {
-    let holds = |condition: &Option<_>| rules::holds(condition.as_ref(), txn, Received::default());
+    let holds =
+        |condition: &Option<_>| conditions::holds(condition.as_ref(), txn, Received::default());
     let passes = |name: &str| {
         application.passed.iter().any(|(passed, condition)| passed == name && holds(condition))
     };
@@ -125,7 +125,7 @@ fn parameters(
     for (name, format, condition) in &application.parameters {
         if holds(condition) {
             own.retain(|(other, _)| other != name);
-            own.push((name.clone(), rules::text(format, txn, Received::default())));
+            own.push((name.clone(), conditions::text(format, txn, Received::default())));
         }
     }
     // As if they were not written.
@@ -199,29 +199,6 @@ pub(crate) fn length(input: &[u8], framing: Framing) -> Option<u64> {
             Some(framing::payload(input, framing).len() as u64)
         }
         _ => None,
-    }
-}
-
-impl Session {
-    /// What the application is told of the request.
-    ///
-    /// # Errors
-    /// No application can be asked this.
-    pub(crate) fn parameters(
-        &mut self,
-        application: &Application,
-        length: Option<u64>,
-    ) -> Result<Vec<u8>, End> {
-        let Some(length) = length else {
-            self.letters(b"PH");
-            return Err(self.error(400));
-        };
-        let parameters = parameters(&self.txn, application, length);
-        self.unless_rule_failed()?;
-        parameters.map_err(|_| {
-            self.letters(b"IH");
-            self.error(500)
-        })
     }
 }
 

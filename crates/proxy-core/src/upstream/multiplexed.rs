@@ -15,15 +15,15 @@ use haproxy_cfg::model::proxy::Reuse;
 use http::h2::Reason;
 use proxy_io::clock::{self, Millis};
 use proxy_io::lock::lock;
-use proxy_io::timer::Timer;
 use proxy_transport::driver::{Carrier, News};
 use proxy_transport::linger::Lingering;
 use proxy_transport::mux::{Codec, Shared, Stream};
 use proxy_transport::side::Side;
 use sample::inputs::Connection;
 
-use super::spec::ConnectSpec;
 use crate::pool::idle::{Idle, SharedWaiting};
+use crate::pool::spec::ConnectSpec;
+use crate::state::sessions::Timer;
 
 /// The frames that end a connection have no more bytes than this, with TLS.
 const FAREWELL: u32 = 256;

@@ -7,8 +7,8 @@ use std::rc::{Rc, Weak};
 use http::Head;
 use proxy_transport::transport::Stream;
 
-use super::connect::{Held, Link};
-use super::spec::ConnectSpec;
+use crate::pool::connection::{Held, Link};
+use crate::pool::spec::ConnectSpec;
 
 thread_local! {
     /// The clients of this thread for which something may wait.

@@ -3,189 +3,24 @@
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::os::unix::ffi::OsStrExt as _;
 use std::sync::Arc;
 use std::time::Duration;
 
 use haproxy_cfg::model::bind::Verify;
-use haproxy_cfg::model::proxy::{Dispatch, Mode, TcpProbes};
+use haproxy_cfg::model::proxy::{Dispatch, Mode};
 use haproxy_cfg::model::server::{
     Address, Host, Port, ProxyProtocol, Server, UseSource, WebSocket,
 };
-use http::h2::{Role, Settings};
+use http::h2::Role;
 use proxy_transport::mux;
 use proxy_transport::proxy_protocol::{self, ClientInfo, TlsInfo};
-use proxy_transport::tls::Connector;
 use sample::{Found, Needs};
 use x509::Certificate;
 
 use super::fcgi::{self, Listener};
+use crate::pool::spec::{ConnectSpec, Protocol, To};
 use crate::state::{ProxyState, ServerState};
 use crate::txn::Transaction;
-
-/// What is spoken over a connection.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Protocol {
-    /// HTTP/1, or nothing that concerns us.
-    #[default]
-    Plain,
-    /// HTTP/2
-    Http2(Settings),
-    /// FastCGI
-    FastCgi(http::fcgi::Settings),
-    /// What is agreed on in TLS.
-    Agreed(Settings),
-}
-
-#[derive(Clone, Debug, Default)]
-pub struct ConnectSpec {
-    /// Whose connection it is: a server's ([`owner`]) or, without one, a backend's.
-    owner: usize,
-    /// Where it leads.
-    pub to: To,
-    /// `socks4`: who passes it on.
-    pub via: Option<SocketAddr>,
-    /// `source`: where it comes from.
-    pub from: Option<SocketAddr>,
-    /// `tune.rcvbuf.server` and `tune.sndbuf.server`
-    pub buffers: (Option<u32>, Option<u32>),
-    /// `set-timeout connect`; `None`: as the backend says.
-    pub timeout: Option<Duration>,
-    /// `tcp-ut`
-    pub user_timeout: Option<Duration>,
-    /// `option srvtcpka`
-    pub probes: Option<TcpProbes>,
-    /// Its port may also be any one up to this.
-    pub last_port: Option<u16>,
-    /// `usesrc`: that address is not ours.
-    pub transparent: bool,
-    /// `interface`
-    pub interface: Option<String>,
-    /// In which network namespace it begins.
-    pub namespace: Option<String>,
-    /// How TLS is spoken.
-    pub tls: Option<Arc<Connector>>,
-    /// The name that the server is called by in TLS.
-    pub name: Option<String>,
-    /// `pool-conn-name`
-    pool_name: Option<Vec<u8>>,
-    /// `set-bc-tos` and `set-bc-mark`
-    pub marks: (Option<u8>, Option<u32>),
-    /// `send-proxy…`: what is said before anything else.
-    pub header: Vec<u8>,
-    /// What an agent of SPOE is told first, within TLS if there is any.
-    pub hello: Option<Vec<u8>>,
-    /// What is spoken then.
-    pub protocol: Protocol,
-    /// Who hears what scripts write for the log.
-    pub listener: Option<Listener>,
-    /// An expression asks how its TLS session began.
-    pub watched: bool,
-    /// The number of the configuration that has asked for it.
-    pub generation: u64,
-}
-
-/// Where a connection leads.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum To {
-    /// An address.
-    Ip(SocketAddr),
-    /// A unix socket; in the abstract space if it begins with a NUL.
-    Unix(Vec<u8>),
-}
-
-impl To {
-    /// The socket of this machine that a host stands for, if it does.
-    pub fn unix(host: &Host) -> Option<Self> {
-        match host {
-            Host::Unix(path) => Some(Self::Unix(path.as_os_str().as_bytes().to_vec())),
-            Host::Abstract(name) => Some(Self::Unix([b"\0", &name[..]].concat())),
-            _ => None,
-        }
-    }
-
-    /// The address, if it is one of IP.
-    pub fn ip(&self) -> Option<SocketAddr> {
-        match self {
-            Self::Ip(address) => Some(*address),
-            Self::Unix(_) => None,
-        }
-    }
-}
-
-impl std::fmt::Display for To {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Ip(address) => address.fmt(f),
-            Self::Unix(path) => match path.strip_prefix(b"\0") {
-                Some(name) => {
-                    write!(f, "abns@{}", String::from_utf8_lossy(name).trim_end_matches('\0'))
-                }
-                None => String::from_utf8_lossy(path).fmt(f),
-            },
-        }
-    }
-}
-
-impl Default for To {
-    fn default() -> Self {
-        Self::Unix(Vec::new())
-    }
-}
-
-impl PartialEq for ConnectSpec {
-    fn eq(&self, other: &Self) -> bool {
-        // All fields are named, so that a new one needs a decision.
-        let Self {
-            owner,
-            to,
-            via,
-            from,
-            buffers,
-            user_timeout,
-            probes,
-            last_port,
-            transparent,
-            interface,
-            namespace,
-            tls,
-            name,
-            pool_name,
-            marks,
-            header,
-            hello,
-            protocol,
-            watched,
-            // A server of FastCGI is another `owner` after each reload.
-            listener: _,
-            // The others tell whether it is still good for a later one.
-            generation: _,
-            // It counts only while the connection is made.
-            timeout: _,
-        } = self;
-        // `memcmp` with AVX-512 is very slow for empty vectors, whose pointers lead to no page.
-        let no_header = header.is_empty() && other.header.is_empty();
-        tls.as_ref().map(Arc::as_ptr) == other.tls.as_ref().map(Arc::as_ptr)
-            && *owner == other.owner
-            && *to == other.to
-            && *via == other.via
-            && *from == other.from
-            && *buffers == other.buffers
-            && *user_timeout == other.user_timeout
-            && *probes == other.probes
-            && *last_port == other.last_port
-            && *transparent == other.transparent
-            && *interface == other.interface
-            && *namespace == other.namespace
-            && *name == other.name
-            && *pool_name == other.pool_name
-            && *marks == other.marks
-            && (no_header || *header == other.header)
-            && *hello == other.hello
-            && *protocol == other.protocol
-            && *watched == other.watched
-    }
-}
 
 impl ConnectSpec {
     /// What this request asks for. Without a server it leads to where `dispatch` says, or to the
@@ -283,7 +118,7 @@ impl ConnectSpec {
             let missing = || io::Error::other("the backend has no FastCGI application");
             let application = back.config.application.as_ref().ok_or_else(missing)?;
             spec.protocol = Protocol::FastCgi(fcgi::settings(application, tune));
-            spec.listener = Listener::new(application, &txn.world);
+            spec.listener = Listener::new(application, &txn.world).map(|it| Arc::new(it) as _);
         } else if txn.record.http {
             spec.agree(txn, &server.config);
         }
@@ -320,12 +155,6 @@ impl ConnectSpec {
         if let Some(tls) = self.tls.as_mut().filter(|_| !alpn.is_empty()) {
             *tls = tls.offering(vec![only.to_vec()]);
         }
-    }
-
-    /// A number that equal ones have in common, and others seldom.
-    pub(crate) fn digest(&self) -> u64 {
-        let parts = (self.owner, &self.to, self.from, &self.name, &self.pool_name, &self.header);
-        balance::hash::digest(parts)
     }
 
     /// It leads to this server.

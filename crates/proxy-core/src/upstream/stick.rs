@@ -5,44 +5,44 @@ use std::sync::Arc;
 use haproxy_cfg::model::stick::{StickKind, StickRule};
 use sample::Found;
 
-use crate::rules::{Received, applies};
-use crate::session::connection::Session;
-use crate::state::{ProxyState, ServerState};
-use crate::txn::{Transaction, time};
-
-impl Session {
-    /// `stick store-response`: by which keys the client is to be remembered.
-    pub(crate) fn stick_keys(&self, back: &ProxyState, received: Received<'_>) -> Vec<StickKey> {
-        let mut keys: Vec<StickKey> = Vec::new();
-        for rule in &back.config.stick_rules {
-            // Of the rules for one table the first with a key counts: the others are for clients without that key.
-            if rule.kind == StickKind::StoreResponse
-                && applies(&rule.when, &self.txn, received)
-                && let Some((table, key)) = stick_key(&self.txn, back, rule, received)
-                && !keys.iter().any(|(known, _)| Arc::ptr_eq(known, &table))
-            {
-                keys.push((table, key));
-            }
-        }
-        keys
-    }
-
-    /// Remembers that the client with these keys belongs to its server.
-    pub(crate) fn remember(&self, keys: Vec<StickKey>) {
-        let Some(server) = self.txn.server.as_ref().filter(|server| !server.config.non_stick)
-        else {
-            return;
-        };
-        for (table, key) in keys {
-            let address = address_in(&table, server);
-            let name = address.as_ref().unwrap_or(&server.config.name);
-            table.set_server(&key, name, server.config.id, time());
-        }
-    }
-}
+use crate::state::{ProxyState, ServerState, time};
+use crate::txn::Transaction;
+use crate::txn::conditions::{Received, applies};
 
 /// A key, and the table that it is for.
 pub(crate) type StickKey = (Arc<balance::stick::Table>, balance::stick::Key);
+
+/// `stick store-response`: by which keys the client is to be remembered.
+pub(crate) fn stick_keys(
+    txn: &Transaction,
+    back: &ProxyState,
+    received: Received<'_>,
+) -> Vec<StickKey> {
+    let mut keys: Vec<StickKey> = Vec::new();
+    for rule in &back.config.stick_rules {
+        // Of the rules for one table the first with a key counts: the others are for clients without that key.
+        if rule.kind == StickKind::StoreResponse
+            && applies(&rule.when, txn, received)
+            && let Some((table, key)) = stick_key(txn, back, rule, received)
+            && !keys.iter().any(|(known, _)| Arc::ptr_eq(known, &table))
+        {
+            keys.push((table, key));
+        }
+    }
+    keys
+}
+
+/// Remembers that the client with these keys belongs to its server.
+pub(crate) fn remember(txn: &Transaction, keys: Vec<StickKey>) {
+    let Some(server) = txn.server.as_ref().filter(|server| !server.config.non_stick) else {
+        return;
+    };
+    for (table, key) in keys {
+        let address = address_in(&table, server);
+        let name = address.as_ref().unwrap_or(&server.config.name);
+        table.set_server(&key, name, server.config.id, time());
+    }
+}
 
 /// What a table with `srvkey addr` knows a server by, if that has an address.
 pub(crate) fn address_in(table: &balance::stick::Table, server: &ServerState) -> Option<Arc<str>> {

@@ -51,7 +51,7 @@ fn a_long_answer_of_a_script_goes_on_as_soon_as_there_is_room() {
             }
             Poll::Ready(())
         });
-        let _ = Timer::default().within(clock::now() + 10_000, reading).await;
+        let _ = <Timer>::default().within(clock::now() + 10_000, reading).await;
         heard
     });
     assert_eq!(heard, LENGTH);

@@ -18,7 +18,7 @@ use tokio::io::ReadBuf;
 
 use super::{Codec, Shared};
 use crate::linger::{Lingering, Share};
-use crate::transport::Disconnect;
+use crate::sockopt::Disconnect;
 
 /// A chunk needs so much room beside its data: its size, and two line ends.
 const AROUND: usize = 20;

@@ -534,7 +534,7 @@ mod tests {
         assert_eq!(untried(), [false; 4]);
         // Had that check failed, the others would not have followed yet.
         let failed = Event::Check(Outcome::Failed);
-        lock(&world.proxies[0].servers[0].health).handle(failed, proxy_core::txn::time());
+        lock(&world.proxies[0].servers[0].health).handle(failed, proxy_core::state::time());
         assert_eq!(untried(), [true, true, true, false]);
     }
 
@@ -565,7 +565,7 @@ mod tests {
         let world = world("listen web\n bind :80\n server a 127.0.0.1:9 check\n");
         let server = &world.proxies[0].servers[0];
         *lock(&server.checks.check) = Some(Verdict::new(Status::L4Ok));
-        let mut health = HealthView::of(server, proxy_core::txn::time());
+        let mut health = HealthView::of(server, proxy_core::state::time());
         health.check.as_mut().unwrap().text = "a\x1b[2J\x07b\u{9b}c\nä".to_owned();
         assert_eq!(
             last_check(&health).unwrap(),
@@ -576,7 +576,7 @@ mod tests {
     #[test]
     fn a_passed_check_is_not_the_reason_where_the_agent_said_down() {
         let world = world("listen web\n bind :80\n server a 127.0.0.1:9 check\n");
-        let mut health = HealthView::of(&world.proxies[0].servers[0], proxy_core::txn::time());
+        let mut health = HealthView::of(&world.proxies[0].servers[0], proxy_core::state::time());
         health.agent.clone_from(&health.check);
         let agent = health.agent.as_mut().unwrap();
         agent.text = "via agent : down (disk full)".to_owned();

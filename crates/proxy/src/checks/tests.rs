@@ -53,7 +53,7 @@ fn no_outage_stays_on_record_that_another_thread_has_ended() {
             until(|| lock(&web.pool).usable() == (0, 0));
             order(Order::Up, None);
         });
-        assert!(!web.outages.set(false, proxy_core::txn::time()));
+        assert!(!web.outages.set(false, proxy_core::state::time()));
     }
 }
 

@@ -74,7 +74,7 @@ fn weights_of_records_begin_and_end_an_outage() {
     for weight in [1, 0, 1] {
         let (host, ip) = (Some("a.example".into()), IpAddr::from([203, 0, 113, 1]));
         group.assign(&group.proxy.servers, &[Answer { host, ip, service: Some((80, weight)) }]);
-        let is_news = group.proxy.outages.set(weight == 0, proxy_core::txn::time());
+        let is_news = group.proxy.outages.set(weight == 0, proxy_core::state::time());
         assert!(!is_news, "weight {weight}");
     }
 }

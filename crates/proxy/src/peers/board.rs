@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use ::peers::{Position, Shared, Status};
+use proxy_core::pool::spec::To;
 use proxy_core::state::Process;
-use proxy_core::upstream::spec::To;
 use proxy_io::lock::lock;
 
 /// A section as others see it.

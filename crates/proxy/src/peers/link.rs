@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use ::peers::{Event, Fault, Position, Session};
 use haproxy_cfg::model::server::Source;
-use proxy_core::txn::time;
-use proxy_core::upstream::spec::To;
+use proxy_core::pool::spec::To;
+use proxy_core::state::time;
 use proxy_io::buffer::Buffer;
 use proxy_io::lock::lock;
 use proxy_io::socket::Socket;

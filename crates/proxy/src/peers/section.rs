@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use ::peers::{Greeting, Learning, Position, Shared, Status};
-use proxy_core::txn::time;
-use proxy_core::upstream::spec::To;
+use proxy_core::pool::spec::To;
+use proxy_core::state::time;
 use proxy_io::lock::lock;
 use proxy_io::socket::Socket;
 use proxy_transport::listen::persist;

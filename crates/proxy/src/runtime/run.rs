@@ -36,7 +36,7 @@ use crate::running::{self, Notices, Started};
 use crate::{checks, pause, peers};
 
 pub use proxy_core::build::Cause;
-pub use proxy_core::state::draining::descriptors;
+pub use proxy_core::state::descriptors::descriptors;
 
 /// What the command line and the system say.
 #[derive(Clone, Debug, Default)]

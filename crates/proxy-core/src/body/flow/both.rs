@@ -4,27 +4,12 @@ use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
 
 use proxy_io::clock::{self, Millis, NEVER};
-use proxy_io::timer::{Elapsed, Timer};
+use proxy_io::timer::Elapsed;
 use proxy_transport::transport::Stream;
 
 use super::{Fault, Flow, Side, State};
-
-/// Why an exchange ended before its time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Halt {
-    /// The client closed or broke its connection.
-    Client,
-    /// The server did.
-    Server,
-    /// The client sent something that cannot be.
-    BadClient,
-    /// The server did.
-    BadServer,
-    /// The client was silent for too long.
-    ClientTimeout,
-    /// The server was.
-    ServerTimeout,
-}
+use crate::state::sessions::Timer;
+use crate::txn::termination::Halt;
 
 /// Times of silence that are allowed.
 #[derive(Clone, Copy, Debug)]

@@ -10,6 +10,7 @@ use proxy_transport::side::{Gone, unless_gone};
 use proxy_transport::transport::Stream;
 
 use super::*;
+use crate::txn::termination::Halt;
 
 /// Both ends of a connection.
 fn pair() -> (TcpStream, TcpStream) {

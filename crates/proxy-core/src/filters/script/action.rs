@@ -11,15 +11,16 @@ use lua::{Datum, Driven, Kind, Step};
 use proxy_io::buffer::Buffer;
 use proxy_io::clock;
 use proxy_io::thread::here;
-use proxy_io::timer::Timer;
 use proxy_transport::transport::Stream;
 use sample::record::RuleError;
 
 use super::host::{About, Stage};
 use super::wait::Waits;
-use super::{complain, keep, kept};
-use crate::rules::{Received, Verdict, refusal};
+use super::{complain, keep, kept, refusal};
+use crate::state::sessions::Timer;
+use crate::txn::conditions::Received;
 use crate::txn::local_response::{self, Body};
+use crate::txn::verdict::Verdict;
 use crate::txn::{Opening, Transaction};
 
 /// How long a rule waits that wants to be run again, unless it says how long.

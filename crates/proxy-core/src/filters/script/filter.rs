@@ -16,12 +16,13 @@ use sample::variables::Variables;
 use super::host::{About, Stage};
 use super::{action, complain};
 use crate::body::compress::{BodyCompressor, after_last_chunk};
-use crate::body::flow::Halt;
+use crate::body::flow::BodyFilter;
 use crate::cache::Copying;
-use crate::rules::Received;
-use crate::session::connection::{End, Session};
 use crate::state::ProxyState;
+use crate::state::sessions::Timer;
 use crate::txn::Transaction;
+use crate::txn::conditions::Received;
+use crate::txn::termination::{End, Halt};
 
 /// How long a filter waits that does not say how long.
 const AGAIN: Millis = 1000;
@@ -31,11 +32,11 @@ const MOST_HELD: usize = 16;
 /// nobody else meanwhile.
 const MOST_REPEATS: usize = 1000;
 
-/// The filters of a stream.
-pub(crate) type Shared = Rc<RefCell<Filters>>;
+/// The filters of a stream. An extension of the transaction.
+type Shared = Rc<RefCell<Filters>>;
 
 #[derive(Debug)]
-pub(crate) struct Filters {
+struct Filters {
     all: Vec<Filter>,
     /// What they see of the stream while data go through.
     txn: Option<Box<Transaction>>,
@@ -141,116 +142,118 @@ impl Filter {
     }
 }
 
-impl Session {
-    /// The filters of this proxy begin.
-    ///
-    /// # Errors
-    /// One of them refuses the request.
-    pub(crate) fn begin_filters(&mut self, proxy: &ProxyState) -> Result<(), End> {
-        // Who only tries a configuration has no stream.
-        if proxy.config.script_filters.is_empty() || self.txn.leaves_out() {
-            return Ok(());
+/// The filters of this proxy begin.
+///
+/// # Errors
+/// One of them refuses the request.
+pub(crate) fn begin_filters(txn: &mut Transaction, proxy: &ProxyState) -> Result<(), End> {
+    // Who only tries a configuration has no stream.
+    if proxy.config.script_filters.is_empty() || txn.leaves_out() {
+        return Ok(());
+    }
+    let Some(scripts) = txn.world.config.global.scripts.clone() else { return Ok(()) };
+    let shared = of(txn).cloned().unwrap_or_else(|| {
+        Rc::new(RefCell::new(Filters {
+            all: Vec::new(),
+            txn: None,
+            known: Variables::default(),
+            responds: false,
+        }))
+    });
+    txn.extensions.insert(Box::new(Rc::clone(&shared)));
+    for line in &proxy.config.script_filters {
+        let Some(run) = scripts.filter(line, here()) else { continue };
+        let name = Arc::clone(&line.name);
+        let mut filter = Filter { name, run, kept: None, wants: [false; 2], over: false };
+        let http = txn.record.http;
+        if filter.go(txn, vec![line.number.into(), http.into()]).failed {
+            return Err(answer_refusal(txn, None, false));
         }
-        let Some(scripts) = self.txn.world.config.global.scripts.clone() else { return Ok(()) };
-        let txn = &mut self.txn;
-        let shared = txn.filters.take().unwrap_or_else(|| {
-            Rc::new(RefCell::new(Filters {
-                all: Vec::new(),
-                txn: None,
-                known: Variables::default(),
-                responds: false,
-            }))
-        });
-        txn.filters = Some(Rc::clone(&shared));
-        for line in &proxy.config.script_filters {
-            let Some(run) = scripts.filter(line, here()) else { continue };
-            let name = Arc::clone(&line.name);
-            let mut filter = Filter { name, run, kept: None, wants: [false; 2], over: false };
-            let http = txn.record.http;
-            if filter.go(txn, vec![line.number.into(), http.into()]).failed {
-                return Err(self.answer_refusal(None, false));
-            }
-            let told = filter.tell(txn, "start_analyze", false, None, false);
-            if !filter.over {
-                shared.borrow_mut().all.push(filter);
-            }
+        let told = filter.tell(txn, "start_analyze", false, None, false);
+        if !filter.over {
+            shared.borrow_mut().all.push(filter);
+        }
+        if told.failed {
+            return Err(answer_refusal(txn, told.reply, false));
+        }
+    }
+    Ok(())
+}
+
+/// What the client gets when a filter refuses a message.
+fn answer_refusal(txn: &mut Transaction, reply: Option<Datum>, response: bool) -> End {
+    txn.letters(if response { b"PH" } else { b"PR" });
+    match reply {
+        Some(reply) => End::Answer(action::reply(txn, &reply)),
+        None => txn.error(if response { 502 } else { 400 }),
+    }
+}
+
+/// The response comes.
+///
+/// # Errors
+/// One of them refuses it.
+pub(crate) fn begin_filtered_response(txn: &mut Transaction) -> Result<(), End> {
+    let Some(filters) = of(txn).cloned() else { return Ok(()) };
+    let filters = &mut *filters.borrow_mut();
+    filters.give_back(txn);
+    filters.responds = true;
+    for filter in &mut filters.all {
+        let told = filter.tell(txn, "start_analyze", true, None, false);
+        if told.failed {
+            return Err(answer_refusal(txn, told.reply, true));
+        }
+    }
+    Ok(())
+}
+
+/// Shows the head of a message to the filters.
+///
+/// # Errors
+/// One of them refuses it.
+pub(crate) async fn filter_head(
+    txn: &mut Transaction,
+    timer: &mut Timer,
+    response: bool,
+    bodiless: bool,
+) -> Result<(), End> {
+    let Some(filters) = of(txn).cloned() else { return Ok(()) };
+    let count = filters.borrow().all.len();
+    for at in 0..count {
+        loop {
+            let told = {
+                let filter = &mut filters.borrow_mut().all[at];
+                filter.tell(txn, "http_headers", response, None, bodiless)
+            };
             if told.failed {
-                return Err(self.answer_refusal(told.reply, false));
+                return Err(answer_refusal(txn, told.reply, response));
+            }
+            if told.value != Some(0) {
+                break;
+            }
+            let wakes = clock::now().saturating_add(told.wakes.unwrap_or(AGAIN));
+            timer.until(wakes).await;
+            if txn.cut().is_some() {
+                return Err(End::Close);
             }
         }
-        Ok(())
     }
+    Ok(())
+}
 
-    /// What the client gets when a filter refuses a message.
-    fn answer_refusal(&mut self, reply: Option<Datum>, response: bool) -> End {
-        self.letters(if response { b"PH" } else { b"PR" });
-        match reply {
-            Some(reply) => End::Answer(action::reply(&mut self.txn, &reply)),
-            None => self.error(if response { 502 } else { 400 }),
-        }
+/// Tells filters of the end of a message of which no body goes on. `body`: what they see of it.
+///
+/// # Errors
+/// One of them refuses it.
+pub(crate) fn filter_end(txn: &mut Transaction, response: bool, body: &[u8]) -> Result<(), End> {
+    if let Some(mut sieve) = Sieve::new(txn, response, Framing::None)
+        && sieve.pass(body.to_vec(), true).is_none()
+    {
+        let end = answer_refusal(txn, sieve.reply.take(), response);
+        txn.halted(if response { Halt::BadServer } else { Halt::BadClient }, b'H');
+        return Err(end);
     }
-
-    /// The response comes.
-    ///
-    /// # Errors
-    /// One of them refuses it.
-    pub(crate) fn begin_filtered_response(&mut self) -> Result<(), End> {
-        let Some(filters) = self.txn.filters.clone() else { return Ok(()) };
-        let filters = &mut *filters.borrow_mut();
-        filters.give_back(&self.txn);
-        filters.responds = true;
-        for filter in &mut filters.all {
-            let told = filter.tell(&mut self.txn, "start_analyze", true, None, false);
-            if told.failed {
-                return Err(self.answer_refusal(told.reply, true));
-            }
-        }
-        Ok(())
-    }
-
-    /// Shows the head of a message to the filters.
-    ///
-    /// # Errors
-    /// One of them refuses it.
-    pub(crate) async fn filter_head(&mut self, response: bool, bodiless: bool) -> Result<(), End> {
-        let Some(filters) = self.txn.filters.clone() else { return Ok(()) };
-        let count = filters.borrow().all.len();
-        for at in 0..count {
-            loop {
-                let told = {
-                    let filter = &mut filters.borrow_mut().all[at];
-                    filter.tell(&mut self.txn, "http_headers", response, None, bodiless)
-                };
-                if told.failed {
-                    return Err(self.answer_refusal(told.reply, response));
-                }
-                if told.value != Some(0) {
-                    break;
-                }
-                let wakes = clock::now().saturating_add(told.wakes.unwrap_or(AGAIN));
-                self.timer.until(wakes).await;
-                if self.timer.cut().is_some() {
-                    return Err(End::Close);
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Tells filters of the end of a message of which no body goes on. `body`: what they see of it.
-    ///
-    /// # Errors
-    /// One of them refuses it.
-    pub(crate) fn filter_end(&mut self, response: bool, body: &[u8]) -> Result<(), End> {
-        if let Some(mut sieve) = Sieve::new(&self.txn, response, Framing::None)
-            && sieve.pass(body.to_vec(), true).is_none()
-        {
-            let end = self.answer_refusal(sieve.reply.take(), response);
-            self.halted(if response { Halt::BadServer } else { Halt::BadClient }, b'H');
-            return Err(end);
-        }
-        Ok(())
-    }
+    Ok(())
 }
 
 impl Filters {
@@ -288,7 +291,7 @@ impl Filters {
 
 /// How a message goes on whose body came in this way: who has changed its length, or taken it away, may change that.
 pub(crate) fn framing(txn: &Transaction, response: bool, came: Framing) -> Framing {
-    let Some(filters) = &txn.filters else { return came };
+    let Some(filters) = of(txn) else { return came };
     // Only then a sieve writes the body, and keeps it to what the head says.
     if !matches!(came, Framing::Length(1..)) || !filters.borrow().want(response) {
         return came;
@@ -307,7 +310,7 @@ pub(crate) fn framing(txn: &Transaction, response: bool, came: Framing) -> Frami
 
 /// The stream is over.
 pub(crate) fn end(txn: &mut Transaction) {
-    let Some(filters) = txn.filters.take() else { return };
+    let Some(filters) = txn.extensions.take::<Shared>() else { return };
     let Ok(mut filters) = filters.try_borrow_mut() else { return };
     let filters = &mut *filters;
     filters.give_back(txn);
@@ -325,7 +328,7 @@ fn split(copies: &mut [Copying]) -> (&mut [Copying], &mut [Copying]) {
 
 /// Shows filters the data of one direction.
 #[derive(Debug)]
-pub(crate) struct Sieve {
+struct Sieve {
     filters: Shared,
     response: bool,
     event: &'static str,
@@ -342,8 +345,8 @@ pub(crate) struct Sieve {
 
 impl Sieve {
     /// For a body that goes on like this. `None`: nobody wants to see it.
-    pub(crate) fn new(txn: &Transaction, response: bool, framing: Framing) -> Option<Box<Self>> {
-        let filters = txn.filters.as_ref().filter(|it| it.borrow().want(response))?;
+    fn new(txn: &Transaction, response: bool, framing: Framing) -> Option<Box<Self>> {
+        let filters = of(txn).filter(|it| it.borrow().want(response))?;
         filters.borrow_mut().lend(txn);
         let event = if txn.record.http { "http_payload" } else { "tcp_payload" };
         let held = vec![Vec::new(); filters.borrow().all.len()];
@@ -359,71 +362,6 @@ impl Sieve {
             plain,
             reply: None,
         }))
-    }
-
-    /// Filters see what rules have set since it was made.
-    pub(crate) fn refresh(&self, txn: &Transaction) {
-        self.filters.borrow_mut().lend(txn);
-    }
-
-    /// Takes what came of the body, and writes what goes on for it. Says how many bytes it took, and how many of
-    /// them were data. `None`: the body is broken.
-    pub(crate) fn take(
-        &mut self,
-        (body, input): (&mut Body, &[u8]),
-        compressor: Option<&mut BodyCompressor>,
-        copies: &mut [Copying],
-        out: &mut Vec<u8>,
-    ) -> Option<(usize, u64)> {
-        if input.is_empty() || body.is_done() {
-            return Some((0, 0));
-        }
-        let (mut taken, mut data) = (0, Vec::new());
-        let mut trailers = b"\r\n".to_vec();
-        while taken < input.len() && !body.is_done() {
-            let rest = &input[taken..];
-            let piece = body.advance(rest).ok()?;
-            if piece.data.is_empty() && body.is_done() {
-                trailers = after_last_chunk(piece.wire(rest)).to_vec();
-            }
-            data.extend_from_slice(&rest[piece.data.clone()]);
-            taken += piece.consumed;
-        }
-        let (length, ended) = (data.len() as u64, body.is_done());
-        let (unfiltered, copies) = split(copies);
-        unfiltered.iter_mut().for_each(|copy| copy.add(&data));
-        let data = if length > 0 || ended { self.pass(data, ended)? } else { data };
-        match compressor {
-            None => {
-                copies.iter_mut().for_each(|copy| copy.add(&data));
-                self.write(&data, ended.then_some(&trailers), out)?;
-            }
-            Some(compressor) => {
-                let mut plain = std::mem::take(&mut self.plain.1);
-                self.write(&data, ended.then_some(&trailers), &mut plain)?;
-                while !plain.is_empty() && !self.plain.0.is_done() {
-                    let (taken, _) = compressor.take(&mut self.plain.0, &plain, copies, out)?;
-                    plain.drain(..taken);
-                }
-                self.plain.1 = plain;
-            }
-        }
-        Some((taken, length))
-    }
-
-    /// The source has closed, which ends its body. `None`: that came too early.
-    pub(crate) fn finish(&mut self, copies: &mut [Copying], out: &mut Vec<u8>) -> Option<()> {
-        if self.ended {
-            return Some(());
-        }
-        let data = self.pass(Vec::new(), true)?;
-        split(copies).1.iter_mut().for_each(|copy| copy.add(&data));
-        self.write(&data, Some(b"\r\n"), out)
-    }
-
-    /// The answer of a filter that has refused the body of a request.
-    pub(crate) fn answer(&self, txn: &mut Transaction) -> Option<End> {
-        self.reply.as_ref().map(|reply| End::Answer(action::reply(txn, reply)))
     }
 
     /// What the filters make of the data, one after the other.
@@ -509,4 +447,86 @@ impl Sieve {
         }
         Some(())
     }
+}
+
+impl BodyFilter for Sieve {
+    fn take(
+        &mut self,
+        (body, input): (&mut Body, &[u8]),
+        compressor: Option<&mut BodyCompressor>,
+        copies: &mut [Copying],
+        out: &mut Vec<u8>,
+    ) -> Option<(usize, u64)> {
+        if input.is_empty() || body.is_done() {
+            return Some((0, 0));
+        }
+        let (mut taken, mut data) = (0, Vec::new());
+        let mut trailers = b"\r\n".to_vec();
+        while taken < input.len() && !body.is_done() {
+            let rest = &input[taken..];
+            let piece = body.advance(rest).ok()?;
+            if piece.data.is_empty() && body.is_done() {
+                trailers = after_last_chunk(piece.wire(rest)).to_vec();
+            }
+            data.extend_from_slice(&rest[piece.data.clone()]);
+            taken += piece.consumed;
+        }
+        let (length, ended) = (data.len() as u64, body.is_done());
+        let (unfiltered, copies) = split(copies);
+        unfiltered.iter_mut().for_each(|copy| copy.add(&data));
+        let data = if length > 0 || ended { self.pass(data, ended)? } else { data };
+        match compressor {
+            None => {
+                copies.iter_mut().for_each(|copy| copy.add(&data));
+                self.write(&data, ended.then_some(&trailers), out)?;
+            }
+            Some(compressor) => {
+                let mut plain = std::mem::take(&mut self.plain.1);
+                self.write(&data, ended.then_some(&trailers), &mut plain)?;
+                while !plain.is_empty() && !self.plain.0.is_done() {
+                    let (taken, _) = compressor.take(&mut self.plain.0, &plain, copies, out)?;
+                    plain.drain(..taken);
+                }
+                self.plain.1 = plain;
+            }
+        }
+        Some((taken, length))
+    }
+
+    fn finish(&mut self, copies: &mut [Copying], out: &mut Vec<u8>) -> Option<()> {
+        if self.ended {
+            return Some(());
+        }
+        let data = self.pass(Vec::new(), true)?;
+        split(copies).1.iter_mut().for_each(|copy| copy.add(&data));
+        self.write(&data, Some(b"\r\n"), out)
+    }
+
+    fn refresh(&self, txn: &Transaction) {
+        self.filters.borrow_mut().lend(txn);
+    }
+
+    fn answer(&self, txn: &mut Transaction) -> Option<End> {
+        self.reply.as_ref().map(|reply| End::Answer(action::reply(txn, reply)))
+    }
+}
+
+#[inline]
+fn of(txn: &Transaction) -> Option<&Shared> {
+    txn.extensions.get()
+}
+
+/// Whether filters have started for this request.
+pub(crate) fn are_active(txn: &Transaction) -> bool {
+    of(txn).is_some()
+}
+
+/// The filter for a body that is forwarded with this framing. `None`: no script wants to see it.
+#[inline]
+pub(crate) fn for_body(
+    txn: &Transaction,
+    response: bool,
+    framing: Framing,
+) -> Option<Box<dyn BodyFilter>> {
+    Sieve::new(txn, response, framing).map(|it| it as _)
 }

@@ -15,10 +15,10 @@ use sample::{Compiler, Expression, Files, NoFiles, Value};
 use super::action::Said;
 use super::task::Tasks;
 use super::{Private, datum, table, value};
-use crate::rules::Received;
 use crate::state::World;
 use crate::state::control::ControlPlane;
 use crate::txn::Transaction;
+use crate::txn::conditions::Received;
 
 /// So many compiled expressions are kept by each thread.
 const KEPT: usize = 1024;
@@ -232,7 +232,9 @@ impl Stage<'_> {
     fn send(&mut self, args: &Args) -> Answer {
         let to_client = args.flag(0);
         match &mut self.about {
-            About::Rule(txn, _) if !txn.record.http => txn.script_answered |= to_client,
+            About::Rule(txn, _) if !txn.record.http => {
+                txn.extensions.get_or_default::<super::Sent>().has_responded |= to_client;
+            }
             _ => return Err("a channel can be modified only by rules in mode tcp".to_owned()),
         }
         let text = args.bytes(1)?;

@@ -12,7 +12,6 @@ use lua::{Datum, Driven, Kept, Kind, Run, Step};
 use proxy_io::clock;
 use proxy_io::socket::Socket;
 use proxy_io::thread::here;
-use proxy_io::timer::Timer;
 use proxy_transport::framing;
 use proxy_transport::side::Side;
 use proxy_transport::transport::Stream;
@@ -23,14 +22,15 @@ use super::action::begin_answer;
 use super::host::{About, Stage, headers};
 use super::wait::{LARGEST, Waits};
 use super::{Private, complain};
-use crate::rules::Received;
+use crate::pool::connection::{Held, Link};
+use crate::state::sessions::Timer;
+use crate::txn::conditions::Received;
 use crate::txn::{Transaction, local_response};
-use crate::upstream::connect::{Held, Link};
 
 /// Bytes that may be on the way to or from a script.
 const ON_THE_WAY: usize = 64 << 10;
 
-/// The service of a request.
+/// The service of a request. An extension of the transaction.
 #[derive(Debug)]
 pub(crate) struct Service {
     /// Its name.
@@ -51,29 +51,30 @@ impl Drop for Service {
     }
 }
 
-impl Service {
-    /// A rule asked for it.
-    pub(crate) fn new(name: &Arc<str>) -> Box<Self> {
-        Box::new(Self { name: Arc::clone(name), runs: None, known: Variables::default() })
-    }
+/// `use-service`: this service responds to the request.
+pub(crate) fn request(txn: &mut Transaction, name: &Arc<str>) {
+    let service = Service { name: Arc::clone(name), runs: None, known: Variables::default() };
+    txn.extensions.insert(Box::new(service));
+}
 
-    /// Request and answer are whole, and the script may go on to store or to tell something. Its session waits for that,
-    /// so that `maxconn` and a soft stop count it; `shutdown session` ends both.
-    pub(crate) async fn finish(&mut self, timer: &mut Timer) {
-        if let Some((task, _)) = &mut self.runs {
-            let _ = timer.within(clock::NEVER, task).await;
-        }
-    }
+/// The name, without `lua.`, of the service that a rule has asked for.
+#[inline]
+pub(crate) fn requested(txn: &Transaction) -> Option<&Arc<str>> {
+    txn.extensions.get::<Service>().map(|service| &service.name)
+}
 
-    /// Its name, without `lua.`.
-    pub(crate) fn name(&self) -> &Arc<str> {
-        &self.name
+/// Waits for a script that continues after its response is complete, so that `maxconn` and a soft stop count it.
+/// `shutdown session` ends both.
+pub(crate) async fn finish(txn: &mut Transaction, timer: &mut Timer) {
+    if let Some(Service { runs: Some((task, _)), .. }) = txn.extensions.get_mut() {
+        let _ = timer.within(clock::NEVER, task).await;
     }
 }
 
 /// Begins the service that a rule asked for: the connection to it.
 pub(crate) fn begin(txn: &mut Transaction) -> Option<Held> {
-    let name = Arc::clone(&txn.service.as_ref().filter(|service| service.runs.is_none())?.name);
+    let name =
+        Arc::clone(&txn.extensions.get::<Service>().filter(|service| service.runs.is_none())?.name);
     let scripts = txn.world.config.global.scripts.clone()?;
     let run = scripts.begin(Kind::Service, &name, here())?;
     let http = scripts.find(Kind::Service, &name)?.places.iter().any(|mode| mode == "http");
@@ -103,7 +104,7 @@ pub(crate) fn begin(txn: &mut Transaction) -> Option<Held> {
     };
     let task = tokio::task::spawn_local(applet.serve(run));
     txn.record.server = Some(format!("<lua.{name}>").into());
-    if let Some(service) = &mut txn.service {
+    if let Some(service) = txn.extensions.get_mut::<Service>() {
         service.runs = Some((task, told));
         service.known.clone_from(txn.variables.get_mut());
     }
@@ -112,7 +113,7 @@ pub(crate) fn begin(txn: &mut Transaction) -> Option<Held> {
 
 /// What the script has set until now counts for the request, too.
 pub(crate) fn learn(txn: &mut Transaction) {
-    let Some(service) = &mut txn.service else { return };
+    let Some(service) = txn.extensions.get_mut::<Service>() else { return };
     if let Some(now) = service.runs.as_ref().and_then(|(_, told)| told.borrow_mut().take()) {
         txn.variables.get_mut().take_changes(&service.known, &now);
         service.known = now;

@@ -4,8 +4,7 @@ use balance::stick::{Key, KeyType, Row, Shown, Table};
 use lua::Datum;
 use sample::Value;
 
-use crate::state::World;
-use crate::txn::time;
+use crate::state::{World, time};
 
 /// Conditions of `dump`, at most.
 const CONDITIONS: usize = 4;

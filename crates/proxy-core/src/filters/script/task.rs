@@ -47,7 +47,8 @@ impl Claim {
         let (front, back) = (&txn.front.config, &back.config);
         let mut rules =
             back.answer_rules.0.iter().chain(&back.response_rules).chain(&front.response_rules);
-        txn.service.is_some() || rules.any(|rule| matches!(rule.action, Action::Script { .. }))
+        super::service::requested(txn).is_some()
+            || rules.any(|rule| matches!(rule.action, Action::Script { .. }))
     }
 }
 

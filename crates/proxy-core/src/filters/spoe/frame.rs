@@ -15,6 +15,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use sample::variables::Scope;
 use sample::{Value, put_number};
 
+use crate::pool::connection::Agreed;
+
 /// The flag of a payload's last part.
 const FINAL: u32 = 1;
 /// What stands before a payload at most, the length aside.
@@ -42,17 +44,6 @@ impl Status {
     const BAD_VERSION: Self = Self(8);
     const BAD_SIZE: Self = Self(9);
     const FRAGMENTED: Self = Self(10);
-}
-
-/// What an agent said in its hello.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Agreed {
-    /// The largest frame.
-    pub largest: usize,
-    /// It takes payloads in parts.
-    pub fragments: bool,
-    /// It takes the next notification before it has answered.
-    pub pipelines: bool,
 }
 
 /// What an agent wants to have done.

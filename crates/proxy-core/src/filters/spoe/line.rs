@@ -11,16 +11,16 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use proxy_io::clock::{self, Millis};
-use proxy_io::timer::Timer;
 use proxy_transport::side::Side;
 use tokio::sync::oneshot;
 
-use super::frame::{self, Action, Agreed, Frame, Status};
+use super::frame::{self, Action, Frame, Status};
 use super::way::{Claim, Stage};
 use super::{Code, EngineState};
+use crate::pool::connection::{Agreed, Held};
 use crate::state::World;
+use crate::state::sessions::Timer;
 use crate::state::slot::Slot;
-use crate::upstream::connect::Held;
 
 thread_local! {
     /// Those of this thread that take more questions.
@@ -86,7 +86,7 @@ impl Drop for Asking<'_> {
 /// servers, which its own engines would wait for.
 pub fn end_former(world: &World) {
     LINES.with_borrow(|lines| {
-        let engines = || world.proxies.iter().flat_map(|proxy| &proxy.engines);
+        let engines = || world.proxies.iter().flat_map(|proxy| super::engines(proxy));
         let is_former = |line: &&Rc<Line>| !engines().any(|it| Arc::ptr_eq(it, &line.engine));
         lines.iter().filter(is_former).for_each(|line| line.end());
     });

@@ -12,17 +12,19 @@ use haproxy_cfg::model::spoe::Engine;
 use proxy_io::clock::{self, Millis};
 use proxy_io::lock::lock;
 use proxy_io::thread::here;
-use proxy_io::timer::Timer;
 use tokio::sync::oneshot;
 
-use super::frame::{self, Agreed, Frame, Status};
+use super::frame::{self, Frame, Status};
 use super::line::Line;
 use super::{Code, EngineState, next};
+use crate::pool::connection::{Agreed, Held};
+use crate::pool::spec::{ConnectSpec, Protocol, To};
+use crate::state::sessions::Timer;
 use crate::state::slot::{AT_ONCE, Slot};
 use crate::state::{ProxyState, World};
 use crate::txn::Transaction;
-use crate::upstream::connect::{self, Held};
-use crate::upstream::spec::{ConnectSpec, Protocol, To, header_without_client};
+use crate::upstream::connect;
+use crate::upstream::spec::header_without_client;
 
 /// A question without a connection looks again after the first time, then ever more rarely up to the second.
 const PAUSES: [Millis; 2] = [2, 128];

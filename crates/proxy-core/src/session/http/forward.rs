@@ -2,27 +2,29 @@
 
 use std::sync::Arc;
 
-use haproxy_cfg::model::proxy::{ConnectionMode, Reuse};
+use haproxy_cfg::model::proxy::{Algorithm, ConnectionMode, Reuse};
 use http::Head;
-use http::h1::{self, Framing};
+use http::h1::{Framing, Parsed};
 use proxy_transport::framing;
 use proxy_transport::mux::websocket;
 use proxy_transport::transport::Stream;
 
 use super::request::Rest;
-use super::response::Coming;
 use super::send::Asked;
 use crate::body::compress::{self, BodyCompressor};
-use crate::body::flow::{Exchange, Flow, Halt, Remainder};
-use crate::body::meter::Meter;
-use crate::filters::script::filter::{self, Sieve};
+use crate::body::flow::{Exchange, Flow, Remainder, SilenceLimits};
 use crate::filters::script::task::Claim;
-use crate::session::connection::{End, Session};
+use crate::filters::script::{filter, service};
+use crate::filters::{cache, reports};
+use crate::pool::connection::Held;
+use crate::pool::spec::Protocol;
+use crate::session::Session;
+use crate::session::response_rules::Coming;
 use crate::state::slot::Slot;
 use crate::state::{Counted, ProxyState};
+use crate::txn::termination::{End, Halt};
 use crate::txn::{Rewriting, Transaction, headers, size};
-use crate::upstream::connect::{self, Held};
-use crate::upstream::spec::Protocol;
+use crate::upstream::{connect, fcgi};
 
 fn is_grpc(response: &Head) -> bool {
     response.get(b"content-type").is_some_and(|kind| kind.starts_with(b"application/grpc"))
@@ -31,7 +33,7 @@ fn is_grpc(response: &Head) -> bool {
 /// A rule has taken `Transfer-Encoding` out of an answer in chunks, for clients that cannot read them.
 fn refuses_chunks(txn: &Transaction) -> bool {
     !txn.response.has(b"transfer-encoding")
-        && txn.filters.is_none()
+        && !filter::are_active(txn)
         && txn.world.config.global.written_for.is_at_least(3, 0)
 }
 
@@ -42,219 +44,246 @@ fn is_timed_as_tunnel(txn: &Transaction, back: &ProxyState) -> bool {
         || back.config.compresses_or_caches()
 }
 
+/// What is known of a response as the server sent it, before rules change it.
+struct Original {
+    /// The compression that the client accepts, if this response may get it.
+    coding: Option<Algorithm>,
+    /// The bytes of its heads, as the log counts them.
+    size: u64,
+    /// It has `Transfer-Encoding: chunked`.
+    declares_chunks: bool,
+    /// Its connection can take another request, as far as the configuration and both heads say.
+    keeps_server: bool,
+}
+
+/// How a response is forwarded.
+#[derive(Clone, Copy)]
+struct Plan {
+    limits: SilenceLimits,
+    /// It switches to another protocol.
+    is_upgrade: bool,
+    /// The client's connection ends with it.
+    is_last: bool,
+    /// Its body ends when the server closes.
+    is_open_ended: bool,
+    /// Only the end of the client's connection marks the end of its body.
+    ends_with_close: bool,
+}
+
 impl Session {
-    /// Writes a head as the other side wants to see it (`h1-case-adjust`).
-    pub(crate) fn write(&self, adjust: bool, head: &Head, out: &mut Vec<u8>) {
-        let names = &self.txn.world.config.global.header_case[..];
-        h1::Writer { case: if adjust { names } else { &[] } }.write(head, out);
-    }
-
-    /// Begins an answer: its head goes into `out` or, where heads have a way of their own, ahead of it.
-    pub(crate) fn begin_answer(&mut self, framing: Framing, out: &mut Vec<u8>) {
-        let adjust = self.txn.front.config.options.adjust_case_client;
-        match &mut self.client.stream {
-            Stream::Http2(stream) => stream.begin(&self.txn.response, framing),
-            _ => self.write(adjust, &self.txn.response, out),
-        }
-    }
-
-    /// Request out, response in, both at the same time.
-    pub(crate) async fn exchange(
+    /// Gets the response to a routed request, from a server or from the proxy itself, and forwards both bodies. The backend's
+    /// `session` ends with the response, and the `claim` on Lua tasks with the response's rules.
+    ///
+    /// # Errors
+    /// The client gets a response of our own, or none.
+    pub(super) async fn forward(
         &mut self,
         back: &Arc<ProxyState>,
         session: Option<Counted>,
         claim: Option<Claim>,
         rest: &mut Rest,
     ) -> Result<(), End> {
-        // The frontend's word counts on both sides, the backend's only towards servers.
-        let mode = self.txn.front.config.options.connection;
-        let closes_client = mode == ConnectionMode::Close;
-        let closes_server = mode.max(back.config.options.connection) != ConnectionMode::KeepAlive
-            && !headers::keeps_alive(&self.txn.request);
-        let bodiless = matches!(rest.body, Framing::None | Framing::Length(0));
-        let sure = may_be_followed(&self.txn.request, rest, bodiless);
-        let keep_server = !closes_server && !headers::closes(&self.txn.request) && sure;
+        let is_bodiless = matches!(rest.body, Framing::None | Framing::Length(0));
+        let keep_server = self.may_keep_server(back, rest, is_bodiless);
         let coding = compress::coding(&self.txn.front.config, &back.config, &mut self.txn.request);
-        self.filter_head(false, bodiless).await?;
-        if bodiless || self.txn.is_cached() || self.txn.reporting.is_some() {
-            self.filter_end(false, &[])?;
+        filter::filter_head(&mut self.txn, &mut self.timer, false, is_bodiless).await?;
+        if is_bodiless || cache::is_cached(&self.txn) || self.txn.is_report {
+            filter::filter_end(&mut self.txn, false, &[])?;
         }
-        let asked = match self.report(rest).or_else(|| self.recall(rest)) {
-            Some(own) => own,
-            None => self.ask(back, keep_server, rest).await?,
+
+        let local = reports::report(&mut self.txn, rest.head_only)
+            .or_else(|| cache::recall(&mut self.txn, &self.client, rest.head_only));
+        let mut asked = match local {
+            Some((side, framing)) => self.answered_inside(side, framing, rest),
+            None => self.send_with_retries(back, keep_server, rest).await?,
         };
-        let Asked { mut link, slot, mut up, parsed, interim } = asked;
-        self.txn.record.server_status = self.txn.response.status();
-        self.judge_answer();
-        crate::filters::script::service::learn(&mut self.txn);
-        // As HAProxy: by what the server sent, whatever rules make of it.
-        let coding = coding.filter(|_| {
-            let Transaction { front, request, response, .. } = &self.txn;
-            // The chunks of an answer to `HEAD` only stand for a stream that has not ended yet.
-            request.method() != b"HEAD"
-                && compress::may_be(&front.config, &back.config, response, parsed.framing)
-        });
-        // What came counts, not what rules make of it; the end of chunks is a byte.
-        let chunks = u64::from(parsed.framing == Framing::Chunked);
-        let came = size(&self.txn.response);
-        let counted = came + interim + chunks;
-        self.txn.rewriting[1].came = Rewriting::taken(&self.txn.response, came);
-        if let Protocol::FastCgi(_) = link.spec.protocol {
-            crate::upstream::fcgi::complete(&mut self.txn.response);
-        }
-        // What follows in another protocol is no body that rules could wait for.
-        let framing = if parsed.upgrade { Framing::None } else { parsed.framing };
-        let said_chunked =
-            framing == Framing::Chunked && self.txn.response.has(b"transfer-encoding");
-        let mut coming = Coming { server: &mut link.side, up: &mut up, framing };
-        let mut passed = self.begin_filtered_response();
-        if passed.is_ok() {
-            passed = self.response_rules(back, slot.is_some(), &mut coming).await;
-        }
-        drop(claim);
-        let bodiless = matches!(parsed.framing, Framing::None | Framing::Length(0));
-        if passed.is_ok() {
-            passed = self.filter_head(true, bodiless).await;
-        }
-        let upgraded = parsed.upgrade;
-        // Rules may have changed method and status, and with them whether the client expects a body.
-        let status = self.txn.response.status();
-        let mute = !upgraded && (rest.head_only || headers::is_bodiless(status));
-        if passed.is_ok() && !upgraded && (bodiless || mute) {
-            passed = self.filter_end(true, &[]);
-        }
-        if let Err(end) = passed {
-            // The client never saw the server's answer: no time belongs to it.
-            self.txn.record.response = -1;
-            self.txn.record.bytes_uploaded += up.data;
-            // The rest of the request's body must not be taken for the next request.
-            rest.keep_alive &= up.is_whole();
-            rest.unread |= !up.is_whole();
-            let is_replaced = !matches!(end, End::Close);
-            link.has_uploaded = is_replaced && up.is_whole() && up.data > 0;
-            // What the server said is here, and nobody wants it: its connection may take another request.
-            if is_replaced
-                && slot.is_some()
-                && up.is_whole()
-                && keep_server
-                && parsed.keep_alive
-                && matches!(link.side.stream, Stream::Plain(_) | Stream::Tls(..))
-                && framing::consume(&mut link.side.input, parsed.framing)
-                && link.side.input.is_empty()
-            {
-                self.put_back(link, slot.as_ref(), back);
-            }
+        let original = self.note_response(back, &asked, coding, keep_server);
+        if let Err(end) = self.check_response(back, &mut asked, claim, rest).await {
+            self.discard_response(back, asked, &original, &end, rest);
             return Err(end);
         }
+
+        let (mut down, plan) = self.start_response(back, &mut asked, &original, rest);
+        let (client, server) = (&mut self.client, &mut asked.link.side);
+        let mut exchange = Exchange { client, server, up: &mut asked.up, limits: plan.limits };
+        let mut ended = exchange.finish(&mut down, &mut self.timer).await;
+        let (mut up, remainder) =
+            self.release_server(back, asked, &mut down, ended.is_ok(), &original, plan);
+        if let Some(mut remainder) = remainder {
+            let delivering = remainder.deliver(
+                &mut self.client,
+                (&mut up, &mut down),
+                plan.limits,
+                &mut self.timer,
+            );
+            ended = Box::pin(delivering).await;
+        }
+
+        let skips_body = self.end_response((&up, &down), ended, plan, rest);
+        drop(session);
+        self.txn.responded();
+        self.txn.record.active = self.since_request();
+        self.txn.counted = (up.told(), down.told());
+        self.conclude(up.data, original.size + down.data);
+        self.reset_if_incomplete(&down, ended, plan, rest).await;
+        if up.is_whole() && down.is_whole() {
+            service::finish(&mut self.txn, &mut self.timer).await;
+        }
+        if skips_body {
+            let timeout = self.txn.client_timeout();
+            rest.keep_alive = Box::pin(up.skip(&mut self.client, &mut self.timer, timeout)).await;
+            rest.unread = !rest.keep_alive;
+            // The upload has had its time.
+            rest.is_upload = false;
+        }
+        Ok(())
+    }
+
+    /// Whether the server's connection may stay open, as far as the request and the configuration say. The frontend's
+    /// connection mode applies to both sides, the backend's only to servers.
+    fn may_keep_server(&self, back: &ProxyState, rest: &Rest, is_bodiless: bool) -> bool {
+        let request = &self.txn.request;
+        let mode = self.txn.front.config.options.connection.max(back.config.options.connection);
+        (mode == ConnectionMode::KeepAlive || headers::keeps_alive(request))
+            && !headers::closes(request)
+            && may_be_followed(request, rest, is_bodiless)
+    }
+
+    /// Counts a response, and records what rules may change of it.
+    fn note_response(
+        &mut self,
+        back: &ProxyState,
+        asked: &Asked,
+        coding: Option<Algorithm>,
+        keep_server: bool,
+    ) -> Original {
+        let (txn, parsed) = (&mut self.txn, &asked.parsed);
+        txn.record.server_status = txn.response.status();
+        txn.judge_answer();
+        service::learn(txn);
+        // The chunks of a response to HEAD only stand for a stream that has not ended yet.
+        let coding = coding.filter(|_| {
+            txn.request.method() != b"HEAD"
+                && compress::may_be(&txn.front.config, &back.config, &txn.response, parsed.framing)
+        });
+        let is_chunked = parsed.framing == Framing::Chunked;
+        let head_size = size(&txn.response);
+        txn.rewriting[1].came = Rewriting::taken(&txn.response, head_size);
+        if let Protocol::FastCgi(_) = asked.link.spec.protocol {
+            fcgi::complete(&mut txn.response);
+        }
+        Original {
+            coding,
+            // HAProxy counts one byte for the end of the chunks.
+            size: head_size + asked.interim + u64::from(is_chunked),
+            declares_chunks: is_chunked
+                && !parsed.upgrade
+                && txn.response.has(b"transfer-encoding"),
+            keeps_server: keep_server && parsed.keep_alive,
+        }
+    }
+
+    /// Shows the response to rules and Lua filters.
+    async fn check_response(
+        &mut self,
+        back: &Arc<ProxyState>,
+        asked: &mut Asked,
+        claim: Option<Claim>,
+        rest: &Rest,
+    ) -> Result<(), End> {
+        let Asked { link, slot, up, parsed, .. } = asked;
+        // What follows in another protocol is not a body that rules could wait for.
+        let framing = if parsed.upgrade { Framing::None } else { parsed.framing };
+        filter::begin_filtered_response(&mut self.txn)?;
+        self.process_response(
+            back,
+            slot.is_some(),
+            &mut Coming { server: &mut link.side, up, framing },
+        )
+        .await?;
+        drop(claim);
+        let is_bodiless = matches!(parsed.framing, Framing::None | Framing::Length(0));
+        filter::filter_head(&mut self.txn, &mut self.timer, true, is_bodiless).await?;
+        if !parsed.upgrade && (is_bodiless || self.withholds_body(parsed, rest)) {
+            filter::filter_end(&mut self.txn, true, &[])?;
+        }
+        Ok(())
+    }
+
+    /// Whether the client expects no body, whatever the server sends. Rules may have changed the method or the status.
+    fn withholds_body(&self, parsed: &Parsed, rest: &Rest) -> bool {
+        !parsed.upgrade && (rest.head_only || headers::is_bodiless(self.txn.response.status()))
+    }
+
+    /// Drops a response that the client does not get, and keeps its connection if nothing of it is still to come.
+    fn discard_response(
+        &mut self,
+        back: &ProxyState,
+        asked: Asked,
+        original: &Original,
+        end: &End,
+        rest: &mut Rest,
+    ) {
+        let Asked { mut link, slot, up, parsed, .. } = asked;
+        self.txn.record.response = -1;
+        self.txn.record.bytes_uploaded += up.data;
+        // The rest of the request's body must not be taken for the next request.
+        rest.keep_alive &= up.is_whole();
+        rest.unread |= !up.is_whole();
+        let is_replaced = !matches!(end, End::Close) && up.is_whole();
+        link.has_uploaded = is_replaced && up.data > 0;
+        if is_replaced
+            && slot.is_some()
+            && original.keeps_server
+            && matches!(link.side.stream, Stream::Plain(_) | Stream::Tls(..))
+            && framing::consume(&mut link.side.input, parsed.framing)
+            && link.side.input.is_empty()
+        {
+            self.put_back(link, slot.as_ref(), back);
+        } else {
+            // Before the slot: the next request must not find the server at its limit.
+            drop(link);
+        }
+    }
+
+    /// Finishes the head of the response, and returns the flow that sends it with its body.
+    fn start_response(
+        &mut self,
+        back: &Arc<ProxyState>,
+        asked: &mut Asked,
+        original: &Original,
+        rest: &mut Rest,
+    ) -> (Flow, Plan) {
         if let Some(key) = &rest.websocket_key {
             websocket::add_answer(&mut self.txn.response, key);
         }
-        // How the body goes on: filters may change its length.
-        let sent = filter::framing(&self.txn, true, parsed.framing);
-        let close = (closes_client && !headers::keeps_alive(&self.txn.response))
-            || headers::closes(&self.txn.response)
-            || (!upgraded && sent == Framing::UntilClose)
-            // Chunks are not for HTTP/1.0: who sees them may not find their end.
-            || (parsed.framing == Framing::Chunked
-                && self.txn.response.version() == http::Version::Http10);
-        rest.keep_alive = rest.keep_alive && !close && !upgraded && self.may_stay();
-        let is_http2 = matches!(self.client.stream, Stream::Http2(_));
-        let unchunks =
-            said_chunked && !mute && !is_http2 && coding.is_none() && refuses_chunks(&self.txn);
-        rest.keep_alive &= !unchunks;
-        match sent {
-            _ if upgraded => {}
-            _ if unchunks => headers::frame(&mut self.txn.response, Framing::UntilClose),
-            _ if status == 204 => headers::frame(&mut self.txn.response, Framing::None),
-            Framing::None if mute => {}
-            // That only stands for a stream that has not ended yet: the server has not said so.
-            Framing::Chunked | Framing::UntilClose
-                if mute && matches!(link.side.stream, Stream::Http2(_)) => {}
-            // Its stream has ended; trailers that stand alone (gRPC) get no field that their server did not send.
-            Framing::None if is_http2 && !self.txn.response.has(b"content-length") => {}
-            Framing::None => headers::frame(&mut self.txn.response, Framing::Length(0)),
-            framing => headers::frame(&mut self.txn.response, framing),
-        }
-        let compressor = coding
-            .filter(|_| !headers::is_bodiless(status))
-            .and_then(|coding| BodyCompressor::begin(coding, &mut self.txn, back, sent));
-        headers::to_client(
-            &mut self.txn.response,
-            rest.keep_alive,
-            self.txn.request.version(),
-            upgraded,
-        );
-        self.txn.record.status = status;
-        // The head keeps its length: between two streams the chunks are ours alone. What is compressed goes in chunks anyway.
-        let has_trailers = (is_http2 || compressor.is_some())
-            && !mute
-            && matches!(parsed.framing, Framing::Length(_))
-            && link.side.await_trailers();
-        let mut down = match upgraded {
-            true => Flow::tunnel(),
-            false if has_trailers => Flow::message(Framing::Chunked),
-            // Its end does not wait for the rest of the request: who is refused may never send that.
-            false if parsed.framing == Framing::UntilClose && !mute && !up.is_done() => {
-                Flow::tunnel()
-            }
-            false => Flow::message(parsed.framing),
-        };
-        down.body.drop_trailers(self.txn.front.config.options.drop_response_trailers);
-        down.compressor = compressor.filter(|_| !mute);
-        down.mute = mute;
-        down.unchunks = unchunks;
-        // A call is over with its status. Neither grpc-js as a server nor grpc-go as a client need say so with a reset.
-        down.ends_request = is_http2
-            && !upgraded
-            && !up.is_done()
-            && matches!(link.side.stream, Stream::Http2(_))
-            && is_grpc(&self.txn.response);
-        down.copies = self.txn.copies(parsed.framing, sent);
-        if upgraded {
-            up.open(self.txn.record.server_status == 101);
-        }
-        let framing = match (mute, &down.compressor) {
-            // Nobody knows its length: the stream ends when the server has said all, as with HAProxy.
-            // An early answer would wait for the rest of the request then, which may never come.
-            (true, _) if sent == Framing::Chunked && up.is_done() => Framing::UntilClose,
-            (true, _) => Framing::None,
-            (false, Some(_)) => Framing::Chunked,
-            (false, None) if has_trailers => Framing::Chunked,
-            (false, None) => sent,
-        };
-        if !(upgraded || bodiless || mute) {
-            down.sieve = Sieve::new(&self.txn, true, framing);
-        }
+        let (mut down, framing) = self.frame_response(back, asked, original, rest);
         self.begin_answer(framing, &mut down.head);
         if self.txn.front.config.options.log_early {
-            self.txn.record.bytes_read = counted;
+            self.txn.record.bytes_read = original.size;
             self.txn.record.active = self.since_request();
-            self.log_early();
+            self.txn.log_early();
             self.txn.record.bytes_read = 0;
         }
+        self.attach_meters(&mut asked.up, &mut down);
 
-        let is_open_ended = parsed.framing == Framing::UntilClose
-            && (up.is_done() || !back.config.timeouts.request_first)
-            && !mute
-            && !matches!(link.side.stream, Stream::Http2(_));
-        let is_tunnel = upgraded || (is_open_ended && is_timed_as_tunnel(&self.txn, back));
-        let mut limits = self.silence_limits(back, is_tunnel);
-        // A browser that has left must not hold its server until `timeout tunnel`.
-        limits.may_leave |= is_open_ended && is_http2;
-        // Who leaves with the head that it has asked for gives nothing up: the script goes on to its end.
-        limits.may_leave &= !(mute && self.txn.request.method() == b"HEAD");
-        up.meter = Meter::new(&self.txn, false);
-        // Rules of the answer may limit what the client still sends, as over a WebSocket.
-        if let Some(mut later) = self.txn.brakes[0].take() {
-            up.brake.get_or_insert_default().append(&mut later);
-        }
-        down.meter = Meter::new(&self.txn, true);
-        down.brake = self.txn.brakes[1].take();
-        if !upgraded && slot.as_ref().is_some_and(|slot| slot.server().config.maxconn > 0) {
+        let Asked { link, slot, up, parsed, .. } = &*asked;
+        if !parsed.upgrade && slot.as_ref().is_some_and(|slot| slot.server().config.maxconn > 0) {
             down.ahead = self.txn.world.config.global.tune.buffer;
         }
-        // A last answer that is here as a whole shares its packet with the end of the connection.
-        let is_last = !rest.keep_alive && !upgraded;
+        let is_open_ended = parsed.framing == Framing::UntilClose
+            && (up.is_done() || !back.config.timeouts.request_first)
+            && !down.mute
+            && !matches!(link.side.stream, Stream::Http2(_));
+        let is_tunnel = parsed.upgrade || (is_open_ended && is_timed_as_tunnel(&self.txn, back));
+        let mut limits = self.silence_limits(back, is_tunnel);
+        // A browser that has left must not hold its server until `timeout tunnel`.
+        limits.may_leave |= is_open_ended && self.is_multiplexed();
+        // A client that leaves with the head that it asked for aborts nothing: a script runs to its end.
+        limits.may_leave &= !(down.mute && self.txn.request.method() == b"HEAD");
+
+        // A last response that has arrived completely shares its packet with the FIN.
+        let is_last = !rest.keep_alive && !parsed.upgrade;
         if is_last
             && up.is_whole()
             && down.brake.is_none()
@@ -263,108 +292,226 @@ impl Session {
         {
             self.client.stream.cork();
         }
-        // Only the way in which the connection ends tells the client whether such a body is complete. The reset is set up
-        // now, so that it also follows if this task or the process is killed.
-        let ends_with_close = (framing == Framing::UntilClose || unchunks) && !(upgraded || mute);
+        // Only the way in which the connection ends tells the client whether such a body is complete. The reset is set up now,
+        // so that it also follows if this task or the process is killed.
+        let ends_with_close =
+            (framing == Framing::UntilClose || down.unchunks) && !(parsed.upgrade || down.mute);
         if ends_with_close {
             self.client.stream.reset_on_drop();
         }
-        let mut exchange =
-            Exchange { client: &mut self.client, server: &mut link.side, up: &mut up, limits };
-        let mut ended = exchange.finish(&mut down, &mut self.timer).await;
+        (down, Plan { limits, is_upgrade: parsed.upgrade, is_last, is_open_ended, ends_with_close })
+    }
+
+    /// Decides whether the client's connection stays open, and how the body is framed for it. Sets the headers that say so.
+    fn frame_response(
+        &mut self,
+        back: &Arc<ProxyState>,
+        asked: &mut Asked,
+        original: &Original,
+        rest: &mut Rest,
+    ) -> (Flow, Framing) {
+        let Asked { link, up, parsed, .. } = asked;
+        let (status, mute) = (self.txn.response.status(), self.withholds_body(parsed, rest));
+        let (is_multiplexed, from_stream) =
+            (self.is_multiplexed(), matches!(link.side.stream, Stream::Http2(_)));
+        // Filters may change the length of the body.
+        let sent = filter::framing(&self.txn, true, parsed.framing);
+        let unchunks = original.declares_chunks
+            && !mute
+            && !is_multiplexed
+            && original.coding.is_none()
+            && refuses_chunks(&self.txn);
+        rest.keep_alive =
+            rest.keep_alive && !self.closes_client(parsed, sent) && self.may_stay() && !unchunks;
+
+        let response = &mut self.txn.response;
+        match sent {
+            _ if parsed.upgrade => {}
+            _ if unchunks => headers::frame(response, Framing::UntilClose),
+            _ if status == 204 => headers::frame(response, Framing::None),
+            Framing::None if mute => {}
+            // This framing only stands for a stream that has not ended yet: the server has not declared it.
+            Framing::Chunked | Framing::UntilClose if mute && from_stream => {}
+            // The stream has ended. A trailers-only response (gRPC) gets no header that its server did not send.
+            Framing::None if is_multiplexed && !response.has(b"content-length") => {}
+            Framing::None => headers::frame(response, Framing::Length(0)),
+            framing => headers::frame(response, framing),
+        }
+        let coding = original.coding.filter(|_| !headers::is_bodiless(status));
+        let compressor =
+            coding.and_then(|coding| BodyCompressor::begin(coding, &mut self.txn, back, sent));
+        headers::to_client(
+            &mut self.txn.response,
+            rest.keep_alive,
+            self.txn.request.version(),
+            parsed.upgrade,
+        );
+        self.txn.record.status = status;
+
+        // The head keeps its length: between two streams, the chunks are only internal. A compressed body has chunks anyway.
+        let has_trailers = (is_multiplexed || compressor.is_some())
+            && !mute
+            && matches!(parsed.framing, Framing::Length(_))
+            && link.side.await_trailers();
+        let mut down = match parsed.framing {
+            _ if parsed.upgrade => Flow::tunnel(),
+            _ if has_trailers => Flow::message(Framing::Chunked),
+            // Its end does not wait for the rest of the request, which a refused client may never send.
+            Framing::UntilClose if !mute && !up.is_done() => Flow::tunnel(),
+            framing => Flow::message(framing),
+        };
+        down.body.drop_trailers(self.txn.front.config.options.drop_response_trailers);
+        down.compressor = compressor.filter(|_| !mute);
+        (down.mute, down.unchunks) = (mute, unchunks);
+        // A gRPC call is over with its status. Neither grpc-js as a server nor grpc-go as a client need signal that with a reset.
+        down.ends_request = is_multiplexed
+            && from_stream
+            && !parsed.upgrade
+            && !up.is_done()
+            && is_grpc(&self.txn.response);
+        down.copies = cache::copies(&mut self.txn, parsed.framing, sent);
+        if parsed.upgrade {
+            up.open(self.txn.record.server_status == 101);
+        }
+        let framing = match mute {
+            // Its length is unknown, so the stream ends when the server has sent everything, as with HAProxy. An early response
+            // would then wait for the rest of the request, which may never come.
+            true if sent == Framing::Chunked && up.is_done() => Framing::UntilClose,
+            true => Framing::None,
+            false if down.compressor.is_some() || has_trailers => Framing::Chunked,
+            false => sent,
+        };
+        if !(parsed.upgrade || mute || matches!(parsed.framing, Framing::None | Framing::Length(0)))
+        {
+            down.sieve = filter::for_body(&self.txn, true, framing);
+        }
+        (down, framing)
+    }
+
+    /// Whether the client's connection takes no request after a response that is `sent` with this framing.
+    fn closes_client(&self, parsed: &Parsed, sent: Framing) -> bool {
+        let response = &self.txn.response;
+        parsed.upgrade
+            || sent == Framing::UntilClose
+            || headers::closes(response)
+            || (self.txn.front.config.options.connection == ConnectionMode::Close && !headers::keeps_alive(response))
+            // HTTP/1.0 has no chunks: a client that gets them may not find their end.
+            || (parsed.framing == Framing::Chunked && response.version() == http::Version::Http10)
+    }
+
+    /// Returns the server's connection to its pool or closes it, and frees its slot. Returns the request's flow, and what was
+    /// read ahead of the response if the client has yet to take that.
+    fn release_server(
+        &mut self,
+        back: &ProxyState,
+        asked: Asked,
+        down: &mut Flow,
+        has_succeeded: bool,
+        original: &Original,
+        plan: Plan,
+    ) -> (Flow, Option<Box<Remainder>>) {
+        let Asked { mut link, slot, up, .. } = asked;
         let (mut remainder, mut is_clean) = (None, link.side.input.is_empty());
-        if ended.is_ok() && !down.is_done() {
-            let (taken, is_all) = Remainder::take(&mut down, &mut link.side);
+        if has_succeeded && !down.is_done() {
+            let (taken, is_all) = Remainder::take(down, &mut link.side);
             (remainder, is_clean) = (Some(taken), is_all);
         }
-        link.has_uploaded = ended.is_ok() && up.is_whole() && up.data > 0;
-        // Streams are for one request; where they share a connection, it waits by itself.
-        let single = match &mut link.side.stream {
+        link.has_uploaded = has_succeeded && up.is_whole() && up.data > 0;
+        // A stream serves one request. Its connection waits for others by itself.
+        let is_single_use = match &mut link.side.stream {
             Stream::Http2(stream) => !stream.renew(),
             _ => false,
         };
-        let whole = up.is_whole() && (down.is_whole() || remainder.is_some());
-        // A service in Lua answers once.
-        let goes_on = keep_server && parsed.keep_alive && !upgraded && self.txn.service.is_none();
-        if whole && !single && goes_on && is_clean {
+        let is_whole = up.is_whole() && (down.is_whole() || remainder.is_some());
+        // A Lua service responds once.
+        let is_reusable =
+            original.keeps_server && !plan.is_upgrade && service::requested(&self.txn).is_none();
+        if is_whole && !is_single_use && is_reusable && is_clean {
             self.put_back(link, slot.as_ref(), back);
             drop(slot);
-        } else if whole && single {
-            connect::let_end(link, slot, &self.txn, back, limits.server);
+        } else if is_whole && is_single_use {
+            connect::let_end(link, slot, &self.txn, back, plan.limits.server);
         } else {
             drop((link, slot));
         }
-        if let Some(mut remainder) = remainder {
-            // It does not end with the sessions of the server that it has left.
-            if let Some(served) = &self.txn.served {
-                served.goes_to(back, None);
-            }
-            let flows = (&mut up, &mut down);
-            ended =
-                Box::pin(remainder.deliver(&mut self.client, flows, limits, &mut self.timer)).await;
+        // The session does not end with those of the server that it has left.
+        if let Some(served) = self.txn.served.as_ref().filter(|_| remainder.is_some()) {
+            served.goes_to(back, None);
         }
-        let is_cut = ends_with_close && !down.is_done();
-        if ends_with_close
-            && !is_cut
+        (up, remainder)
+    }
+
+    /// Records how the transfer has `ended`, and decides whether another request may follow. Returns whether the rest of the
+    /// request's body must be read and dropped first.
+    fn end_response(
+        &mut self,
+        (up, down): (&Flow, &Flow),
+        ended: Result<(), Halt>,
+        plan: Plan,
+        rest: &mut Rest,
+    ) -> bool {
+        let is_truncated = plan.ends_with_close && !down.is_done();
+        if plan.ends_with_close
+            && !is_truncated
             && let Some(socket) = self.client.stream.options()
         {
             sys::closing::in_order(&*socket);
         }
-        // Also without a cork: the end must leave before a reset for bytes that the client sends just now.
-        if is_last && ended.is_ok() {
+        // Also without a cork: the FIN must leave before a reset for bytes that the client is sending just now.
+        if plan.is_last && ended.is_ok() {
             self.client.stream.uncork();
         }
         if let Err(halt) = ended {
-            self.halted(halt, b'D');
+            self.txn.halted(halt, b'D');
             rest.keep_alive = false;
-            // Clients of gRPC take the usual CANCEL for their own wish, and do not call again.
-            // One that seems to have left may still listen, and must not take a part for the whole.
+            // gRPC clients take the usual CANCEL for their own cancellation, and do not retry. A client that seems to have left
+            // may still be reading, and must not take a part for the whole.
             if let Stream::Http2(stream) = &self.client.stream
-                && (is_grpc(&self.txn.response) || is_cut || is_open_ended && halt == Halt::Client)
+                && (is_grpc(&self.txn.response)
+                    || is_truncated
+                    || plan.is_open_ended && halt == Halt::Client)
             {
                 stream.fail();
             }
         }
-        // The server takes no more of the body, but the client was told that it may ask again. One that waited for
+        // The server takes no more of the body, but the response has promised keep-alive. A client that waited for
         // `100 Continue` may never send the body.
-        let skips = rest.keep_alive && up.is_cut() && !rest.expects;
+        let skips_body = rest.keep_alive && up.is_cut() && !rest.expects;
         rest.keep_alive &= up.is_whole();
-        rest.unread = up.is_cut() || !upgraded && !up.is_whole();
-        // A request that was sent ahead, and that nobody will read, must not cost the end of this answer.
-        if !rest.keep_alive && !is_http2 && ended.is_ok() {
+        rest.unread = up.is_cut() || !plan.is_upgrade && !up.is_whole();
+        // A pipelined request that is never read must not cost the end of this response.
+        if !rest.keep_alive && !self.is_multiplexed() && ended.is_ok() {
             rest.unread |= self.client.has_said_more();
         }
-        drop(session);
-        self.responded();
-        self.txn.record.active = self.since_request();
-        self.txn.counted = (up.told(), down.told());
-        self.conclude(up.data, counted + down.data);
-        // `option nolinger`: the system shall not keep megabytes for a client that takes nothing.
-        let is_dropped = ended == Err(Halt::ClientTimeout)
-            && !is_http2
-            && self.txn.front.config.options.no_linger;
-        if is_dropped || is_cut && !is_http2 {
-            if matches!(ended, Err(Halt::Server | Halt::ServerTimeout | Halt::BadServer)) {
-                Box::pin(self.drain_to_client()).await;
-            }
-            self.client.stream.reset_on_drop();
-            self.client.stream = Stream::nowhere();
-            rest.unread = false;
+        skips_body
+    }
+
+    /// Resets the client's connection if a clean close would make a truncated body look complete. With `option nolinger` also
+    /// after a client timeout, so that the kernel does not keep megabytes for a client that reads nothing.
+    async fn reset_if_incomplete(
+        &mut self,
+        down: &Flow,
+        ended: Result<(), Halt>,
+        plan: Plan,
+        rest: &mut Rest,
+    ) {
+        let is_truncated = plan.ends_with_close && !down.is_done();
+        let is_dropped =
+            ended == Err(Halt::ClientTimeout) && self.txn.front.config.options.no_linger;
+        if !(is_truncated || is_dropped) || self.is_multiplexed() {
+            return;
         }
-        if let Some(service) = &mut self.txn.service
-            && up.is_whole()
-            && down.is_whole()
-        {
-            service.finish(&mut self.timer).await;
+        if matches!(ended, Err(Halt::Server | Halt::ServerTimeout | Halt::BadServer)) {
+            Box::pin(self.drain_to_client()).await;
         }
-        if skips {
-            let silence = self.txn.client_timeout();
-            rest.keep_alive = Box::pin(up.skip(&mut self.client, &mut self.timer, silence)).await;
-            rest.unread = !rest.keep_alive;
-            // It has had its time.
-            rest.is_upload = false;
-        }
-        Ok(())
+        self.client.stream.reset_on_drop();
+        self.client.stream = Stream::nowhere();
+        rest.unread = false;
+    }
+
+    /// Whether the client's request is a stream of HTTP/2 or HTTP/3.
+    fn is_multiplexed(&self) -> bool {
+        matches!(self.client.stream, Stream::Http2(_))
     }
 
     /// Keeps a connection whose request is over for the next one.

@@ -8,10 +8,10 @@ use std::task::{Context, Poll, Waker};
 
 use http::h1::Parsed;
 use proxy_io::guarded::guarded;
-use proxy_io::timer::Timer;
 use tokio::task::AbortHandle;
 
-use crate::session::connection::Session;
+use crate::session::Session;
+use crate::state::sessions::Timer;
 
 /// So many of a thread's workers wait for streams: more than that end.
 const SPARE: usize = 256;

@@ -11,8 +11,7 @@ use proxy_io::lock::lock;
 
 use super::Logger;
 use super::outlet::Outlet;
-use crate::state::{Entrances, ProxyState, ServerState, Servers, World};
-use crate::txn::time;
+use crate::state::{Entrances, ProxyState, ServerState, Servers, World, time};
 
 /// A backend that takes log lines.
 #[derive(Debug)]

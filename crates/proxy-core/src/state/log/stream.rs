@@ -52,7 +52,7 @@ impl std::fmt::Display for To {
             Self::Ip(address, _) => address.fmt(formatter),
             Self::Unix(path) => {
                 let path = path.as_os_str().as_encoded_bytes().to_vec();
-                crate::upstream::spec::To::Unix(path).fmt(formatter)
+                crate::pool::spec::To::Unix(path).fmt(formatter)
             }
         }
     }

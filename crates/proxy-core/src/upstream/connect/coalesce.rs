@@ -13,15 +13,16 @@ use std::task::{Poll, Waker};
 
 use haproxy_cfg::model::proxy::Reuse;
 use proxy_io::clock::{self, Millis, NEVER};
-use proxy_io::timer::Timer;
 use sample::inputs::Connection;
 use tokio::sync::Notify;
 
-use super::{Failure, Held, NoLink, connect, joined, make, visitor};
+use super::{connect, joined, make, visitor};
+use crate::pool::connection::{Failure, Held, NoLink};
+use crate::pool::spec::{ConnectSpec, Protocol};
+use crate::state::sessions::Timer;
 use crate::state::{ProxyState, ServerState, count};
 use crate::txn::Transaction;
 use crate::upstream::multiplexed::{self, Client};
-use crate::upstream::spec::{ConnectSpec, Protocol};
 
 /// So long after its beginning a connection gets further requests to wait for it: then it may be stuck, and a new one not.
 const OPEN_FOR: Millis = 1000;

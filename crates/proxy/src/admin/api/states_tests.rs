@@ -44,7 +44,7 @@ fn a_server_that_dns_has_lost_is_not_back_after_the_death_of_a_worker() {
     let before = world(&format!("{text} 192.0.2.5 resolvers r\n"));
     let old = &before.proxies[0].servers[0];
     *old.address.write().unwrap() = None;
-    lock(&old.health).handle(health::Event::Resolved(false), proxy_core::txn::time());
+    lock(&old.health).handle(health::Event::Resolved(false), proxy_core::state::time());
     // An upgrade may bring another line.
     for (now, is_back) in
         [("192.0.2.5 resolvers r", false), ("192.0.2.6 resolvers r", true), ("192.0.2.5", true)]

@@ -9,8 +9,7 @@ use balance::health::State;
 use haproxy_cfg::model::bind::Endpoint;
 use haproxy_cfg::model::proxy::Mode;
 use haproxy_cfg::model::server::{Host, Server};
-use proxy_core::state::{Counters, Listening, NOBODY, ProxyState, ServerState, World};
-use proxy_core::txn::time;
+use proxy_core::state::{Counters, Listening, NOBODY, ProxyState, ServerState, World, time};
 use proxy_io::lock::lock;
 
 use super::column::{B, F, L, S};

@@ -1,0 +1,313 @@
+//! The phases of a request between its head and its server: the frontend's rules, the choice of the backend, and the
+//! backend's rules.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use balance::stick::Data;
+use haproxy_cfg::model::action::{Action, Rule};
+use haproxy_cfg::model::proxy::Stats;
+use http::h1::Framing;
+use proxy_io::buffer::Buffer;
+use proxy_io::clock;
+use proxy_transport::framing;
+use proxy_transport::sockopt::Disconnect;
+use sample::inputs::Bytes;
+
+use super::request::Rest;
+use crate::filters::spoe::{self, Agents};
+use crate::filters::{cache, reports, unless_rule_failed};
+use crate::session::Session;
+use crate::session::rule_lists::{Outcome, RuleList, Visible};
+use crate::state::control::ACME_PATH;
+use crate::state::{Counted, ProxyState};
+use crate::txn::conditions::{self, Received};
+use crate::txn::termination::End;
+use crate::txn::{Transaction, headers, local_response};
+use crate::upstream::affinity::{Affinity, PersistRule};
+use crate::upstream::cookie;
+
+impl Session {
+    /// Decides everything that comes before server selection. Returns the backend, and the session that it counts.
+    ///
+    /// # Errors
+    /// The request gets a response, or ends, without a server.
+    pub(crate) async fn route_request(
+        &mut self,
+        rest: &mut Rest,
+    ) -> Result<(Arc<ProxyState>, Option<Counted>), End> {
+        if spoe::is_too_large(&self.txn) {
+            self.txn.count_request();
+            self.txn.count_front(|counters| &counters.request_errors);
+            self.txn.letters(b"PR");
+            return Err(self.txn.error(400));
+        }
+        if self.txn.world.features.has_acme {
+            self.acme_challenge().await?;
+        }
+
+        let front = Arc::clone(&self.txn.front);
+        let is_inspected = std::mem::take(&mut self.txn.inspected);
+        if !is_inspected {
+            self.run_phases(&front, &front.phases.frontend_content, rest).await?;
+        }
+        self.txn.count_request();
+        let outcome = self.run_phases(&front, &front.phases.frontend_http, rest).await?;
+        self.end_rules(outcome)?;
+
+        let back = match self.txn.back.clone().filter(|_| is_inspected) {
+            _ if self.txn.is_report => Arc::clone(&front),
+            Some(chosen) => chosen,
+            None if cache::is_cached(&self.txn) => Arc::clone(&front),
+            None => self.choose_backend()?,
+        };
+        let session = self.txn.back.as_ref().map(|back| Counted::begin(&back.back));
+        // As in HAProxy, before the backend's rules rewrite the path or remove a header.
+        let persist = PersistRule::of(&self.txn, &back);
+        if !Arc::ptr_eq(&front, &back) {
+            let outcome = self.run_phases(&back, &back.phases.backend_http, rest).await?;
+            self.end_rules(outcome)?;
+        }
+        cache::admit_to_cache(&mut self.txn, &back.config);
+        self.prepare(&front, &back, persist);
+        Ok((back, session))
+    }
+
+    /// Ends a request that has passed a proxy's phases although it was cancelled, or although an expression has failed.
+    fn end_rules(&mut self, outcome: Outcome) -> Result<(), End> {
+        if outcome == Outcome::Service {
+            return Ok(());
+        }
+        self.unless_rules_are_cut()?;
+        unless_rule_failed(&mut self.txn)
+    }
+
+    /// A rule whose wait was cancelled has not decided whether the request may pass. A stream that its client has reset gets no
+    /// response, and later rules still count it.
+    fn unless_rules_are_cut(&mut self) -> Result<(), End> {
+        if self.txn.is_given_up() { Ok(()) } else { self.txn.unless_cut(b'R') }
+    }
+
+    /// Responds to a CA's request for an `http-01` token, before any rule sees it.
+    async fn acme_challenge(&mut self) -> Result<(), End> {
+        let Transaction { world, request, response, trace, .. } = &mut self.txn;
+        if request.path().starts_with(ACME_PATH)
+            && let Some(control) = world.process.control
+            // A dry run asks no other node.
+            && let Some(body) = control.acme_challenge(&world.config, request, response, trace.is_none()).await
+        {
+            self.txn.answer_here();
+            return Err(End::Answer(Some(body)));
+        }
+        Ok(())
+    }
+
+    /// `monitor-uri`: answered at once, and never logged.
+    pub(in crate::session) fn monitor(&mut self, front: &ProxyState) -> Result<(), End> {
+        let Some((uri, fails)) = &front.config.monitor else { return Ok(()) };
+        // A path is found in requests of either form, a whole URI only in those to a proxy.
+        let request = &self.txn.request;
+        let asked = if uri.starts_with('/') { request.path_and_query() } else { request.target() };
+        if asked != uri.as_bytes() {
+            return Ok(());
+        }
+        let failed =
+            fails.iter().any(|fail| conditions::holds(Some(fail), &self.txn, Received::default()));
+        self.txn.overrides.log_level = Some(None);
+        unless_rule_failed(&mut self.txn)?;
+        self.txn.answer_here();
+        Err(self.txn.error(if failed { 503 } else { 200 }))
+    }
+
+    /// `option http-buffer-request`: waits for the body, for agents and rules to see.
+    pub(in crate::session) async fn buffer_request(
+        &mut self,
+        proxy: &ProxyState,
+        rest: &mut Rest,
+    ) -> Result<(), End> {
+        self.body(clock::span(proxy.config.timeouts.request), None, rest).await?;
+        // The request has arrived when its body has.
+        self.txn.record.request = self.since_request();
+        Ok(())
+    }
+
+    /// `http-request`, or `stats http-request`
+    pub(in crate::session) async fn request_rules(
+        &mut self,
+        proxy: &ProxyState,
+        rules: &[Rule],
+        rest: &mut Rest,
+    ) -> Result<Outcome, End> {
+        self.run_rules(proxy, rules, &mut RequestRules { proxy, rest }).await
+    }
+
+    /// `option http-restrict-req-hdr-names`
+    pub(in crate::session) fn restrict_header_names(
+        &mut self,
+        proxy: &ProxyState,
+    ) -> Result<(), End> {
+        let is_plain = |name: &[u8]| name.iter().all(|b| b.is_ascii_alphanumeric() || *b == b'-');
+        let txn = &mut self.txn;
+        if proxy.config.options.restrict_names == Some(false) {
+            txn.request.retain(|name, _| is_plain(name));
+        } else if !txn.request.fields().all(|(name, _)| is_plain(name)) {
+            txn.denied(proxy);
+            txn.count(Data::ErrorCount, 1);
+            txn.letters(b"PR");
+            return Err(txn.error(403));
+        }
+        Ok(())
+    }
+
+    /// `stats uri`: the page's own rules, then the page.
+    pub(in crate::session) async fn statistics(
+        &mut self,
+        proxy: &ProxyState,
+        page: &Stats,
+        rest: &mut Rest,
+    ) -> Result<(), End> {
+        self.txn.record.server = Some("<STATS>".into());
+        if self.request_rules(proxy, &page.rules, rest).await? == Outcome::Service {
+            return Ok(());
+        }
+        if reports::reads_body(page, &self.txn) {
+            self.body(clock::span(proxy.config.timeouts.request), None, rest).await?;
+        }
+        self.txn.answer_here();
+        let input = self.client.input.bytes();
+        let body =
+            framing::is_complete(input, rest.body).then(|| framing::payload(input, rest.body));
+        reports::statistics(&mut self.txn, &mut self.timer, proxy, page, body.as_deref()).await
+    }
+
+    /// `redirect`
+    pub(in crate::session) fn redirect(&mut self, proxy: &ProxyState) -> Result<(), End> {
+        let txn = &mut self.txn;
+        for (redirect, when) in &proxy.config.redirects {
+            if conditions::applies(when, txn, Received::default())
+                && let Some(body) = local_response::redirect(txn, redirect, Received::default())
+            {
+                // The error that follows is one of the request, not of a server's response.
+                if txn.record.rule_error.get().is_some() {
+                    txn.response.clear();
+                    break;
+                }
+                txn.answer_here();
+                return Err(End::Answer(Some(body)));
+            }
+        }
+        Ok(())
+    }
+
+    /// What we add to a request before it goes to a server, and what only concerns us.
+    fn prepare(&mut self, front: &ProxyState, back: &ProxyState, persist: Option<PersistRule>) {
+        self.txn.capture_cookie();
+        let mut affinity = Affinity::by_rule(&self.txn, back, persist);
+        if let Some(cookie) = &back.config.cookie {
+            let letter;
+            (self.cookie_dates, letter) =
+                cookie::read(cookie, back, &mut affinity, &mut self.txn.request);
+            if cookie::is_managed(cookie) {
+                self.txn.record.termination[2..].copy_from_slice(&[letter, b'N']);
+            }
+        }
+        self.affinity = Some(affinity);
+        if let Some((_, header)) = &front.config.unique_id {
+            // It is made now at the latest, whether it is sent or not.
+            let id = self.txn.plain().unique_id();
+            if let Some(header) = header {
+                self.txn.request.add(header.as_bytes(), &id.unwrap_or_default());
+            }
+        }
+        headers::forwarded(&front.config, &back.config, &mut self.txn);
+    }
+
+    /// `balance url_param`: what the URL does not say may stand in the body.
+    pub(super) async fn look_for_parameter(
+        &mut self,
+        back: &ProxyState,
+        rest: &mut Rest,
+    ) -> Result<(), End> {
+        let Some(name) = &back.config.balance.body_parameter else { return Ok(()) };
+        let query = self.txn.request.query().unwrap_or_default();
+        if self.txn.request.asked_method() != b"POST"
+            || self.affinity.is_some_and(|affinity| affinity.server.is_some())
+            || http::url::parameter(query, name.as_bytes(), b'&').is_some()
+        {
+            return Ok(());
+        }
+        self.body(clock::span(back.config.timeouts.request), None, rest).await?;
+        let body = framing::payload(self.client.input.bytes(), rest.body);
+        self.txn.payload = body.into_owned();
+        Ok(())
+    }
+}
+
+/// One run of `http-request` rules.
+struct RequestRules<'a> {
+    proxy: &'a ProxyState,
+    rest: &'a mut Rest,
+}
+
+impl RuleList for RequestRules<'_> {
+    fn resume(&mut self, session: &mut Session, remaining: &[Rule]) -> Result<bool, End> {
+        session.unless_rules_are_cut()?;
+        Ok(!remaining.is_empty())
+    }
+
+    fn visible<'a>(&'a self, client: &'a Buffer) -> Visible<'a> {
+        let data = framing::payload(client.bytes(), self.rest.body);
+        Visible { data, is_complete: self.rest.body == Framing::None, awaits_response_body: false }
+    }
+
+    fn received(body: Bytes<'_>) -> Received<'_> {
+        Received { body, ..Received::default() }
+    }
+
+    /// Only `wait-for-body` waits here: a rule that needs more does not match.
+    async fn wait(
+        &mut self,
+        _: &mut Session,
+        _: &[Rule],
+        at: usize,
+        _: bool,
+    ) -> Result<usize, End> {
+        Ok(at + 1)
+    }
+
+    fn respond(&self, session: &mut Session, action: &Action, is_denied: bool) {
+        let txn = &mut session.txn;
+        // The action decides, whatever status its page has.
+        if is_denied || matches!(action, Action::Authenticate(_)) {
+            txn.count(Data::ErrorCount, 1);
+        }
+        if is_denied {
+            txn.denied(self.proxy);
+            txn.letters(b"PR");
+        } else {
+            txn.answer_here();
+        }
+    }
+
+    fn reject(&self, session: &mut Session, disconnect: Disconnect) {
+        session.txn.denied(self.proxy);
+        session.txn.letters(b"PR");
+        session.txn.record.request = -1;
+        session.reject(disconnect);
+    }
+
+    fn agents<'a>(&'a mut self, session: &'a mut Session) -> Agents<'a> {
+        session.request_agents(self.rest.body)
+    }
+
+    async fn wait_for_body(
+        &mut self,
+        session: &mut Session,
+        time: Option<Duration>,
+        at_least: Option<u64>,
+    ) -> Result<(), End> {
+        session.body(clock::span(time), at_least, self.rest).await?;
+        session.txn.record.request = session.since_request();
+        Ok(())
+    }
+}

@@ -1,0 +1,278 @@
+//! `tcp-response content` and `http-response`: rules that look at what a server sends, and wait for more of it.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use haproxy_cfg::model::action::{Action, Rule};
+use haproxy_cfg::model::proxy::Mode;
+use http::h1::Framing;
+use proxy_io::buffer::Buffer;
+use proxy_io::clock::{self, Millis};
+use proxy_io::timer::Elapsed;
+use proxy_transport::framing;
+use proxy_transport::side::Side;
+use proxy_transport::sockopt::Disconnect;
+use sample::inputs::Bytes;
+
+use super::Session;
+use super::rule_lists::{RuleList, ScriptLimits, Visible};
+use crate::body::flow::{self, Flow};
+use crate::filters::script::action::Said;
+use crate::filters::spoe::Agents;
+use crate::rules;
+use crate::state::ProxyState;
+use crate::txn::Transaction;
+use crate::txn::conditions::Received;
+use crate::txn::termination::{End, Halt};
+use crate::upstream::stick;
+
+/// A response, or a stream from a server, that rules look at before it is forwarded.
+#[derive(Debug)]
+pub(super) struct Coming<'a> {
+    /// The server's connection.
+    pub(super) server: &'a mut Side,
+    /// The rest of the request, which is forwarded while rules wait.
+    pub(super) up: &'a mut Flow,
+    /// Of the response's body.
+    pub(super) framing: Framing,
+}
+
+/// One run of a list.
+struct ResponseRules<'a, 'b> {
+    coming: &'a mut Coming<'b>,
+    /// Whether the list has an `inspect-delay`.
+    has_delay: bool,
+    /// Until when rules wait for more bytes.
+    deadline: Millis,
+    /// The wait is over: the server has closed, or the deadline has passed.
+    is_over: bool,
+    is_datagram: bool,
+    is_http: bool,
+    /// How many bytes of the body rules see at most.
+    room: usize,
+}
+
+impl Session {
+    /// Runs rules of `proxy` on what its server sends. `delay` is the list's `inspect-delay`.
+    ///
+    /// # Errors
+    /// The client does not get the response.
+    pub(super) async fn response_rules(
+        &mut self,
+        proxy: &ProxyState,
+        rules: &[Rule],
+        delay: Option<Duration>,
+        coming: &mut Coming<'_>,
+    ) -> Result<(), End> {
+        if rules.is_empty() {
+            return Ok(());
+        }
+        let mut list = ResponseRules {
+            coming,
+            has_delay: delay.is_some(),
+            deadline: clock::now() + delay.map_or(0, |delay| delay.as_millis() as Millis),
+            is_over: false,
+            is_datagram: proxy.config.mode == Mode::Udp,
+            is_http: self.txn.record.http,
+            room: self.limits().head.saturating_sub(self.txn.response.size()),
+        };
+        self.run_rules(proxy, rules, &mut list).await.map(drop)
+    }
+
+    /// `stick store-response`, with as much of the response as has arrived.
+    pub(super) fn store_response(&self, back: &ProxyState, coming: &Coming<'_>) {
+        let data = coming.data();
+        let received = ResponseRules::received(Bytes { data: &data, complete: true });
+        stick::remember(&self.txn, stick::stick_keys(&self.txn, back, received));
+    }
+
+    /// The SPOE agents, about what a server sends.
+    pub(super) fn response_agents<'a>(
+        &'a mut self,
+        server: &'a mut Side,
+        framing: Framing,
+    ) -> Agents<'a> {
+        Agents {
+            txn: &mut self.txn,
+            timer: &mut self.timer,
+            source: server,
+            framing,
+            is_response: true,
+        }
+    }
+}
+
+impl Coming<'_> {
+    /// The data that has arrived of the body.
+    pub(super) fn data(&self) -> Cow<'_, [u8]> {
+        framing::payload(self.server.input.bytes(), self.framing)
+    }
+}
+
+impl ResponseRules<'_, '_> {
+    /// Whether no more is waited for when the body has `length` bytes of data.
+    fn is_complete(&self, length: usize) -> bool {
+        let input = &self.coming.server.input;
+        self.is_over
+            || length >= self.room
+            || framing::is_complete(input.bytes(), self.coming.framing)
+    }
+
+    /// A rule whose wait was cancelled has not decided whether the response may pass. A stream that its client has reset gets
+    /// no response, and later rules still count it.
+    fn unless_cut(txn: &mut Transaction) -> Result<(), End> {
+        if txn.cut().is_none() || txn.is_given_up() {
+            return Ok(());
+        }
+        txn.record.response = -1;
+        txn.letters(b"KH");
+        Err(txn.error(502))
+    }
+
+    /// Waits for more bytes, and forwards the request meanwhile. `is_required`: a timeout ends the session with 504.
+    async fn read_more(&mut self, session: &mut Session, is_required: bool) -> Result<(), End> {
+        let Coming { server, up, framing } = &mut *self.coming;
+        if framing::is_broken(server.input.bytes(), *framing) {
+            session.txn.halted(Halt::BadServer, b'H');
+            return Err(session.txn.error(502));
+        }
+        framing::merge_chunks(&mut server.input, *framing);
+        // Only trailers can fill the buffer now.
+        if server.input.is_full() {
+            self.is_over = true;
+            return Ok(());
+        }
+        // However long a rule waits for a body, `timeout server` applies.
+        let back = session.txn.back.as_ref().filter(|_| is_required);
+        let timeout = back.map_or(Millis::MAX, |back| session.silence_limits(back, false).server);
+        let deadline = self.deadline.min(clock::now().saturating_add(timeout));
+        let Session { txn, client, timer, .. } = session;
+        match flow::more((client, txn.aborts_on_close()), server, up, (timer, deadline)).await {
+            Ok(Ok(length)) => self.is_over = length == 0,
+            Ok(Err(halt)) => {
+                txn.halted(halt, if self.is_http && halt == Halt::Client { b'H' } else { b'D' });
+                let filter = up.sieve.as_ref().filter(|_| self.is_http);
+                return Err(filter.and_then(|it| it.answer(txn)).unwrap_or(End::Close));
+            }
+            Err(Elapsed) if is_required => {
+                txn.record.response = -1;
+                txn.letters(b"sR");
+                return Err(txn.error(504));
+            }
+            Err(Elapsed) => {
+                txn.unless_given_up(b'H')?;
+                self.is_over = true;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl RuleList for ResponseRules<'_, '_> {
+    fn resume(&mut self, session: &mut Session, remaining: &[Rule]) -> Result<bool, End> {
+        if !remaining.is_empty() {
+            Self::unless_cut(&mut session.txn)?;
+        }
+        // A datagram is complete by itself: the next one is not a part of it.
+        self.is_over |= self.is_datagram && !self.coming.server.input.is_empty();
+        Ok(!remaining.is_empty())
+    }
+
+    fn visible<'a>(&'a self, _: &'a Buffer) -> Visible<'a> {
+        let data = self.coming.data();
+        let is_complete = self.is_complete(data.len());
+        Visible {
+            data,
+            is_complete,
+            awaits_response_body: self.has_delay && self.is_http && !is_complete,
+        }
+    }
+
+    fn received(bytes: Bytes<'_>) -> Received<'_> {
+        Received { payload: Some(bytes), body: bytes }
+    }
+
+    async fn wait(
+        &mut self,
+        session: &mut Session,
+        _: &[Rule],
+        at: usize,
+        may_restart: bool,
+    ) -> Result<usize, End> {
+        if may_restart && self.is_complete(self.coming.data().len()) {
+            // Input ended, so the rule does not match.
+            return Ok(at + 1);
+        }
+        let restarts =
+            may_restart && self.has_delay && rules::starts_over(self.deadline, &session.txn);
+        self.read_more(session, false).await?;
+        Ok(if restarts { 0 } else { at })
+    }
+
+    fn respond(&self, session: &mut Session, _: &Action, is_denied: bool) {
+        if is_denied {
+            session.txn.denied_response();
+        }
+        session.txn.letters(if is_denied { b"PH" } else { b"LH" });
+    }
+
+    fn reject(&self, session: &mut Session, disconnect: Disconnect) {
+        session.txn.denied_response();
+        session.txn.letters(b"PD");
+        session.txn.record.response = -1;
+        if disconnect != Disconnect::Reset {
+            session.reject(disconnect);
+        }
+    }
+
+    fn agents<'a>(&'a mut self, session: &'a mut Session) -> Agents<'a> {
+        session.response_agents(self.coming.server, self.coming.framing)
+    }
+
+    fn script_limits(&self) -> ScriptLimits {
+        ScriptLimits { reads_client: false, deadline: self.has_delay.then_some(self.deadline) }
+    }
+
+    fn after_script(&mut self, _: &mut Session, said: Said) -> Vec<u8> {
+        if let Some(edited) = said.edited {
+            self.coming.server.input.replace(&edited);
+        }
+        let [for_server, for_client] = said.sent;
+        self.coming.up.head.extend_from_slice(&for_server);
+        for_client
+    }
+
+    async fn wait_for_body(
+        &mut self,
+        session: &mut Session,
+        time: Option<Duration>,
+        at_least: Option<u64>,
+    ) -> Result<(), End> {
+        // This rule has its own time, even if an earlier one has waited in vain.
+        (self.deadline, self.is_over) = (clock::now().saturating_add(clock::span(time)), false);
+        loop {
+            Self::unless_cut(&mut session.txn)?;
+            let length = self.coming.data().len();
+            if self.is_complete(length) || at_least.is_some_and(|least| length as u64 >= least) {
+                return Ok(());
+            }
+            self.read_more(session, true).await?;
+        }
+    }
+
+    async fn pause(&mut self, session: &mut Session, until: Millis) -> Result<(), End> {
+        if self.coming.up.is_done() {
+            return session.delay(until, b'H').await;
+        }
+        session.timer.until(until).await;
+        Ok(())
+    }
+
+    fn close_server(&mut self) {
+        // What the server has sent can still be read.
+        if let Some(socket) = self.coming.server.stream.options() {
+            let _ = socket.shutdown(std::net::Shutdown::Both);
+        }
+        self.coming.up.abandon();
+    }
+}

@@ -1,0 +1,199 @@
+//! Counts a request in statistics and stick tables, and writes its access log line.
+
+use std::sync::atomic::Ordering;
+
+use balance::stick::Data;
+use http::h1::{Framing, Malformed};
+use proxy_io::buffer::Buffer;
+use proxy_io::clock;
+use proxy_transport::framing;
+
+use super::Transaction;
+use crate::state::errors::Parties;
+use crate::state::tail::spent;
+use crate::state::{Counters, ProxyState, count};
+
+impl Transaction {
+    /// Counts it among those of the process, which gives it its number (`%rt`).
+    pub(crate) fn take_number(&mut self) {
+        self.record.number = self.world.process.requests.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Notes for the log how long everything took until now.
+    pub(crate) fn take_times(&mut self) {
+        let total = (clock::now() - self.accepted) as i64;
+        let record = &mut self.record;
+        record.total = total;
+        let before = match record.http {
+            true => [record.request, record.queue, record.connect, record.response],
+            false => [record.handshake, record.queue, record.connect, 0],
+        };
+        if before.iter().all(|time| *time >= 0) {
+            let whole = if record.http { record.active } else { record.total };
+            record.data = (whole - before.iter().sum::<i64>()).max(0);
+        }
+    }
+
+    /// Notes for the log how many connections there are: of the process, frontend, backend and server.
+    pub(crate) fn see_connections(&mut self) {
+        let sessions = |counters: &Counters| counters.sessions.load(Ordering::Relaxed);
+        self.record.connections = [
+            self.world.process.connections.load(Ordering::Relaxed),
+            sessions(&self.front.front),
+            self.back.as_ref().map_or(0, |back| sessions(&back.back)),
+            self.server.as_ref().map_or(0, |server| sessions(&server.counters)),
+        ];
+    }
+
+    /// One that the frontend's `tcp-request content` has let in counts: who is refused there for too many
+    /// requests is let in again when it has made fewer.
+    pub(crate) fn count_request(&self) {
+        let front = &self.front.front;
+        front.request_rate.count();
+        count(&front.requests_total);
+        self.count(Data::RequestCount, 1);
+    }
+
+    /// Stick tables count what the server answers, whatever rules make of it.
+    pub(crate) fn judge_answer(&self) {
+        for data in counters_of(self) {
+            self.count(data, 1);
+        }
+    }
+
+    /// A response has begun, or none will. Proxies count the status that the log tells, the server the one that it
+    /// sent: a page for errors must not hide them.
+    pub(crate) fn responded(&self) {
+        let back = self.back.as_ref().map(|back| &back.back);
+        let server = self.server.as_ref().map(|server| &server.counters);
+        for counters in [Some(&self.front.front), back].into_iter().flatten() {
+            counters.response(self.record.status);
+        }
+        if let Some(server) = server.filter(|_| self.record.server_status != 0) {
+            server.response(self.record.server_status);
+        }
+        for counters in [back, server].into_iter().flatten() {
+            count(&counters.requests_total);
+        }
+    }
+
+    /// What has come of a body counts as uploaded, although no server gets it.
+    pub(crate) fn count_unsent(&mut self, input: &Buffer, body: Framing) {
+        let came = framing::payload(input.bytes(), body);
+        self.record.bytes_uploaded += came.len() as u64;
+    }
+
+    /// Adds up what went through, and writes the log line. To be called when server and slot are free
+    /// again.
+    pub(crate) fn conclude(&mut self, up: u64, down: u64) {
+        self.record.bytes_uploaded += up;
+        self.record.bytes_read += down;
+        self.take_times();
+        let record = &mut self.record;
+        let back = self.back.as_ref().map(|back| &back.back);
+        let server = self.server.as_ref().map(|server| &server.counters);
+        let socket = self.served.as_ref().and_then(|served| served.socket.as_ref());
+        let all = [Some(&self.front.front), socket, back, server];
+        let counted = std::mem::take(&mut self.counted);
+        let uploaded = record.bytes_uploaded.saturating_sub(counted.0);
+        let read = record.bytes_read.saturating_sub(counted.1);
+        for counters in all.into_iter().flatten() {
+            counters.bytes_in.fetch_add(uploaded, Ordering::Relaxed);
+            counters.bytes_out.fetch_add(read, Ordering::Relaxed);
+        }
+        let (served, total) = match record.http {
+            true => (record.response >= 0, record.active),
+            false => (record.connect >= 0, record.total),
+        };
+        // Alerts take these times for those of servers, and the longest one stays.
+        for counters in [back, server].into_iter().flatten().filter(|_| served) {
+            counters.times.add([record.queue, record.connect, record.response, total]);
+        }
+        let [cause, phase, ..] = record.termination;
+        let failures = &server.or(back).unwrap_or(&self.front.front).failures;
+        failures.ended([cause, phase], crate::state::failures::nature(record, back.is_some()));
+        if crate::state::outage::has_failed(record) {
+            // A backend without servers, such as one for unknown hosts, may exist in order to refuse.
+            let with_servers = self.back.as_ref().filter(|back| !back.servers.is_empty());
+            let counters = with_servers.map_or(&self.front.front, |back| &back.back);
+            counters
+                .failures
+                .request_failed(record, crate::state::failures::Totals::of(counters, false));
+        }
+        let spent = spent(record);
+        if let Some(back) = back.filter(|_| record.http) {
+            back.latency.count(spent.queue + spent.connect + spent.server);
+        }
+        record.early |= record.http && self.front.config.options.log_early;
+        self.see_connections();
+        self.count(balance::stick::Data::BytesInCount, uploaded);
+        self.count(balance::stick::Data::BytesOutCount, read);
+        self.world.process.tails.tell(|| self.plain(), spent);
+        self.log();
+    }
+
+    /// Writes the line of a frontend without a log format: `Connect from …`.
+    pub(crate) fn log_arrival(&self) {
+        let logs = &self.front.config.logs;
+        if logs.format.is_none() && !logs.targets.is_empty() {
+            self.world.logger().arrival(&self.front.config, &self.record);
+        }
+    }
+
+    /// `option logasap`: writes the log line while data still flows.
+    pub(crate) fn log_early(&mut self) {
+        self.take_times();
+        self.record.early = true;
+        // It may fail yet, and is logged at its end then.
+        if self.front.config.options.dont_log_normal && !self.record.has_failed() {
+            return;
+        }
+        self.see_connections();
+        self.log();
+        // Nothing rests on a log line: the rules that follow must not hear of it.
+        self.record.rule_error.set(None);
+        self.overrides.log_level = Some(None);
+    }
+
+    /// Writes the log line.
+    pub(crate) fn log(&self) {
+        if self.front.config.logs.targets.is_empty() {
+            return;
+        }
+        match self.overrides.log_level {
+            Some(None) => {}
+            level => self.world.logger().traffic(
+                &self.front.config,
+                &self.plain(),
+                level.flatten(),
+                self.malformed,
+            ),
+        }
+    }
+
+    /// Keeps an invalid request of this frontend, or response of this backend, for `show errors`.
+    pub(crate) fn keep_invalid(
+        &self,
+        proxy: &ProxyState,
+        is_response: bool,
+        why: Malformed,
+        bytes: &[u8],
+    ) {
+        let other = if is_response { Some(&*self.front) } else { self.back.as_deref() };
+        let parties = Parties { client: self.client.source, other, server: self.server.as_deref() };
+        proxy.errors.keep(parties, is_response, why, bytes);
+    }
+}
+
+/// What counts the server's answer in a stick table.
+pub(crate) fn counters_of(txn: &Transaction) -> impl Iterator<Item = Data> + use<> {
+    let (status, codes) = (txn.response.status(), &txn.world.config.global.counted_codes);
+    let counts = |which: usize, usual: bool| {
+        let last = codes[which].iter().rfind(|(range, _)| range.contains(&status));
+        last.map_or(usual, |(_, counts)| *counts)
+    };
+    let is_error = counts(0, matches!(status, 400..=499));
+    let is_failure = counts(1, matches!(status, 500 | 502..=504 | 506..=599));
+    let all = [is_error.then_some(Data::ErrorCount), is_failure.then_some(Data::FailureCount)];
+    all.into_iter().flatten()
+}

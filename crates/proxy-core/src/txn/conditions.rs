@@ -1,0 +1,88 @@
+//! Evaluates conditions and formats for a transaction, and sets its variables.
+
+use haproxy_cfg::model::When;
+use sample::inputs::{Bytes, Inputs};
+use sample::{Condition, Format, Holds, Series, Value};
+
+use super::Transaction;
+
+/// The bytes that rules can look at.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Received<'a> {
+    /// Of the stream, where rules inspect it.
+    pub payload: Option<Bytes<'a>>,
+    /// Of the message's body.
+    pub body: Bytes<'a>,
+}
+
+impl<'a> Received<'a> {
+    /// What an expression can look at.
+    pub(crate) fn inputs(self, txn: &'a Transaction) -> Inputs<'a> {
+        let nothing = Bytes { data: &[], complete: true };
+        txn.inputs(self.payload.unwrap_or(nothing), self.body)
+    }
+}
+
+/// Whether a condition holds. What needs bytes that have not come yet, and cannot be waited for, does
+/// not hold.
+pub fn holds(condition: Option<&Condition>, txn: &Transaction, received: Received<'_>) -> bool {
+    condition.is_none_or(|condition| condition.holds(&received.inputs(txn)) == Holds::Yes)
+}
+
+/// Whether a line counts.
+pub fn applies(when: &When, txn: &Transaction, received: Received<'_>) -> bool {
+    applies_in(&mut Series::new(&received.inputs(txn)), when, txn)
+}
+
+/// What `take` makes of the first of these lines that counts. With `None` it passes a line over.
+pub(crate) fn first_applying<'a, T, U>(
+    lines: &'a [T],
+    when: impl Fn(&T) -> &When,
+    txn: &Transaction,
+    received: Received<'_>,
+    take: impl FnMut(&'a T) -> Option<U>,
+) -> Option<U> {
+    if lines.is_empty() {
+        return None;
+    }
+    let inputs = received.inputs(txn);
+    let mut series = Series::new(&inputs);
+    lines.iter().filter(|&line| applies_in(&mut series, when(line), txn)).find_map(take)
+}
+
+fn applies_in<'a>(series: &mut Series<'_, 'a>, when: &'a When, txn: &Transaction) -> bool {
+    let applies = when.condition.as_ref().is_none_or(|it| series.holds(it) == Holds::Yes);
+    if let Some(trace) = &txn.trace {
+        trace.chose(when.place, applies);
+    }
+    applies
+}
+
+/// Text from a format.
+pub fn text(format: &Format, txn: &Transaction, received: Received<'_>) -> Vec<u8> {
+    let mut out = Vec::new();
+    format.render(&received.inputs(txn), &mut out);
+    out
+}
+
+/// Sets a variable, or forgets it.
+pub fn set_variable(
+    txn: &mut Transaction,
+    name: &sample::variables::Name,
+    value: Option<Value<'static>>,
+) {
+    let process = &txn.world.variables;
+    let mut shared;
+    let variables = if name.scope == sample::variables::Scope::Process {
+        shared = process.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        &mut *shared
+    } else {
+        txn.variables.get_mut()
+    };
+    let room = &txn.world.config.global.tune.variables;
+    match value {
+        Some(value) if !variables.has_room(name, &value, room) => {}
+        Some(value) => variables.set(name, value),
+        None => variables.unset(name),
+    }
+}

@@ -1,0 +1,51 @@
+//! Shows expressions the bytes that have arrived before rules are through: a body, or a request at the start of a stream.
+
+use http::Version;
+use http::h1::{self, Framing, Limits};
+use http::h2::PREFACE;
+use proxy_transport::framing;
+use proxy_transport::side::Side;
+
+use super::Transaction;
+
+impl Transaction {
+    /// How large a head may be.
+    pub(crate) fn limits(&self) -> Limits {
+        let tune = &self.world.config.global.tune;
+        Limits { head: tune.buffer.saturating_sub(tune.rewrite), fields: tune.header_fields }
+    }
+
+    /// Takes the request that these bytes begin with, if any. `true`: more bytes may make one of them.
+    pub(crate) fn read_opening(&mut self, bytes: &[u8]) -> bool {
+        if bytes.starts_with(&PREFACE[..18]) {
+            self.request.begin_request(b"PRI", b"*", Version::Http2);
+            return false;
+        }
+        let limits = self.limits();
+        let is_partial = match h1::parse_request(bytes, &mut self.request, &limits, false) {
+            Ok(Some(_)) => return false,
+            Ok(None) => true,
+            Err(_) => false,
+        };
+        self.request.clear();
+        is_partial
+    }
+
+    /// Shows expressions what has come of the body.
+    pub(crate) fn show_body(&mut self, client: &mut Side, framing: Framing) {
+        if framing == Framing::None || !self.world.features.reads_bodies {
+            return;
+        }
+        client.read_for_rules();
+        client.take_what_came();
+        self.body = framing::payload(client.input.bytes(), framing).into_owned();
+    }
+
+    /// The same with what has come since the head was read, as far as a buffer holds it. It does not wait.
+    pub(crate) fn show_latest_body(&mut self, client: &mut Side, framing: Framing) {
+        let most = self.limits().head;
+        client.read_for_rules();
+        client.has_all_of(framing, most);
+        self.show_body(client, framing);
+    }
+}
