@@ -37,6 +37,7 @@ use haproxy_cfg::model::{Config, Proxy};
 use proxy_io::clock::{self, Millis};
 use proxy_io::lock::lock;
 use proxy_io::memory;
+use proxy_io::socket::Socket;
 use sample::inputs::{Call, Inputs};
 use sample::{Value, raw, xxh32, xxh64};
 
@@ -185,6 +186,8 @@ pub struct Process {
     pub logger: crate::state::log::Logger,
     /// `None`: the process has no control plane, as in tests of the request path.
     pub control: Option<&'static dyn ControlPlane>,
+    /// Takes the place of the kernel for connections to IP addresses, in tests of sessions.
+    pub dialer: Option<Box<dyn Dialer>>,
     /// What optional features and the control plane keep.
     extensions: SharedExtensions,
 
@@ -200,6 +203,15 @@ pub struct Process {
     pub reserve: descriptors::Reserve,
     /// What happens, for the journal.
     pub events: crate::state::events::Events,
+}
+
+/// Makes connections to servers without the network.
+pub trait Dialer: std::fmt::Debug + Send + Sync {
+    /// Connects to a server.
+    ///
+    /// # Errors
+    /// The server does not accept the connection.
+    fn connect(&self, to: SocketAddr) -> std::io::Result<Socket>;
 }
 
 impl Process {

@@ -2,7 +2,7 @@
 //! thread's event loop, so that a request costs no call for the clock.
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Milliseconds since [`start`].
@@ -19,6 +19,9 @@ const LATE: Millis = 500;
 /// Milliseconds from 1970 to [`start`], read again each second: the system's clock may be set.
 static EPOCH: AtomicI64 = AtomicI64::new(0);
 
+/// Only [`simulate`] moves the clock.
+static IS_SIMULATED: AtomicBool = AtomicBool::new(false);
+
 /// The moment that everything is counted from.
 pub fn start() -> Instant {
     *START.get_or_init(Instant::now)
@@ -29,6 +32,10 @@ pub fn start() -> Instant {
 /// Time in which we stood still (a snapshot of the machine, a frozen container) does not count: what came
 /// meanwhile is still to be read, and nobody was too late with it.
 pub fn tick() -> Millis {
+    if IS_SIMULATED.load(Ordering::Relaxed) {
+        return now();
+    }
+
     let (now, before) = loop {
         let (lost, before) = (LOST.load(Ordering::Relaxed), NOW.load(Ordering::Relaxed));
         let now = (start().elapsed().as_millis() as Millis).saturating_sub(lost);
@@ -47,6 +54,12 @@ pub fn tick() -> Millis {
         NOW.fetch_max(now, Ordering::Relaxed);
     }
     now
+}
+
+/// Detaches the clock from that of the system, and moves it forward to this time.
+pub(crate) fn simulate(now: Millis) {
+    IS_SIMULATED.store(true, Ordering::Relaxed);
+    NOW.fetch_max(now, Ordering::Relaxed);
 }
 
 /// How long we stood still since the start.

@@ -20,6 +20,7 @@
 //! | `background` | threads beside the workers |
 //! | `reserve` | descriptors that are kept for operators |
 //! | `hosts` | name lookups through the C library |
+//! | `simulation` | an event loop without sockets and without a clock, for tests |
 #![forbid(unsafe_code)]
 
 pub mod background;
@@ -33,6 +34,7 @@ pub mod outbox;
 pub mod profile;
 pub mod reserve;
 pub mod runtime;
+pub mod simulation;
 pub mod socket;
 pub mod thread;
 pub mod timer;

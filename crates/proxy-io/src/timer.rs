@@ -122,6 +122,21 @@ async fn ring() {
     .await;
 }
 
+/// From now on, only [`skip_to_next`] fires the timers of this thread.
+pub(crate) fn simulate() {
+    with_list(|list| list.ringer = Some((Waker::noop().clone(), 0)));
+}
+
+/// Moves the simulated clock to the earliest timer of this thread, and fires it. `false`: no timer is set.
+pub(crate) fn skip_to_next() -> bool {
+    let Some(((deadline, _), waker)) = with_list(|list| list.waiting.pop_first()).flatten() else {
+        return false;
+    };
+    clock::simulate(deadline);
+    waker.wake();
+    true
+}
+
 impl<C> Default for Timer<C> {
     fn default() -> Self {
         Self { number: 0, rings: 0, cancellation: None }

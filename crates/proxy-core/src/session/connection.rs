@@ -139,7 +139,7 @@ mod tests {
         fn size_of_result<A, F>(_: fn(A) -> F) -> usize {
             size_of::<F>()
         }
-        let size = size_of_result(crate::session::connection::serve);
+        let size = size_of_result(super::serve);
         assert!(size <= 384 - 104, "{size}");
     }
 

@@ -331,6 +331,9 @@ async fn open(
             return Ok((Socket::connect_unix(OsStr::from_bytes(path)).await?, None));
         }
     };
+    if let Some(dialer) = &world.process.dialer {
+        return Ok((dialer.connect(to)?, None));
+    }
     if back.config.mode == Mode::Udp {
         let open = || udp_socket(spec, to);
         let socket = sys::netns::within(spec.namespace.as_deref(), open)?;

@@ -1,0 +1,217 @@
+//! Whole sessions in memory, with no socket and no clock. The test plays the client and the servers.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+
+use haproxy_cfg::{Memory, Options};
+use proxy_io::socket::Socket;
+use proxy_io::{clock, simulation};
+use proxy_transport::accept::BindState;
+use proxy_transport::transport::Stream;
+use sample::inputs::Connection;
+use standfast_proxy_core::session::{self, Admitted, Arrival, Origin};
+use standfast_proxy_core::state::{Counted, Counters, Dialer, Process, World};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::sync::mpsc;
+
+const GET: &str = "GET / HTTP/1.1\r\nhost: a\r\n\r\n";
+const OK: &str = "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok";
+
+/// Refuses the first `refusals` connections, and gives the test the server's end of each later one.
+#[derive(Debug)]
+struct Servers {
+    refusals: AtomicU32,
+    accepted: mpsc::UnboundedSender<(SocketAddr, Socket)>,
+}
+
+impl Dialer for Servers {
+    fn connect(&self, to: SocketAddr) -> io::Result<Socket> {
+        if self.refusals.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok() {
+            return Err(io::ErrorKind::ConnectionRefused.into());
+        }
+        let (ours, theirs) = Socket::pair(1 << 16);
+        self.accepted.send((to, theirs)).unwrap();
+        Ok(ours)
+    }
+}
+
+/// A frontend, and a backend with the server 192.0.2.1.
+struct Proxy {
+    world: Arc<World>,
+    accepted: mpsc::UnboundedReceiver<(SocketAddr, Socket)>,
+}
+
+impl Proxy {
+    fn new(backend: &str, refusals: u32) -> Self {
+        let text = format!(
+            "defaults\n mode http\n timeout connect 2s\n timeout client 40s\n timeout server 30s\n \
+             timeout http-keep-alive 5s\nfrontend f\n bind :80\n default_backend b\n\
+             backend b\n balance roundrobin\n server one 192.0.2.1:80\n{backend}\n"
+        );
+        let files = Memory::new().with("h.cfg", text);
+        let config =
+            haproxy_cfg::load(&["h.cfg".into()], &Options::default(), &files).config.unwrap();
+        let (sender, accepted) = mpsc::unbounded_channel();
+        let mut process = Process::new(None);
+        process.dialer = Some(Box::new(Servers { refusals: refusals.into(), accepted: sender }));
+        Self { world: Arc::new(World::new(Arc::new(config), Arc::new(process), None, 1)), accepted }
+    }
+
+    /// Starts a session, and returns the client's end.
+    fn connect(&self) -> Socket {
+        let (client, ours) = Socket::pair(1 << 16);
+        let (process, front) = (&self.world.process, &self.world.proxies[0]);
+        let source = Some("198.51.100.7:4000".parse().unwrap());
+        let served = process.clients.enter(self.world.generation, front, None, source, 0);
+        process.connections.fetch_add(1, Relaxed);
+        let one = || Arc::new(AtomicU32::new(1));
+        let admitted = Admitted::new(Arc::clone(process), one(), one(), Arc::clone(&served));
+        let arrival = Arrival {
+            socket: Origin::Ready(Stream::Plain(ours)),
+            connection: Connection { source, ..Connection::default() },
+            bind_state: Arc::new(BindState { bind: front.config.binds[0].clone(), tls: None }),
+            front: Arc::clone(front),
+            world: Arc::clone(&self.world),
+            counted: Counted::arrive(&front.front),
+            served,
+            arriving: None,
+            expected: [None, None],
+        };
+        tokio::task::spawn_local(session::serve(Box::new((arrival, admitted))));
+        client
+    }
+
+    /// Waits for a connection to the server at this address, and returns the server's end.
+    async fn accept(&mut self, address: &str) -> Socket {
+        let (to, socket) = self.accepted.recv().await.unwrap();
+        assert_eq!(to.to_string(), address);
+        socket
+    }
+
+    fn backend(&self) -> &Counters {
+        &self.world.proxies[1].back
+    }
+}
+
+async fn send(socket: &mut Socket, text: &str) {
+    socket.write_all(text.as_bytes()).await.unwrap();
+}
+
+async fn expect(socket: &mut Socket, text: &str) {
+    let mut received = vec![0; text.len()];
+    socket.read_exact(&mut received).await.unwrap();
+    assert_eq!(String::from_utf8_lossy(&received), text);
+}
+
+async fn expect_close(socket: &mut Socket) {
+    assert_eq!(socket.read(&mut [0]).await.unwrap(), 0);
+}
+
+#[test]
+fn keep_alive_reuses_both_connections_until_the_timeout() {
+    simulation::run(async {
+        let (mut proxy, start) = (Proxy::new("", 0), clock::now());
+        let mut client = proxy.connect();
+        send(&mut client, GET).await;
+        let mut server = proxy.accept("192.0.2.1:80").await;
+        expect(&mut server, GET).await;
+        send(&mut server, OK).await;
+        expect(&mut client, OK).await;
+
+        send(&mut client, GET).await;
+        expect(&mut server, GET).await;
+        send(&mut server, OK).await;
+        expect(&mut client, OK).await;
+        assert_eq!(
+            (proxy.backend().connects.load(Relaxed), proxy.backend().reuses.load(Relaxed)),
+            (1, 1)
+        );
+
+        expect_close(&mut client).await;
+        assert_eq!(clock::now() - start, 5000);
+    });
+}
+
+#[test]
+fn a_refused_connection_is_retried_after_a_second() {
+    simulation::run(async {
+        let (mut proxy, start) = (Proxy::new(" retries 3", 2), clock::now());
+        let mut client = proxy.connect();
+        send(&mut client, GET).await;
+        let mut server = proxy.accept("192.0.2.1:80").await;
+        assert_eq!(clock::now() - start, 2000);
+        expect(&mut server, GET).await;
+        send(&mut server, OK).await;
+        expect(&mut client, OK).await;
+        assert_eq!(proxy.backend().retries.load(Relaxed), 2);
+    });
+}
+
+#[test]
+fn the_client_gets_503_when_the_retries_are_used_up() {
+    simulation::run(async {
+        let (proxy, start) = (Proxy::new(" retries 1", 2), clock::now());
+        let mut client = proxy.connect();
+        send(&mut client, GET).await;
+        expect(&mut client, "HTTP/1.1 503 Service Unavailable\r\n").await;
+        assert_eq!(clock::now() - start, 1000);
+        assert_eq!(proxy.backend().connect_errors.load(Relaxed), 1);
+    });
+}
+
+#[test]
+fn a_status_of_retry_on_sends_the_request_with_its_body_to_another_server() {
+    simulation::run(async {
+        let mut proxy =
+            Proxy::new(" server two 192.0.2.2:80\n retry-on 503\n option redispatch 1", 0);
+        let post = "POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 4\r\n\r\nbody";
+        let mut client = proxy.connect();
+        send(&mut client, post).await;
+        let mut first = proxy.accept("192.0.2.1:80").await;
+        expect(&mut first, post).await;
+        send(&mut first, "HTTP/1.1 503 Busy\r\ncontent-length: 0\r\n\r\n").await;
+
+        let mut second = proxy.accept("192.0.2.2:80").await;
+        expect(&mut second, post).await;
+        send(&mut second, OK).await;
+        expect(&mut client, OK).await;
+        assert_eq!(proxy.backend().redispatches.load(Relaxed), 1);
+    });
+}
+
+#[test]
+fn a_silent_server_gives_504_after_timeout_server() {
+    simulation::run(async {
+        let (mut proxy, start) = (Proxy::new("", 0), clock::now());
+        let mut client = proxy.connect();
+        send(&mut client, GET).await;
+        let mut server = proxy.accept("192.0.2.1:80").await;
+        expect(&mut server, GET).await;
+        expect(&mut client, "HTTP/1.1 504 Gateway Time-out\r\n").await;
+        assert_eq!(clock::now() - start, 30_000);
+        expect_close(&mut server).await;
+    });
+}
+
+#[test]
+fn an_early_response_reaches_the_client_while_its_upload_continues() {
+    simulation::run(async {
+        let (mut proxy, start) = (Proxy::new("", 0), clock::now());
+        let half = "POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 10\r\n\r\n01234";
+        let refusal = "HTTP/1.1 413 Too Large\r\ncontent-length: 0\r\n\r\n";
+        let mut client = proxy.connect();
+        send(&mut client, half).await;
+        let mut server = proxy.accept("192.0.2.1:80").await;
+        expect(&mut server, half).await;
+        send(&mut server, refusal).await;
+        expect(&mut client, refusal).await;
+
+        // The rest of the body is not taken for the next request.
+        send(&mut client, &format!("56789{GET}")).await;
+        expect(&mut server, "56789").await;
+        expect(&mut server, GET).await;
+        assert_eq!(clock::now(), start);
+    });
+}
