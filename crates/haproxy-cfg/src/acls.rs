@@ -15,8 +15,9 @@ fn name(line: &Line) -> Option<&str> {
     (keyword.text == "acl").then_some(name.text.as_str())
 }
 
-/// The lines in the order in which they are read: the further lines of an ACL follow its first one, so that
-/// a rule between them sees them all. A rule that uses a predefined ACL counts as the first line of that one.
+/// The lines in parsing order: all lines of an ACL directly follow its first one, so that a rule
+/// between them sees the complete ACL. A rule that uses a predefined ACL counts as the first line
+/// of that ACL.
 pub(crate) fn together<'a>(lines: &'a [Line], context: &mut Context<'_>) -> Vec<&'a Line> {
     let mut order = Order::default();
     for line in lines {
@@ -42,7 +43,7 @@ pub(crate) fn together<'a>(lines: &'a [Line], context: &mut Context<'_>) -> Vec<
     order.lines
 }
 
-/// The words of a line's condition that stand outside of braces.
+/// The words of a line's condition, excluding anonymous ACLs in braces.
 fn in_condition(line: &Line) -> impl Iterator<Item = &str> {
     let words = line.words.iter().map(|word| word.text.trim_start_matches('!'));
     let mut in_braces = false;
@@ -52,18 +53,18 @@ fn in_condition(line: &Line) -> impl Iterator<Item = &str> {
     })
 }
 
-/// The lines of a section while they are put in order.
+/// The state of reordering a section's lines.
 #[derive(Default)]
 struct Order<'a> {
     lines: Vec<&'a Line>,
     /// The lines of the ACLs that are not in `lines` yet.
     left: HashMap<&'a str, Vec<&'a Line>>,
-    /// The levels of `acl()` in each other ACL, itself included. Evaluation recurses through them.
+    /// The `acl()` nesting depth of each ACL in `lines`, counting the ACL itself. Evaluation recurses this deep.
     levels: HashMap<&'a str, usize>,
 }
 
 impl<'a> Order<'a> {
-    /// Moves the lines of an ACL into the order, behind those that they name with `acl()`. Returns its levels.
+    /// Appends the lines of an ACL, after the ACLs that it uses through `acl()`. Returns its nesting depth.
     fn put(&mut self, name: &'a str, depth: usize, findings: &mut Findings) -> usize {
         let Some(lines) = self.left.remove(name) else {
             return self.levels.get(name).copied().unwrap_or(0);
@@ -86,13 +87,13 @@ fn names(word: &str) -> impl Iterator<Item = &str> {
     word.split(['!', '(', ',', ')'])
 }
 
-/// ACLs of the section that nothing names.
+/// Reports the section's ACLs that nothing uses.
 pub(crate) fn unused(section: &Section, context: &mut Context<'_>) {
     let unused: Vec<String> = context.compiler.unused_acls().map(str::to_owned).collect();
     if unused.is_empty() {
         return;
     }
-    // Rules that are not acted on name ACLs too.
+    // A rule without effect also counts as a use.
     let rules = section.lines.iter().filter(|line| name(line).is_none());
     let named: HashSet<&str> =
         rules.flat_map(|it| &it.words).flat_map(|it| names(&it.text)).collect();

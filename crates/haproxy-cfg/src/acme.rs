@@ -26,7 +26,7 @@ use crate::small_sections::{lines, resolvers};
 use crate::tls::based;
 use crate::value::{CHOICE, Choice, NAME, ON_OFF, SECONDS, set, text, words};
 
-/// A section while it is read.
+/// An `acme` section being parsed.
 #[derive(Default)]
 struct Draft {
     directory: Option<Word>,
@@ -142,11 +142,11 @@ static SECTION: Table<Draft> = &[&[
         Ok(())
     }),
     field("eab-mac-alg", CHOICE, |it| &mut it.external.2),
-    // For tools that read HAProxy's sink `dpapi`.
+    // These are for tools that read HAProxy's `dpapi` sink.
     ignored(&["provider-name", "acme-vars"], ANY).because("there is no dpapi sink"),
 ]];
 
-/// A file that the authority's user got from it.
+/// Reads a file with an external account binding credential that the CA issued.
 fn credential(context: &Context<'_>, args: &mut Args<'_>) -> Result<String, Fault> {
     let word = args.need("a file")?;
     let text = context.file(word, &word.text)?;
@@ -236,7 +236,7 @@ fn host(url: &str) -> &str {
         .unwrap_or_else(|| host.split(':').next().unwrap_or_default())
 }
 
-/// The address that `/etc/hosts` has for the host of a URL: no file is read later.
+/// The address of a URL's host in `/etc/hosts`. It is looked up now because no file is read after loading.
 fn listed(context: &Context<'_>, url: &str) -> Option<std::net::IpAddr> {
     let text = context.environment.read(Path::new("/etc/hosts")).ok()?;
     String::from_utf8_lossy(&text).lines().find_map(|line| {
@@ -246,7 +246,8 @@ fn listed(context: &Context<'_>, url: &str) -> Option<std::net::IpAddr> {
     })
 }
 
-/// After all sections: who resolves names, and whether all that is named exists.
+/// Runs after all sections: assigns the resolvers, and checks that each certificate's `acme`
+/// section exists and suits it.
 pub(crate) fn finish(context: &mut Context<'_>, config: &mut Config) {
     config.managed = std::mem::take(&mut context.managed);
     if config.authorities.is_empty() && config.managed.is_empty() {
@@ -278,7 +279,7 @@ pub(crate) fn finish(context: &mut Context<'_>, config: &mut Config) {
     }
 }
 
-/// See [`Config::other_paths`]: a relative path beside an absolute one, or a link.
+/// Builds [`Config::other_paths`]. The same file may be named by a relative path, an absolute path or a link.
 fn other_paths(context: &Context<'_>, managed: &[Arc<Managed>]) -> BTreeMap<PathBuf, PathBuf> {
     let real = |file: &Path| context.overlay.outer.real_path(file);
     let own: BTreeMap<_, _> = managed.iter().map(|it| (real(&it.file), &it.file)).collect();
@@ -298,7 +299,7 @@ pub struct AcmeOptions {
     pub subjects: Vec<Subject>,
 }
 
-/// A line on which a certificate can be left to an authority.
+/// A line that can assign a certificate to an `acme` section.
 pub(crate) trait HasAcmeOptions {
     fn wish(&mut self) -> &mut AcmeOptions;
 }
@@ -315,7 +316,7 @@ impl HasAcmeOptions for AcmeOptions {
     }
 }
 
-/// The words for that.
+/// The table rows of `acme`, `domains` and `ips`.
 pub(crate) const fn acme_options<T: HasAcmeOptions>() -> [Keyword<T>; 3] {
     [
         option("acme", "<name>", |_, it, args| {
@@ -324,7 +325,7 @@ pub(crate) const fn acme_options<T: HasAcmeOptions>() -> [Keyword<T>; 3] {
         option("domains", "<domains>", |_, it, args| {
             let word = args.need("a comma-separated list of domains")?;
             let names = word.text.trim_matches('"').split(',').map(str::trim);
-            // Authorities refuse the dot that ends a name in a zone's file.
+            // CAs reject the trailing dot of a fully qualified name.
             let names = names.map(|name| name.strip_suffix('.').unwrap_or(name));
             for name in names.filter(|name| !name.is_empty()) {
                 let plain = name.strip_prefix("*.").unwrap_or(name);
@@ -352,7 +353,7 @@ pub(crate) const fn acme_options<T: HasAcmeOptions>() -> [Keyword<T>; 3] {
     ]
 }
 
-/// Reads these words where they follow the name of a file.
+/// Parses the ACME options that follow a file name.
 pub(crate) fn behind(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<AcmeOptions, Fault> {
     static WORDS: Table<AcmeOptions> = &[&acme_options()];
     let mut wish = AcmeOptions::default();
@@ -366,7 +367,7 @@ pub(crate) fn behind(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<A
     Ok(wish)
 }
 
-/// A certificate without anything in it yet.
+/// A placeholder for a certificate that is not issued yet.
 fn empty(name: PathBuf, file: PathBuf, place: Span) -> Certificate {
     Certificate {
         path: name,
@@ -383,7 +384,8 @@ fn empty(name: PathBuf, file: PathBuf, place: Span) -> Certificate {
     }
 }
 
-/// Leaves the certificate of a file to an authority. `read`: what is there already, unless the file is missing.
+/// Loads a certificate, and registers it for ACME if its options request that. `read` loads the
+/// file; it is not called for an ACME certificate whose file is missing or empty.
 pub(crate) fn leave(
     context: &mut Context<'_>,
     word: &Word,

@@ -30,18 +30,19 @@ use crate::rule::list::{
 use crate::rule::{REDIRECT, capture, index, inside, redirect, time, variable};
 use crate::{bandwidth, cache, lua_files};
 
-/// What rules do. One list serves `http-request`, `http-response`, `http-after-response`, `tcp-request` and
-/// `tcp-response`; the rows below say where each may stand. `proxy/src/rules.rs` does it.
+/// The action of an `http-request`, `http-response`, `http-after-response`, `tcp-request` or
+/// `tcp-response` rule. The table rows below define which rule sets allow each action.
+/// `proxy/src/rules.rs` executes them.
 #[derive(Clone, Debug)]
 pub enum Action {
-    /// `set-header`, `set-path`, `set-tos` and all others that only change something.
+    /// `set-header`, `set-path`, `set-tos` and all other actions that only modify a message or a setting.
     Edit(Edit),
 
-    /// `allow`, `accept`: no further rule of this list.
+    /// `allow`, `accept`: stops the evaluation of this rule set.
     Allow,
-    /// `deny`: 403 for requests, 502 for responses unless written.
+    /// `deny`: by default with 403 for requests and 502 for responses.
     Deny(Box<Reply>),
-    /// `tarpit`: answered after `timeout tarpit`, with 500 unless written.
+    /// `tarpit`: responds after `timeout tarpit`, by default with 500.
     Tarpit(Box<Reply>),
     /// `return`
     Return(Box<Reply>),
@@ -49,12 +50,12 @@ pub enum Action {
     Redirect(Box<Redirect>),
     /// `auth`: the realm.
     Authenticate(Option<String>),
-    /// `reject`: the connection ends without an answer.
+    /// `reject`: closes the connection without a response.
     Reject,
-    /// `silent-drop`: it ends without telling the client, or with a reset that routers drop after
-    /// `rst-ttl` hops.
+    /// `silent-drop`: drops the connection without notifying the client, or with a reset that
+    /// expires after `rst-ttl` hops.
     SilentDrop {
-        /// `None`: without a reset.
+        /// The TTL of the reset; `None`: no reset is sent.
         rst_ttl: Option<u8>,
     },
     /// `close` of `tcp-response`.
@@ -67,18 +68,18 @@ pub enum Action {
     SetVariable(variables::Name, Set, variables::Conditions),
     /// `unset-var`
     UnsetVariable(variables::Name),
-    /// `capture`: into this slot, at most so many bytes.
+    /// `capture`
     Capture {
-        /// What.
+        /// The sample to capture.
         value: Expression,
         /// The slot.
         slot: usize,
-        /// At most so many bytes.
+        /// The maximum length in bytes.
         length: usize,
     },
     /// `track-sc0` and so on.
     Track {
-        /// 0, 1, 2, …
+        /// The number of the sticky counter: 0, 1, 2, …
         counter: usize,
         /// The key.
         key: Expression,
@@ -87,18 +88,18 @@ pub enum Action {
     },
     /// `set-bandwidth-limit`: applies a filter of the rule's own proxy.
     LimitBandwidth {
-        /// What the rule calls it.
+        /// The filter's name.
         name: Name,
-        /// The filter, once the whole section has been read: it may stand below the rule.
+        /// The filter. It is resolved after the whole section is parsed, because it may be declared below the rule.
         filter: Option<Arc<BandwidthLimit>>,
-        /// Bytes and milliseconds in place of its own.
+        /// Overrides of the filter's limit in bytes and period in milliseconds.
         rate: Box<[Option<Expression>; 2]>,
     },
     /// `expect-proxy layer4`
     ExpectProxy,
     /// `expect-netscaler-cip layer4`
     ExpectNetscaler,
-    /// `switch-mode http`, with what `proto` says.
+    /// `switch-mode http`, with the argument of `proto`.
     SwitchToHttp(Option<String>),
     /// `pause`: milliseconds.
     Pause(Expression),
@@ -110,7 +111,7 @@ pub enum Action {
     Script {
         /// The function.
         name: Arc<str>,
-        /// What follows it.
+        /// The function's arguments.
         arguments: Vec<String>,
         /// The proxy that has the rule; `None` in `defaults`.
         proxy: Option<Arc<str>>,
@@ -131,24 +132,24 @@ pub enum Action {
 
     /// `do-resolve(var,resolvers[,ipv4|ipv6])`
     Resolve {
-        /// Where the address goes.
+        /// The variable that receives the address.
         variable: variables::Name,
-        /// The section.
+        /// The `resolvers` section.
         resolvers: String,
-        /// Preferred is IPv4 (`Some(false)`) or IPv6 (`Some(true)`, and without a word).
+        /// The preferred family: IPv4 for `Some(false)`, otherwise IPv6.
         v6: Option<bool>,
-        /// The name.
+        /// The host name to resolve.
         name: Expression,
     },
 }
 
-/// A table row of actions.
+/// A row of the action table.
 pub(crate) type Row = Keyword<Option<Action>>;
 
 /// Reads the arguments of an action.
 type Read = fn(&mut Context<'_>, &mut Args<'_>) -> Result<Action, Fault>;
 
-/// A row: the name, the arguments for people, the lists in which it may stand, and how it is read.
+/// Builds a row from the name, the usage text, the rule sets that allow the action, and its parser.
 macro_rules! action {
     ($name:literal, $arguments:expr, $places:expr, $read:expr) => {
         crate::keyword::key($name, $arguments, $places, |context, action, args| {
@@ -160,7 +161,7 @@ macro_rules! action {
 }
 use action;
 
-/// One row for each action, in parts.
+/// One row for each action, grouped by topic.
 pub(crate) static ACTIONS: Table<Option<Action>> = &[
     ANSWERS,
     headers::ROWS,
@@ -173,7 +174,7 @@ pub(crate) static ACTIONS: Table<Option<Action>> = &[
     IGNORED,
 ];
 
-/// Actions that answer, or end a connection or a list.
+/// Actions that respond, close the connection or stop rule evaluation.
 static ANSWERS: &[Row] = &[
     action!("allow", "", HTTP, |_, _| Ok(Action::Allow)),
     action!("accept", "", TCP | ANSWER, |_, _| Ok(Action::Allow)),
@@ -202,7 +203,7 @@ static ANSWERS: &[Row] = &[
     }),
 ];
 
-/// Actions that keep something of a connection or a message.
+/// Actions that store data about a connection or a message.
 static VARIABLES: &[Row] = &[
     action!("set-var", "(<variable>[,<condition>…]) <expression>", ALL, |context, args| {
         let (name, when) = variable(context, args)?;
@@ -222,7 +223,7 @@ static VARIABLES: &[Row] = &[
         let counter = index(args, 0)?;
         let key = context.next_expression(args)?;
         let mut table = args.flag("table").then(|| context.table(args)).transpose()?;
-        // When a frontend sees the response, the proxy at hand is the backend.
+        // While a frontend's response rules run, the current proxy is the backend, so name the table explicitly.
         if table.is_none() && context.list == RESPONSE && context.section != "defaults" {
             context.tables.push(inside(args)?.with_text(&*context.name));
             table = Some(context.name.clone());
@@ -234,7 +235,7 @@ static VARIABLES: &[Row] = &[
 
 const RESOLVE: &str = "(<variable>,<resolvers>[,ipv4|ipv6]) <expression>";
 
-/// Actions for which the proxy waits or asks somebody.
+/// Actions that make the proxy wait or contact another service.
 static SERVICES: &[Row] = &[
     action!("expect-proxy", "layer4", CONNECTION, |_, args| {
         args.choice(&[("layer4", ())])?;
@@ -264,7 +265,7 @@ static SERVICES: &[Row] = &[
             }
         }
         let time = time.ok_or_else(|| args.missing("time <time>"))?;
-        // For both 0 is no limit.
+        // For both arguments, 0 means no limit.
         let time = Some(time).filter(|time| !time.is_zero());
         Ok(Action::WaitForBody(time, least.filter(|least| *least > 0)))
     }),
@@ -348,7 +349,7 @@ static SERVICES: &[Row] = &[
     }),
 ];
 
-/// Known, and without effect here.
+/// Actions that are accepted but have no effect.
 static IGNORED: &[Row] = &[
     ignored(&["attach-srv"], ALL).because(reason::REVERSE_HTTP),
     ignored(&["do-log"], ALL).because(reason::LOG_PROFILE),
@@ -358,7 +359,7 @@ static IGNORED: &[Row] = &[
         .because("binary header lists are not supported; use add-header, del-header or set-header"),
 ];
 
-/// A list with commas.
+/// Parses a comma-separated list of header names.
 fn header_names(args: &mut Args<'_>) -> Result<Vec<String>, Fault> {
     let names = args.text("header names")?.to_ascii_lowercase();
     let names = names.split(',').map(str::trim).filter(|name| !name.is_empty());

@@ -9,13 +9,13 @@ use std::path::PathBuf;
 
 use crate::Environment;
 
-/// Where something is.
+/// The host part of an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Host {
-    /// `*`, nothing, `0.0.0.0`, `::`: `true` for IPv6.
+    /// The wildcard: `*`, an empty host, `0.0.0.0` or `::`. `true` for IPv6.
     Any(bool),
     Ip(IpAddr),
-    /// A name, and `Some(true)` where it must be IPv6, `Some(false)` IPv4.
+    /// A host name, and the required family: `Some(true)` for IPv6, `Some(false)` for IPv4.
     Name(String, Option<bool>),
     Unix(PathBuf),
     Abstract(Vec<u8>),
@@ -26,7 +26,7 @@ pub(crate) enum Host {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Port {
     None,
-    /// First and last.
+    /// The first and last port.
     Range(u16, u16),
     /// `+100`
     Offset(i32),
@@ -37,19 +37,19 @@ pub(crate) enum Port {
 pub(crate) struct Address {
     pub(crate) host: Host,
     pub(crate) port: Port,
-    /// `udp@`, `quic4@` and the like: another protocol than TCP.
+    /// A protocol other than TCP, such as `udp@` or `quic4@`.
     pub(crate) foreign: Option<String>,
-    /// `mptcp@`: plain TCP is used in its place.
+    /// `mptcp@`: plain TCP is used instead.
     pub(crate) is_multipath: bool,
 }
 
-/// Reads an address. `$NAME` and `${NAME}` stand for environment variables, as in a shell; unlike
+/// Parses an address. `$NAME` and `${NAME}` expand to environment variables, as in a shell. Unlike
 /// elsewhere in the file, they need no quotes.
 pub(crate) fn parse(text: &str, environment: &dyn Environment) -> Result<Address, String> {
     parse_plain(&expand(text, environment))
 }
 
-/// Whether it asks for a stream, where an address would mean datagrams.
+/// Whether an address explicitly requests a stream socket, for keywords that default to datagrams.
 pub(crate) fn is_stream(text: &str) -> bool {
     text.starts_with("stream+")
         || matches!(text.split_once('@'), Some(("tcp" | "tcp4" | "tcp6" | "uxst", _)))
@@ -76,7 +76,7 @@ fn expand<'a>(text: &'a str, environment: &dyn Environment) -> Cow<'a, str> {
 }
 
 fn parse_plain(text: &str) -> Result<Address, String> {
-    // Streams are what an address means unless it says otherwise.
+    // The default socket type is stream.
     let datagrams = text.strip_prefix("dgram+");
     let (mut prefix, mut rest) = ("", datagrams.or(text.strip_prefix("stream+")).unwrap_or(text));
     if let Some((before, after)) = rest.split_once('@')
@@ -149,8 +149,8 @@ fn host(text: &str, v6: Option<bool>) -> Result<Host, String> {
 }
 
 fn port(text: &str, whole: &str) -> Result<Port, String> {
-    // Who writes for other programs too ends his lines so; HAProxy reads the number alone.
-    // The same goes for the path of a URL.
+    // HAProxy reads only the number. So it accepts a trailing `;` or `,`, a habit from other
+    // configuration languages, and the path of a URL.
     let text =
         text.split_once('/').map(|(port, _)| port).filter(|it| !it.is_empty()).unwrap_or(text);
     let text = text.strip_suffix([';', ',']).filter(|it| !it.is_empty()).unwrap_or(text);
@@ -188,7 +188,7 @@ fn port(text: &str, whole: &str) -> Result<Port, String> {
 }
 
 impl Host {
-    /// The path of a unix socket. One in the abstract space begins with a NUL.
+    /// The path of a unix socket. An abstract socket's path starts with NUL.
     pub(crate) fn path(&self) -> Option<PathBuf> {
         match self {
             Self::Unix(path) => Some(path.clone()),
@@ -197,7 +197,7 @@ impl Host {
         }
     }
 
-    /// The address, where it is one or a name that has one.
+    /// The IP address, after resolving a host name. `None` for other hosts and unresolvable names.
     pub(crate) fn ip(&self, environment: &dyn Environment) -> Option<IpAddr> {
         match self {
             Self::Any(false) => Some(Ipv4Addr::UNSPECIFIED.into()),
@@ -212,7 +212,7 @@ impl Host {
     }
 }
 
-/// An address with one port; `default` where none is written.
+/// Parses an address with a single port, or with the `default` port if it has none.
 pub(crate) fn socket(
     text: &str,
     default: Option<u16>,

@@ -10,8 +10,9 @@ use crate::diagnostics::Finding;
 /// The security level of OpenSSL that always applies: 112 bits, so no RSA key below 2048 bits and no SHA-1 in a chain.
 const SECURITY_LEVEL: u8 = 2;
 
-/// What `ciphers` may call a suite of TLS 1.2, beside its own names and what is true of all. `RSA` is not among it: that
-/// is the exchange of keys. Nor are `SHA256` and `SHA384`, which mean the suites with CBC.
+/// The TLS 1.2 suites, each with its OpenSSL name and the aliases that select it in addition to
+/// [`ALL`]. `RSA` is not an alias, because it means RSA key exchange. Nor are `SHA256` and
+/// `SHA384`, which mean the CBC suites.
 const SUITES: &[(CipherSuite, &str, &str)] = &[
     (
         CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384,
@@ -45,7 +46,8 @@ const SUITES: &[(CipherSuite, &str, &str)] = &[
     ),
 ];
 
-/// True of all of them. `PROFILE=SYSTEM` is the policy of Fedora and Red Hat, whose packages write it into haproxy.cfg.
+/// The aliases that select every suite. `PROFILE=SYSTEM` is the crypto policy of Fedora and Red
+/// Hat, whose packages write it into haproxy.cfg.
 const ALL: &[&str] = &[
     "ALL",
     "DEFAULT",
@@ -59,7 +61,7 @@ const ALL: &[&str] = &[
     "TLSv1.2",
 ];
 
-/// Signature schemes, and what OpenSSL calls them.
+/// The signature schemes, with their OpenSSL names.
 pub const SCHEMES: &[(Scheme, &str)] = &[
     (Scheme::ECDSA_NISTP256_SHA256, "ECDSA+SHA256 ecdsa_secp256r1_sha256"),
     (Scheme::ECDSA_NISTP384_SHA384, "ECDSA+SHA384 ecdsa_secp384r1_sha384"),
@@ -76,7 +78,7 @@ pub const SCHEMES: &[(Scheme, &str)] = &[
     (Scheme::ML_DSA_87, "mldsa87"),
 ];
 
-/// A kind of list in the configuration.
+/// The type of an algorithm list.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum List {
     Ciphers,
@@ -86,7 +88,7 @@ pub(crate) enum List {
 }
 
 impl List {
-    /// Reads a list. The names in it that the library lacks are added to `warnings`.
+    /// Parses a list. Names that the TLS library does not support are added to `warnings`.
     pub(crate) fn read(
         self,
         args: &mut Args<'_>,
@@ -118,7 +120,7 @@ impl List {
     }
 }
 
-/// Judges a security level: a lower one than ours allows nothing more, and a higher one is an error.
+/// Checks a requested security level. One below [`SECURITY_LEVEL`] has no effect, and a higher one is an error.
 pub(crate) fn security_level(
     level: u8,
     what: &str,
@@ -147,14 +149,15 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
     words.filter_map(|word| std::str::from_utf8(word).ok())
 }
 
-/// `ciphers`: suites in the order of the words, and words that name none. Where that leaves none, `RSA`, `SHA256` and
-/// `SHA384` add the suites with these words in their names: they are no weaker, and clients of TLS 1.2 are served.
+/// Evaluates `ciphers`: the selected suites in order, and the words that select none. If no suite
+/// is selected, `RSA`, `SHA256` and `SHA384` select the suites whose names contain them. Those are
+/// no weaker, and keep TLS 1.2 clients working.
 pub fn ciphers(text: &str) -> (Vec<CipherSuite>, Vec<&str>) {
     let (chosen, missing) = choose(text, &[]);
     (if chosen.is_empty() { choose(text, &["RSA", "SHA256", "SHA384"]).0 } else { chosen }, missing)
 }
 
-/// `loose`: words that add each suite that has them in its name.
+/// Evaluates a cipher list. A word in `loose` also selects each suite whose name contains it.
 fn choose<'a>(text: &'a str, loose: &[&str]) -> (Vec<CipherSuite>, Vec<&'a str>) {
     let mut chosen: Vec<CipherSuite> = Vec::new();
     let (mut banned, mut missing) = (Vec::new(), Vec::new());
@@ -168,7 +171,7 @@ fn choose<'a>(text: &'a str, loose: &[&str]) -> (Vec<CipherSuite>, Vec<&'a str>)
         match word.as_bytes().first() {
             Some(b'!') => banned.extend(found),
             Some(b'-') => chosen.retain(|suite| !found.contains(suite)),
-            // Only the order changes.
+            // `+` only moves suites to the end.
             Some(b'+') => chosen.sort_by_key(|suite| found.contains(suite)),
             _ => {
                 if found.is_empty() {
@@ -183,7 +186,7 @@ fn choose<'a>(text: &'a str, loose: &[&str]) -> (Vec<CipherSuite>, Vec<&'a str>)
     (chosen, missing)
 }
 
-/// `ciphersuites`: those of TLS 1.3 by their names.
+/// Evaluates `ciphersuites`: the selected TLS 1.3 suites, and the unsupported names.
 pub fn suites(text: &str) -> (Vec<CipherSuite>, Vec<&str>) {
     let mut chosen = Vec::new();
     let mut missing = Vec::new();
@@ -200,7 +203,7 @@ pub fn suites(text: &str) -> (Vec<CipherSuite>, Vec<&str>) {
     (chosen, missing)
 }
 
-/// `curves` and `ecdhe`.
+/// Evaluates `curves` or `ecdhe`: the selected groups, and the unsupported names.
 pub fn groups(text: &str) -> (Vec<NamedGroup>, Vec<&str>) {
     let mut chosen = Vec::new();
     let mut missing = Vec::new();
@@ -222,9 +225,9 @@ pub fn scheme_words(text: &str) -> impl Iterator<Item = &str> {
     text.split(':').map(|word| word.trim().trim_start_matches('?')).filter(|word| !word.is_empty())
 }
 
-/// The scheme that such a word means.
+/// The signature scheme that a word of `sigalgs` names.
 pub fn find_scheme(names: &[(Scheme, &str)], word: &str) -> Option<Scheme> {
-    // OpenSSL takes key and hash in either order.
+    // OpenSSL accepts the key type and the hash in either order.
     let turned = word.split_once('+').map(|(hash, key)| format!("{key}+{hash}"));
     let spellings = [word, turned.as_deref().unwrap_or(word)];
     let is_word = |name: &str| spellings.iter().any(|it| it.eq_ignore_ascii_case(name));

@@ -9,23 +9,23 @@ use crate::diagnostics::{Finding, HaproxyLevel, Usage};
 use crate::lexer::Word;
 use crate::reader::Prefix;
 
-/// What makes a line useless.
+/// An error that invalidates a line.
 pub(crate) type Fault = Box<Finding>;
 
-/// The longest time: 2³¹−1 milliseconds.
+/// The maximum time: 2³¹−1 milliseconds.
 const LONGEST: u64 = 2_147_483_647;
 
-/// The words behind a keyword.
+/// The arguments of a keyword.
 pub(crate) struct Args<'l> {
     /// The keyword, for messages.
     pub(crate) keyword: String,
-    /// Where the keyword stands.
+    /// The location of the keyword.
     pub(crate) place: Span,
     /// `no`, `default`
     pub(crate) prefix: Prefix,
-    /// What is to be said, and spoils nothing.
+    /// Findings that do not invalidate the line.
     pub(crate) warnings: Vec<Finding>,
-    /// What stands in parentheses behind the keyword, as in `set-var(txn.a)`.
+    /// The text in parentheses after the keyword, as in `set-var(txn.a)`.
     pub(crate) inside: Option<Word>,
     words: &'l [Word],
     at: usize,
@@ -37,37 +37,37 @@ impl<'l> Args<'l> {
         Self { keyword, place, prefix, warnings, inside: None, words, at: 0 }
     }
 
-    /// From here on, the arguments belong to another keyword of the same line.
+    /// Assigns the remaining arguments to another keyword on the same line.
     pub(crate) fn begin(&mut self, keyword: &str, place: Span) {
         keyword.clone_into(&mut self.keyword);
         self.place = place;
     }
 
-    /// Without `no` and `default`.
+    /// Whether the keyword has neither a `no` nor a `default` prefix.
     pub(crate) fn on(&self) -> bool {
         self.prefix == Prefix::None
     }
 
-    /// The next word, which stays.
+    /// Returns the next word without consuming it.
     pub(crate) fn peek(&self) -> Option<&'l str> {
         self.words.get(self.at).map(|word| word.text.as_str())
     }
 
-    /// The next word.
+    /// Consumes the next word.
     pub(crate) fn word(&mut self) -> Option<&'l Word> {
         let word = self.words.get(self.at)?;
         self.at += 1;
         Some(word)
     }
 
-    /// The next word, if it is this one.
+    /// Consumes the next word if it equals `text`.
     pub(crate) fn flag(&mut self, text: &str) -> bool {
         let found = self.peek() == Some(text);
         self.at += usize::from(found);
         found
     }
 
-    /// The next word, which must be there.
+    /// Consumes the next word. A missing or empty word is an error.
     pub(crate) fn need(&mut self, what: &str) -> Result<&'l Word, Fault> {
         match self.words.get(self.at) {
             Some(word) if !word.text.is_empty() => {
@@ -78,19 +78,20 @@ impl<'l> Args<'l> {
         }
     }
 
-    /// The text of the next word.
+    /// Like [`Self::need`], but returns the word's text.
     pub(crate) fn text(&mut self, what: &str) -> Result<String, Fault> {
         self.need(what).map(|word| word.text.clone())
     }
 
-    /// All words that are left.
+    /// Consumes all remaining words.
     pub(crate) fn rest(&mut self) -> &'l [Word] {
         let rest = &self.words[self.at..];
         self.at = self.words.len();
         rest
     }
 
-    /// The next word of a list that ends the line. As in HAProxy an empty word ends both.
+    /// Consumes the next word of a list that extends to the end of the line. As in HAProxy, an
+    /// empty word ends the line.
     pub(crate) fn word_of_list(&mut self) -> Option<&'l Word> {
         let word = self.word()?;
         if !word.text.is_empty() {
@@ -98,13 +99,13 @@ impl<'l> Args<'l> {
         }
         self.rest();
         let message = "the rest of the line after an empty argument is ignored";
-        // HAProxy 2.6 says nothing of it, so `zero-warning` must not count it.
+        // HAProxy 2.6 has no such warning, so `zero-warning` must not count it.
         let finding = Finding::warning(Usage::Arguments, message).class(HaproxyLevel::Notice);
         self.warnings.push(finding.at(word.place, "").help("check for an unset variable"));
         None
     }
 
-    /// Whether such a list has another word, which stays.
+    /// Whether [`Self::word_of_list`] would return another word. That word is not consumed.
     pub(crate) fn goes_on(&mut self) -> bool {
         match self.peek() {
             Some("") => self.word_of_list().is_some(),
@@ -112,18 +113,18 @@ impl<'l> Args<'l> {
         }
     }
 
-    /// Whether `if` or `unless` is among the words that are left.
+    /// Whether the remaining words include `if` or `unless`.
     pub(crate) fn has_condition(&self) -> bool {
         self.words[self.at..].iter().any(|word| matches!(word.text.as_str(), "if" | "unless"))
     }
 
-    /// All words of such a list.
+    /// Consumes all words that [`Self::word_of_list`] would return.
     pub(crate) fn list(&mut self) -> &'l [Word] {
         let rest = &self.words[self.at..];
         &rest[..std::iter::from_fn(|| self.word_of_list()).count()]
     }
 
-    /// Words up to one of these.
+    /// Consumes the words before the first one that is in `ends`.
     pub(crate) fn until(&mut self, ends: &[&str]) -> &'l [Word] {
         let rest = &self.words[self.at..];
         let length =
@@ -132,7 +133,7 @@ impl<'l> Args<'l> {
         &rest[..length]
     }
 
-    /// One of these words.
+    /// Parses one of the `known` words.
     pub(crate) fn choice<T: Copy>(&mut self, known: &[(&str, T)]) -> Result<T, Fault> {
         let names: Vec<&str> = known.iter().map(|(name, _)| *name).collect();
         let word = self.need(&format!("one of {}", crate::keyword::listed(&names)))?;
@@ -150,13 +151,13 @@ impl<'l> Args<'l> {
         }
     }
 
-    /// A number.
+    /// Parses an integer in `range`.
     pub(crate) fn number<T>(&mut self, range: RangeInclusive<T>) -> Result<T, Fault>
     where
         T: std::str::FromStr + PartialOrd + std::fmt::Display,
     {
         let word = self.need("an integer argument")?;
-        // HAProxy reads a number as far as it goes.
+        // HAProxy ignores whatever follows the digits.
         let end = word.text.find(|character: char| !character.is_ascii_digit());
         let (digits, rest) = word.text.split_at(end.unwrap_or(word.text.len()));
         let text = if word.text.starts_with('$') {
@@ -191,12 +192,12 @@ impl<'l> Args<'l> {
         }
     }
 
-    /// How much of something there may be. As in HAProxy a negative number is like 0, and more than `most` is that.
+    /// Parses a limit. As in HAProxy, a negative number means 0, and a number above `max` means `max`.
     pub(crate) fn amount(&mut self, most: u64) -> Result<u64, Fault> {
         self.amount_or(0, most)
     }
 
-    /// The same, where a negative number is like `negative`.
+    /// Like [`Self::amount`], but a negative number means `negative`.
     pub(crate) fn amount_or(&mut self, negative: u64, most: u64) -> Result<u64, Fault> {
         let at = self.at;
         let written = self.number(i128::MIN..=i128::MAX)?;
@@ -210,8 +211,9 @@ impl<'l> Args<'l> {
         Ok(amount)
     }
 
-    /// Takes the next word if it is empty, as a variable that is not set is. At the end of a line such a word is
-    /// gone. `value`: what it counts as, for people.
+    /// Consumes the next word if it is empty, as an unset variable is, and warns that it is read as
+    /// `value`. Such a word has already been removed from the end of a line, so a missing word
+    /// counts as empty.
     pub(crate) fn blank(&mut self, value: &str) -> bool {
         if self.peek().is_some_and(|text| !text.is_empty()) {
             return false;
@@ -221,14 +223,14 @@ impl<'l> Args<'l> {
         true
     }
 
-    /// HAProxy says nothing of it, so `zero-warning` must not count it.
+    /// Warns that a word is read as `value`. HAProxy has no such warning, so `zero-warning` must not count it.
     fn read_as(&mut self, word: &Word, value: impl std::fmt::Display, why: &'static str) {
         let message = format!("'{}' : '{}' is read as {value}", self.keyword, word.text);
         let finding = Finding::warning(Usage::Value, message).class(HaproxyLevel::Notice);
         self.warnings.push(finding.at(word.place, "").help(why));
     }
 
-    /// One of these numbers.
+    /// Parses one of the `known` numbers.
     pub(crate) fn number_among(&mut self, known: &[u16]) -> Result<u16, Fault> {
         let at = self.at;
         let number = self.number(0..=u16::MAX)?;
@@ -241,17 +243,17 @@ impl<'l> Args<'l> {
         Err(bad(&self.words[at], message))
     }
 
-    /// A time; a plain number is one of milliseconds.
+    /// Parses a time whose default unit is milliseconds.
     pub(crate) fn time(&mut self) -> Result<Duration, Fault> {
         self.time_in(1_000)
     }
 
-    /// A time; a plain number is one of seconds.
+    /// Parses a time whose default unit is seconds.
     pub(crate) fn seconds(&mut self) -> Result<Duration, Fault> {
         self.time_in(1_000_000)
     }
 
-    /// A time that 0 switches off.
+    /// Parses a time for which 0 means disabled.
     pub(crate) fn time_or_never(&mut self) -> Result<Option<Duration>, Fault> {
         self.time().map(|time| (!time.is_zero()).then_some(time))
     }
@@ -279,10 +281,10 @@ impl<'l> Args<'l> {
         Ok(time)
     }
 
-    /// A size in bytes: `16k`, `1m`, `1g`.
+    /// Parses a size in bytes: `16k`, `1m`, `1g`.
     pub(crate) fn size(&mut self) -> Result<usize, Fault> {
         let word = self.need("a size")?;
-        // As behind other numbers, HAProxy overlooks what ends a line in other languages.
+        // As with other numbers, HAProxy ignores the statement terminators of other languages.
         let text = word.text.trim_end_matches([';', ',']);
         if let Some(size) = text.strip_suffix(['b', 'B']).and_then(size) {
             self.read_as(word, size, "write a size as 16384 or 16k");
@@ -299,7 +301,7 @@ impl<'l> Args<'l> {
         })
     }
 
-    /// Nothing may be left; `form`: what may stand here, for people.
+    /// Fails if arguments remain. `form` returns the usage text.
     pub(crate) fn end(&self, form: impl FnOnce() -> String) -> Result<(), Fault> {
         let Some(word) = self.words.get(self.at) else { return Ok(()) };
         let text = &word.text;
@@ -312,7 +314,7 @@ impl<'l> Args<'l> {
         }))
     }
 
-    /// An argument is missing.
+    /// The error for a missing argument.
     pub(crate) fn missing(&self, what: &str) -> Fault {
         let message = format!("'{}' expects {what}", self.keyword);
         Box::new(Finding::error(Usage::Arguments, message).at(self.place, ""))
@@ -330,12 +332,12 @@ pub(crate) fn unenforced(what: &str, place: Span, why: &str) -> Fault {
     Box::new(Finding::error(Usage::Unenforced, message).at(place, ""))
 }
 
-/// A value that cannot be taken.
+/// The error for an invalid value.
 pub(crate) fn bad(word: &Word, message: impl Into<String>) -> Fault {
     Box::new(Finding::error(Usage::Value, message).at(word.place, ""))
 }
 
-/// A time and what follows it; the character that is wrong, or `None` if it is too long.
+/// Parses a time, and returns it with the remaining text. The error is the invalid character, or `None` on overflow.
 fn time(text: &str, default: u64) -> Result<(Duration, &str), Option<char>> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let (number, rest) = text.split_at(digits);
@@ -357,13 +359,13 @@ fn time(text: &str, default: u64) -> Result<(Duration, &str), Option<char>> {
         return Err(rest.chars().next());
     }
     let micros = number.parse::<u64>().map_err(|_| None)?.checked_mul(unit).ok_or(None)?;
-    // As in HAProxy it is rounded up to the unit of its keyword: `500us` is not 0.
+    // As in HAProxy, round up to the keyword's unit: `500us` is not 0.
     let micros = micros.checked_next_multiple_of(default).ok_or(None)?;
-    // Keywords whose times are seconds may have more of them.
+    // The maximum counts the keyword's unit, so keywords in seconds allow longer times.
     if micros / default > LONGEST { Err(None) } else { Ok((Duration::from_micros(micros), rest)) }
 }
 
-/// A size: `k`, `m`, `g` count in 1024s.
+/// Parses a size. `k`, `m` and `g` are powers of 1024.
 pub(crate) fn size(text: &str) -> Option<usize> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let (number, unit) = text.split_at(digits);

@@ -18,20 +18,20 @@ use crate::value::{Choice, ON, SECONDS, push, put};
 /// `balance`: how a server is chosen.
 #[derive(Clone, Debug)]
 pub struct Balance {
-    /// As the file has it, without arguments.
+    /// The algorithm's name in the file, without arguments.
     pub name: &'static str,
-    /// How the servers take turns.
+    /// The selection algorithm.
     pub algorithm: Algorithm,
-    /// What the hash is made of, for [`Algorithm::Hash`].
+    /// The hash function of a request, for [`Algorithm::Hash`].
     pub key: Option<HashKey>,
-    /// What the expression looks at that the hash is made of.
+    /// The inputs that the hashed expression reads.
     pub(crate) needs: Needs,
-    /// `url_param`: the parameter that may stand in the body of a `POST`.
+    /// `url_param`: the parameter, which may also be in the body of a `POST`.
     pub body_parameter: Option<String>,
 }
 
 impl Balance {
-    /// What counts where no algorithm is named.
+    /// The default algorithm, which depends on the HAProxy version.
     pub(crate) fn usual(context: &Context<'_>) -> Self {
         match context.global.written_for.is_at_least(3, 3) {
             true => Self { name: "random", ..Algorithm::Random(2).into() },
@@ -39,7 +39,7 @@ impl Balance {
         }
     }
 
-    /// Whether it looks at a request of HTTP.
+    /// Whether the algorithm reads an HTTP request.
     pub(crate) fn needs_http(&self) -> bool {
         matches!(self.name, "uri" | "url_param" | "hdr")
     }
@@ -57,7 +57,7 @@ impl From<Algorithm> for Balance {
     }
 }
 
-/// Makes the hash of a request. `None`: it lacks what is looked at, and the servers take turns.
+/// Hashes a request. `None`: the request lacks the hashed data, so round robin applies.
 #[derive(Clone)]
 pub struct HashKey(Arc<Hash>);
 
@@ -76,7 +76,7 @@ impl std::fmt::Debug for HashKey {
     }
 }
 
-/// An algorithm that hashes what this finds in a request.
+/// An algorithm that selects a server by this hash function.
 fn hashed(
     hash: impl Fn(&Inputs<'_>, &HashType) -> Option<u32> + Send + Sync + 'static,
 ) -> Result<Balance, Fault> {
@@ -88,7 +88,7 @@ fn hashed_expression(context: &mut Context<'_>, word: &Word) -> Result<Balance, 
     let expression = context.expression(word)?;
     let needs = expression.needs();
     let found = hashed(move |inputs, hash| match expression.eval(inputs) {
-        // `none` reads digits.
+        // The hash function `none` parses digits, so it needs the text form.
         Found::Value(value) if hash.function == Function::None => Some(hash.hash(&value.bytes())),
         Found::Value(value) => Some(hash.hash(&value.into_binary())),
         _ => None,
@@ -96,11 +96,11 @@ fn hashed_expression(context: &mut Context<'_>, word: &Word) -> Result<Balance, 
     Ok(Balance { needs, ..found? })
 }
 
-/// What follows `balance`.
+/// The usage text of `balance`.
 pub(crate) const ARGUMENTS: &str = "roundrobin|static-rr|leastconn|first|source|random|uri|url_param <name>|\
                                     hdr(<name>)|rdp-cookie(<name>)|hash <expression>|leasttime";
 
-/// What may stand in parentheses behind the name of an algorithm.
+/// Whether an algorithm takes an argument in parentheses.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Parentheses {
     None,
@@ -108,7 +108,8 @@ enum Parentheses {
     Required,
 }
 
-/// An algorithm: its name, and what reads its arguments. The last parameter is what stands in the parentheses.
+/// An algorithm's name, its use of parentheses, and its parser. The parser's last parameter is the
+/// text in the parentheses.
 type Row = (
     &'static str,
     Parentheses,
@@ -123,7 +124,8 @@ static ALGORITHMS: &[Row] = &[
     ("source", Parentheses::None, |_, _, _| {
         hashed(|inputs, hash| {
             let address = inputs.client.source?.ip();
-            // HAProxy hashes `::ffff:192.0.2.1`, unless a PROXY header or a rule names another client.
+            // HAProxy hashes the mapped form `::ffff:192.0.2.1`, unless a PROXY header or a rule
+            // has replaced the address.
             let mapped = inputs.client.mapped.filter(|own| address == *own);
             Some(hash.hash_address(mapped.map_or(address, |own| own.to_ipv6_mapped().into())))
         })
@@ -131,7 +133,7 @@ static ALGORITHMS: &[Row] = &[
     ("uri", Parentheses::None, uri),
     ("url_param", Parentheses::None, |_, args, _| {
         let name = args.text("an URL parameter name")?;
-        // As in HAProxy, bodies are looked at without this word too.
+        // As in HAProxy, the body is searched even without `check_post`.
         if args.flag("check_post") && args.peek().is_some() {
             args.number(0..=u32::MAX)?;
         }
@@ -157,7 +159,7 @@ static ALGORITHMS: &[Row] = &[
         hashed_expression(context, &name.with_text(format!("req.rdp_cookie({text})")))
     }),
     ("first", Parentheses::None, |_, _, _| Ok(Algorithm::First.into())),
-    // Only backends of `mode log` stay with a server when an earlier one is back.
+    // Only a `mode log` backend stays on its server when an earlier server recovers.
     ("sticky", Parentheses::None, |_, _, _| Ok(Algorithm::First.into())),
     ("random", Parentheses::Optional, |_, _, draws| match draws.text.as_str() {
         "" => Ok(Algorithm::Random(2).into()),
@@ -218,7 +220,7 @@ pub(crate) fn balance(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<
     };
     let row = ALGORITHMS.iter().find(|(known, wanted, _)| *known == name && fits(*wanted));
     let Some((name, _, read)) = row else {
-        // HAProxy 3 has it.
+        // `log-hash` exists in HAProxy 3.
         if name == "log-hash" {
             context.not_acted_on(&format!("balance {name}"), word.place);
             args.rest();
@@ -251,7 +253,7 @@ pub(crate) fn hash_type(args: &mut Args<'_>) -> Result<HashType, Fault> {
     Ok(hash)
 }
 
-/// What follows `cookie`.
+/// The usage text of `cookie`.
 pub(crate) const COOKIE: &str = "<name> [rewrite|insert|prefix] [indirect] [nocache] [postonly] [preserve] \
                                  [httponly] [secure] [domain <d>]… [maxidle <t>] [maxlife <t>] [dynamic] \
                                  [attr <a>]…";
@@ -273,7 +275,7 @@ static COOKIE_OPTIONS: Table<Cookie> = &[&[
     option("attr", "<text>", |_, it, args| push(&mut it.attributes, args.text("an attribute"))),
 ]];
 
-/// `cookie <name> …`. As in HAProxy, the `attr` of the line `before` it stay.
+/// `cookie <name> …`. As in HAProxy, the `attr` values of the previous line (`before`) are kept.
 pub(crate) fn cookie(
     context: &mut Context<'_>,
     args: &mut Args<'_>,
@@ -291,7 +293,7 @@ pub(crate) fn cookie(
 
 /// `retry-on …`
 pub(crate) fn retry_on(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<RetryOn, Fault> {
-    // It would mean `none`, also where a variable is not set.
+    // An empty list would silently mean `none`, for example because of an unset variable.
     if !args.goes_on() {
         return Err(args.missing("at least one event, or `none`"));
     }

@@ -16,7 +16,7 @@ use crate::model::Config;
 use crate::model::proxy::{BandwidthLimit, Proxy};
 use crate::rule::{list, time};
 
-/// What follows the direction.
+/// The usage text of both filters.
 pub(crate) const ARGUMENTS: &str = "<name> default-limit <size> default-period <time> [min-size <size>] | \
                                     <name> limit <size> key <expression> [table <table>] [min-size <size>]";
 
@@ -80,7 +80,7 @@ fn bytes(context: &mut Context<'_>, word: &Word) -> Result<Expression, Fault> {
     }
 }
 
-/// Ties rules to the filters of their own proxy: a frontend and its backend may use the same name.
+/// Links rules to the filters of their own proxy. A frontend and its backend may use the same filter name.
 pub(crate) fn tie(proxy: &mut Proxy) {
     let of_http = proxy.request_rules.iter_mut().chain(&mut proxy.response_rules);
     for rule in of_http.chain(&mut proxy.content_rules.0).chain(&mut proxy.answer_rules.0) {
@@ -90,7 +90,7 @@ pub(crate) fn tie(proxy: &mut Proxy) {
     }
 }
 
-/// Filters that rules name, and tables that must count bytes.
+/// Checks that the filters of rules exist, and that the tables of shared limits store a byte rate.
 pub(crate) fn check(context: &mut Context<'_>, config: &Config) {
     let mut wrong = |place, message: String| {
         context.findings.push(Finding::error(Consistency::Undefined, message).at(place, ""));

@@ -25,18 +25,18 @@ use crate::value::{
     set, text, words,
 };
 
-/// A line while it is read.
+/// A `bind` line being parsed.
 #[derive(Default)]
 pub(crate) struct Draft {
     bind: Bind,
     /// `ssl`
     ssl: bool,
     tls: ServerTls,
-    /// `ecdhe`: it counts only where neither the line nor `global` has `curves`.
+    /// `ecdhe`: applies only if neither the line nor `global` has `curves`.
     curve: Option<String>,
-    /// `generate-certificates`, and where it stands.
+    /// The location of `generate-certificates`, if present.
     generates: Option<Span>,
-    /// What `quic-…` says, whatever the address is.
+    /// The `quic-…` options, which are accepted with any address.
     quic: Quic,
 }
 
@@ -163,7 +163,7 @@ static OPTIONS: &[Keyword<Draft>] = &[
         set(&mut it.tls.issuer, tls::issuer(context, args))
     }),
     field("prefer-client-ciphers", ON, |it| &mut it.tls.client_order),
-    // ---- known, and without effect here -------------------------------------------------------
+    // ---- accepted, but without effect ---------------------------------------------------------
     ignored_option("nice", "<number>").because("connections have no scheduling priority"),
     ignored_option("process", "<set>").because(reason::ONE_PROCESS),
     ignored_option("thread", "<set>").because(reason::THREADS),
@@ -194,7 +194,7 @@ pub(crate) const fn md5_signature<T>() -> Keyword<T> {
         .with_support(Support::Refused(REASON))
 }
 
-/// `all`, or OpenSSL's numbers of errors.
+/// Parses `all`, or a list of OpenSSL error numbers and names.
 fn ignored_errors(known: &mut Option<Vec<u32>>, args: &mut Args<'_>) -> Result<(), Fault> {
     let word = args.need("'all' or a list of error numbers")?;
     if word.text == "all" {
@@ -252,7 +252,7 @@ pub(crate) fn line(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Bin
     let (keyword, place) = (args.keyword.clone(), args.place);
     let word = args.need("{<path>|[addr1]:port1[-end1]}{,[addr]:port[-end]}... as arguments")?;
     let mut draft = draft(context, place.to(word.place));
-    // Templates leave a comma behind the last address.
+    // Templates often leave a comma after the last address.
     for part in word.text.split_terminator(',') {
         endpoints(context, word, part, &keyword, &mut draft.bind.endpoints)?;
     }
@@ -289,7 +289,7 @@ pub(crate) fn line(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Bin
             if !tls.strict_sni || generates.is_some() {
                 return Err(Box::new(Finding::error(Usage::Arguments, message).at(word.place, "")));
             }
-            // It needs no default, and the runtime API may bring the first one.
+            // With `strict-sni` no default certificate is needed, and the runtime API may add the first one.
             context.findings.push(Finding::warning(Usage::Arguments, message).at(word.place, ""));
         }
         let knows_authorities = tls.authorities.is_some() || tls.unnamed_authorities.is_some();
@@ -319,7 +319,7 @@ pub(crate) fn line(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Bin
         context.findings.append(&mut context.default_tls_warnings[0]);
         tls.versions.curves = tls.versions.curves.take().or(curve);
         if bind.quic.is_some() {
-            // Whatever is allowed for TCP: QUIC has TLS 1.3 only.
+            // QUIC always uses TLS 1.3, whichever versions are allowed for TCP.
             (tls.versions.least, tls.versions.most) = (None, None);
         }
         bind.tls = Some(Box::new(tls));
@@ -338,10 +338,10 @@ pub(crate) fn line(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Bin
 pub(crate) fn api(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Bind, Fault> {
     let word = args.need("an address or a path to a UNIX socket")?;
     let mut draft = draft(context, args.place.to(word.place));
-    // `unix-bind` opens the sockets of frontends to others, and not this one.
+    // `unix-bind` sets the permissions of frontend sockets only, and must not open up this one.
     draft.bind.permissions = (None, None, None);
     for part in word.text.split_terminator(',') {
-        // A file without a slash is a path as well: there is no port in it.
+        // A name with neither a slash nor a port is a path too.
         let family = if part.contains([':', '/', '@', '$']) { "" } else { "unix@" };
         let text = format!("{family}{part}");
         endpoints(context, word, &text, "stats socket", &mut draft.bind.endpoints)?;
@@ -369,7 +369,7 @@ pub(crate) fn api(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Bind
     Ok(draft.bind)
 }
 
-/// What one address stands for: a range of ports is many.
+/// Adds the endpoints of one address, one for each port of a range.
 fn endpoints(
     context: &mut Context<'_>,
     word: &Word,
@@ -421,7 +421,7 @@ fn endpoints(
     Ok(())
 }
 
-/// `tls-ticket-keys`: base64, a key of 48 or 80 bytes on each line. The last three count.
+/// Parses a `tls-ticket-keys` file: one base64 key of 48 or 80 bytes per line. Only the last three are used.
 fn ticket_keys(text: &[u8]) -> Result<Vec<Vec<u8>>, String> {
     let mut keys: Vec<Vec<u8>> = Vec::new();
     for (number, line) in (1..).zip(text.split(|&byte| byte == b'\n')) {

@@ -15,14 +15,14 @@ use crate::small_sections::lines;
 use crate::value::{NUMBER, put, range};
 
 static KEYWORDS: Table<Cache> = &[&[
-    // Mebibytes, until the section is over.
+    // The size is in mebibytes until the end of the section.
     field("total-max-size", range(0, 4095), |it| &mut it.size),
     field("max-object-size", NUMBER, |it| &mut it.largest),
     key("max-age", "<seconds>", ANY, |_, it, args| {
         if args.blank("0") {
             return put(&mut it.longest, Duration::ZERO);
         }
-        // As in HAProxy, what is no number does not keep the file from being used.
+        // As in HAProxy, an invalid number is not an error.
         let word = args.need("a number of seconds")?;
         let digits = word.text.bytes().take_while(u8::is_ascii_digit).count();
         let seconds = word.text[..digits].parse::<u32>().unwrap_or(0);
@@ -91,7 +91,7 @@ pub(crate) fn section(section: &Section, context: &mut Context<'_>) {
     context.caches.push(Arc::new(cache));
 }
 
-/// The name of a cache that must exist.
+/// Parses the name of an existing cache.
 pub(crate) fn named(context: &Context<'_>, args: &mut Args<'_>) -> Result<Arc<str>, Fault> {
     let word: &Word = args.need("a cache name")?;
     match context.caches.iter().find(|it| *it.name == *word.text) {

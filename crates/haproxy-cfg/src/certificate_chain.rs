@@ -5,18 +5,18 @@ use std::sync::Arc;
 
 use x509::Certificate;
 
-/// `ssl-load-extra-files` and its siblings.
+/// `ssl-load-extra-files` and related settings.
 #[derive(Clone, Debug)]
 pub struct ExtraFiles {
-    /// One name for certificates of several kinds of keys.
+    /// `bundle`: load certificates with several key types under one name.
     pub(crate) bundles: bool,
-    /// Keys in files of their own.
+    /// `key`: load keys from separate files.
     pub(crate) keys: bool,
-    /// Answers of authorities (OCSP).
+    /// `ocsp`: load OCSP responses.
     pub(crate) responses: bool,
-    /// Certificates of authorities that clients do not get.
+    /// `issuer`: load CA certificates that are not sent to clients.
     pub(crate) issuers: bool,
-    /// `ssl-load-extra-del-ext`: `a.key` lies beside `a.crt`, not `a.crt.key`.
+    /// `ssl-load-extra-del-ext`: the key of `a.crt` is `a.key`, not `a.crt.key`.
     pub(crate) cuts_ending: bool,
     /// `ssl-skip-self-issued-ca`
     pub(crate) skips_roots: bool,
@@ -42,7 +42,7 @@ impl Default for ExtraFiles {
 const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
 const END: &str = "-----END CERTIFICATE-----";
 
-/// The certificates of a PEM file, each as it stands there and decoded.
+/// The certificates of a PEM file, each as text and as DER.
 fn certificates(pem: &str) -> Vec<(&str, Vec<u8>)> {
     let mut found = Vec::new();
     let mut rest = pem;
@@ -56,7 +56,7 @@ fn certificates(pem: &str) -> Vec<(&str, Vec<u8>)> {
 }
 
 impl ExtraFiles {
-    /// The file beside a certificate with this ending, as `key`.
+    /// The path of a certificate's extra file with this extension, such as `key`.
     pub(crate) fn beside(&self, path: &Path, ending: &str) -> PathBuf {
         if self.cuts_ending && path.extension().is_some_and(|it| it == "crt") {
             return path.with_extension(ending);
@@ -67,8 +67,8 @@ impl ExtraFiles {
         longer.into()
     }
 
-    /// What a client gets of a file with a certificate: with its chain, if that is known from elsewhere, and
-    /// without roots, if nobody wants them.
+    /// The PEM text to serve for a certificate file: with its chain from `issuers-chain-path` if it
+    /// has none, and without root CAs if `ssl-skip-self-issued-ca` is set.
     #[must_use]
     pub fn complete(&self, pem: Vec<u8>) -> Vec<u8> {
         if self.chains.is_empty() && !self.skips_roots {
@@ -86,7 +86,7 @@ impl ExtraFiles {
             let all = certificates(&text);
             let roots: Vec<String> = all
                 .iter()
-                // One that has signed itself may stand there again, as its own chain.
+                // A self-signed leaf may appear a second time, as its own chain.
                 .filter(|(_, der)| *der != all[0].1)
                 .filter(|(_, der)| {
                     Certificate::parse(der).is_some_and(|it| it.issuer.der == it.subject.der)
@@ -100,8 +100,8 @@ impl ExtraFiles {
         text.into_bytes()
     }
 
-    /// The certificates of authorities, as PEM, of which [`Self::complete`] may leave one out. It takes that of the issuer
-    /// to ask about a certificate (OCSP).
+    /// The CA certificates, as PEM, from which [`Self::complete`] may remove a root. An OCSP
+    /// request needs the issuer's certificate.
     pub fn skipped(&self, pem: &[u8]) -> Vec<Arc<[u8]>> {
         if !self.skips_roots {
             return Vec::new();
@@ -114,7 +114,7 @@ impl ExtraFiles {
     }
 }
 
-/// The first certificate of a chain is the authority of this one.
+/// Whether the first certificate of `chain` is the issuer of `der`.
 fn issued(chain: &[u8], der: &[u8]) -> bool {
     let authority = x509::from_pem(chain);
     let authority = authority.as_deref().and_then(Certificate::parse);
@@ -126,7 +126,7 @@ fn issued(chain: &[u8], der: &[u8]) -> bool {
 mod tests {
     use super::*;
 
-    /// A certificate without a key that works: what counts is who signed whom.
+    /// A certificate with a dummy key. Only its subject and issuer matter.
     fn made(subject: u8, issuer: u8) -> String {
         let name =
             |letter: u8| vec![0x30, 12, 0x31, 10, 0x30, 8, 6, 3, 0x55, 4, 3, 0x0c, 1, letter];
@@ -154,12 +154,12 @@ mod tests {
         assert_eq!(complete(&extras, &leaf).concat(), leaf);
         extras.chains = vec![other.clone().into(), format!("{middle}{root}").into()];
         assert_eq!(complete(&extras, &leaf), [leaf.clone(), middle.clone(), root.clone()]);
-        // It has one already.
+        // A certificate that already has a chain keeps it.
         let own = format!("{leaf}{other}");
         assert_eq!(complete(&extras, &own), [leaf.clone(), other]);
         extras.skips_roots = true;
         assert_eq!(complete(&extras, &leaf), [leaf, middle]);
-        // One that stands alone is no root of a chain.
+        // A self-signed leaf is not removed as a root.
         assert_eq!(complete(&extras, &root), [root]);
     }
 }

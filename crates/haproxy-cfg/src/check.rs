@@ -23,17 +23,17 @@ use crate::keyword::{Keyword, key, place::BACK};
 use crate::model::check::{Checks, Expect, Expected, HttpRequest, Step, StepAction};
 use crate::proxy;
 
-/// What is asked of a server.
+/// The type of a health check.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub enum CheckKind {
-    /// The connection stands (and the TLS session, where there is one).
+    /// Passes if the connection, and the TLS session if configured, is established.
     #[default]
     Connect,
     /// `option httpchk` with `http-check` lines.
     Http(Vec<Step>),
     /// `option tcp-check` with `tcp-check` lines.
     Tcp(Vec<Step>),
-    /// `option redis-check` and its siblings.
+    /// `option redis-check` or another protocol-specific check.
     Protocol(Conversation),
     /// `option external-check`: the command and its `PATH`.
     External {
@@ -59,7 +59,7 @@ macro_rules! check {
     };
 }
 
-/// The same for a protocol: its function returns a [`Conversation`].
+/// Like `check!`, for a protocol whose function returns a [`Conversation`].
 macro_rules! protocol {
     ($name:literal, $arguments:literal, $read:path) => {
         check!($name, $arguments, |_: &mut _, _: &mut _, args| $read(args).map(CheckKind::Protocol))
@@ -80,27 +80,28 @@ pub(crate) static OPTIONS: &[Keyword<proxy::Draft>] = &[
     protocol!("option ldap-check", "", ldap::check),
     protocol!("option spop-check", "", spop::check),
     check!("option external-check", "", |_: &mut _, _: &mut _, _: &mut _| {
-        // Its command comes with `external-check`.
+        // The command is set by `external-check command`.
         Ok::<_, Fault>(CheckKind::External { command: String::new(), path: None })
     }),
 ];
 
-/// What is read of them so far.
+/// The check settings that have been parsed so far.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Draft {
-    /// What `option …` chose, without what other lines say of it.
+    /// The type that `option …` selected, without the settings from other lines.
     kind: CheckKind,
     /// The request of `option httpchk`.
     request: Option<HttpRequest>,
-    /// The first request of `defaults`, once a proxy's own lines have replaced it. It is still sent if they expect an answer and ask nothing.
+    /// The first request of `defaults`, after the proxy's own lines have replaced it. It is still
+    /// sent if those lines have an `expect` but no `send`.
     replaced: Option<HttpRequest>,
-    /// The script for HTTP came from `defaults`: the first line of a proxy's own replaces it.
+    /// The `http-check` steps come from `defaults`, so the proxy's first own step replaces them.
     inherits_http: bool,
-    /// Likewise the one for TCP.
+    /// The `tcp-check` steps come from `defaults`, so the proxy's first own step replaces them.
     inherits_tcp: bool,
     /// `http-check`
     http: Vec<Step>,
-    /// Its first `send` has a URI.
+    /// Whether the first `http-check send` has a URI.
     has_uri: bool,
     /// `tcp-check`
     tcp: Vec<Step>,
@@ -113,7 +114,8 @@ pub(crate) struct Draft {
 }
 
 impl Draft {
-    /// A section is made of these `defaults`. It gets their `tcp-check` lines only with their `option tcp-check`.
+    /// Marks the settings as inherited from `defaults`. `tcp-check` lines are inherited only
+    /// together with `option tcp-check`.
     pub(crate) fn inherit(&mut self) {
         (self.inherits_http, self.inherits_tcp) = (true, true);
         if !matches!(self.kind, CheckKind::Tcp(_)) {
@@ -121,7 +123,7 @@ impl Draft {
         }
     }
 
-    /// A proxy begins to say itself what it wants of HTTP.
+    /// Discards the inherited HTTP steps before the proxy's first own HTTP check line.
     fn begin_http(&mut self) {
         if std::mem::take(&mut self.inherits_http) {
             let request = self.request.take();
@@ -134,14 +136,14 @@ impl Draft {
         }
     }
 
-    /// Likewise of TCP.
+    /// Discards the inherited TCP steps before the proxy's first own `tcp-check` line.
     fn begin_tcp(&mut self) {
         if std::mem::take(&mut self.inherits_tcp) {
             self.tcp.clear();
         }
     }
 
-    /// Everything together.
+    /// Combines all settings into the final check.
     pub(crate) fn finish(&self) -> Result<Checks, String> {
         let kind = match &self.kind {
             CheckKind::Tcp(_) => CheckKind::Tcp(self.tcp.clone()),
@@ -157,15 +159,16 @@ impl Draft {
         Ok(Checks { kind, disable_on_404: self.disable_on_404, send_state: self.send_state })
     }
 
-    /// A proxy's own lines replace the request of `defaults` too: with `connect` alone, HAProxy asks nothing.
+    /// Whether the check sends an HTTP request. A proxy's own lines also replace the request of
+    /// `defaults`, so with only `connect`, HAProxy sends nothing.
     fn speaks_http(&self) -> bool {
         let speaks =
             |step: &Step| matches!(step.action, StepAction::Request(_) | StepAction::Expect(_));
         self.request.is_some() || self.http.iter().any(speaks)
     }
 
-    /// The first `http-check send` and the request of `option httpchk` are one: what the former does
-    /// not say, the latter does. Without any `expect`, 2xx and 3xx are good.
+    /// The HTTP steps. The first `http-check send` is merged with the request of `option httpchk`,
+    /// which supplies its defaults. Without any `expect`, 2xx and 3xx pass.
     fn script(&self) -> Vec<Step> {
         let mut steps = self.http.clone();
         match first_request(&mut steps) {
@@ -200,7 +203,7 @@ impl Draft {
     }
 }
 
-/// Gives the first `http-check send` what it does not say, from the request of `option httpchk`.
+/// Fills the unset parts of the first `http-check send` from the request of `option httpchk`.
 fn complete(first: &mut HttpRequest, request: &HttpRequest, has_uri: bool) {
     if first.method.is_empty() {
         first.method.clone_from(&request.method);
@@ -259,7 +262,7 @@ fn httpchk(
     let version = lines.next().unwrap_or("HTTP/1.0").trim().to_owned();
     for line in lines.filter(|line| !line.is_empty()) {
         let (name, value) = line.split_once(':').unwrap_or((line, ""));
-        // Before HAProxy 2.2 it was plain text, in which `%` meant nothing.
+        // Before HAProxy 2.2 the value was plain text, in which `%` had no meaning.
         let format = context.format(&words[2].with_text(value.trim()));
         let value = format.unwrap_or_else(|_| sample::Format::literal(value.trim()));
         headers.push((name.trim().to_owned(), value));
@@ -277,7 +280,7 @@ fn httpchk(
         headers.push(("host".to_owned(), context.format(host)?));
     }
     it.begin_http();
-    // What this line says goes before what an earlier `http-check send` has said.
+    // The arguments of this line override those of an earlier `http-check send`.
     if let Some(first) = first_request(&mut it.http) {
         if let Some(earlier) = &it.request {
             complete(first, earlier, it.has_uri);

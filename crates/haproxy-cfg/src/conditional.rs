@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use crate::{VERSION, lexer};
 
-/// What `feature()` knows.
+/// The names for which `feature()` is true.
 pub const FEATURES: &[&str] = {
     let all = if lua::IS_THERE { ALL } else { ALL.split_at(1).1 };
     if cfg!(feature = "http3") { all } else { all.split_at(all.len() - 1).0 }
@@ -34,25 +34,25 @@ const ALL: &[&str] = &[
     "QUIC",
 ];
 
-/// What `enabled()` knows.
+/// The names for which `enabled()` is true.
 const ENABLED: &[&str] = &["EPOLL", "GETADDRINFO", "REUSEPORT"];
 
-/// What Debian's HAProxy is built with: a file takes the same branches here as there.
+/// The OpenSSL version of Debian's HAProxy, so that a file takes the same branches in both programs.
 const OPENSSL: &str = "3.0.0";
 
 /// The variable that names the version of HAProxy for which a file was written.
 pub(crate) const WRITTEN_FOR: &str = "STANDFAST_HAPROXY_VERSION";
 
-/// Versions from which somebody may come, beside [`VERSION`].
+/// The HAProxy versions after [`VERSION`] that a file may have been written for.
 const LATER: [&str; 8] = ["2.7", "2.8", "2.9", "3.0", "3.1", "3.2", "3.3", "3.4"];
 
-/// The deepest nesting of parentheses and `!`.
+/// The maximum nesting of parentheses and `!`.
 const DEEPEST: u32 = 64;
 
-/// Whether an expression holds.
+/// Evaluates an expression.
 ///
 /// # Errors
-/// The byte at which it is not understood, and why.
+/// The byte offset and description of a syntax error.
 pub(crate) fn holds(
     text: &str,
     variable: &dyn Fn(&str) -> Option<String>,
@@ -67,7 +67,7 @@ pub(crate) fn holds(
     }
 }
 
-/// Whether a later HAProxy would decide otherwise than we do, and nobody has said which one is meant.
+/// Whether a later HAProxy version evaluates the expression differently, while no version is specified.
 pub(crate) fn is_unsure(text: &str, variable: &dyn Fn(&str) -> Option<String>) -> bool {
     let with = |later: &str| {
         holds(text, &|name| if name == WRITTEN_FOR { Some(later.into()) } else { variable(name) })
@@ -75,23 +75,23 @@ pub(crate) fn is_unsure(text: &str, variable: &dyn Fn(&str) -> Option<String>) -
     variable(WRITTEN_FOR).is_none() && LATER.iter().any(|it| with(it) != holds(text, variable))
 }
 
-/// The version of HAProxy for which a file was written: some text means something else since 2.6.
+/// The HAProxy version for which a file was written. Some lines have changed their meaning since 2.6.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WrittenFor(Option<(u32, u32, i64)>);
 
 impl WrittenFor {
-    /// The one that [`WRITTEN_FOR`] names, or else ours.
+    /// The version in [`WRITTEN_FOR`], or else [`VERSION`].
     pub(crate) fn named(variable: &dyn Fn(&str) -> Option<String>) -> Self {
         Self(variable(WRITTEN_FOR).and_then(|text| named_version(&text)))
     }
 
-    /// It is of this branch, or of a later one.
+    /// Whether the version is in this branch or a later one.
     #[must_use]
     pub fn is_at_least(self, major: u32, minor: u32) -> bool {
         self.numbers() >= (major, minor, 0)
     }
 
-    /// The same for a version that a condition or a script names, such as `2.6.12` or `3.0-dev3`.
+    /// Like [`Self::is_at_least`], for a version string from a condition or a script, such as `2.6.12` or `3.0-dev3`.
     #[must_use]
     pub fn is_at_least_named(self, wanted: &str) -> bool {
         self.numbers() >= version(wanted)
@@ -103,7 +103,7 @@ impl WrittenFor {
     }
 }
 
-/// A value of [`WRITTEN_FOR`]: `3.2.4`, or `3.2` for the last one of that branch.
+/// Parses a value of [`WRITTEN_FOR`]: `3.2.4`, or `3.2` for the latest release of that branch.
 pub(crate) fn named_version(text: &str) -> Option<(u32, u32, i64)> {
     let numbers: Option<Vec<u32>> = text.split('.').map(|it| it.parse().ok()).collect();
     match numbers?[..] {
@@ -229,7 +229,7 @@ impl Parser<'_> {
     }
 }
 
-/// `2.6-dev3` comes before `2.6.0`.
+/// Parses a version into a sortable tuple. `2.6-dev3` sorts before `2.6.0`.
 fn version(text: &str) -> (u32, u32, i64) {
     let mut numbers = text.split(['.', '-']);
     let mut number = || numbers.next().and_then(|it| it.parse().ok()).unwrap_or(0);

@@ -35,13 +35,14 @@ pub(crate) struct Context<'a> {
     pub(crate) environment: &'a dyn Environment,
     pub(crate) options: &'a Options,
     pub(crate) findings: Findings,
-    /// Of the tables of keywords.
+    /// The lookup indexes of the keyword tables.
     pub(crate) indexes: Indexes,
-    /// Warnings about the lists of `ssl-default-bind-…` and `ssl-default-server-…`, until a line with TLS uses them.
+    /// Warnings about the lists of `ssl-default-bind-…` and `ssl-default-server-…`, deferred until
+    /// a line with TLS uses them.
     pub(crate) default_tls_warnings: [Vec<Finding>; 2],
-    /// Keywords of `global` that were there, if only the first of them counts.
+    /// The `global` keywords seen so far, among those for which the first line wins.
     pub(crate) said: Vec<&'static str>,
-    /// `global`, once it is read.
+    /// The `global` settings, once they are parsed.
     pub(crate) global: Global,
     /// `http-errors` sections.
     pub(crate) http_errors: Vec<(String, Vec<Answer>)>,
@@ -55,49 +56,50 @@ pub(crate) struct Context<'a> {
     pub(crate) stored: Vec<Stored>,
     /// `ssl-f-use` of the frontend that is being read.
     pub(crate) certificates: Vec<Certificate>,
-    /// What `ca-file` and `crl-file` name.
+    /// The loaded `ca-file` and `crl-file` files.
     pub(crate) authorities: BTreeMap<PathBuf, PemFile>,
-    /// Those of `default-server`.
+    /// The `ca-file` and `crl-file` files of `default-server` lines.
     pub(crate) default_files: DefaultFiles,
-    /// Those in which a root was sought: thousands of servers may name the same.
+    /// The CA files that have been checked for a root CA. Thousands of servers may name the same file.
     pub(crate) sought_roots: BTreeSet<String>,
-    /// Certificates that authorities make.
+    /// The certificates that are issued through ACME.
     pub(crate) managed: Vec<Arc<Managed>>,
     /// The files of all certificates that were read.
     pub(crate) certificate_files: BTreeSet<PathBuf>,
-    /// Kind and name of the section that is read.
+    /// The type and name of the current section.
     pub(crate) section: String,
     pub(crate) name: String,
-    /// It is a proxy that does not run, or `defaults` that nobody uses: hosts, tables and servers that it names may be gone.
+    /// Whether the section is a disabled proxy or an unused `defaults`. The hosts, tables and
+    /// servers that it names need not exist.
     pub(crate) is_disabled: bool,
-    /// The list of rules that is read, as a bit of [`list`].
+    /// The current rule set, as a bit of [`list`].
     pub(crate) list: u8,
     /// Slots of `capture request` and `capture response`.
     pub(crate) captures: [Vec<Capture>; 2],
-    /// Tables that are named, to be looked for at the end.
+    /// References to stick tables, which are checked after all sections.
     pub(crate) tables: Vec<Word>,
-    /// Backends that `log` lines name, likewise.
+    /// References to backends in `log` lines, which are checked after all sections.
     pub(crate) log_backends: Vec<Word>,
-    /// What expressions name, likewise.
+    /// References in expressions, which are checked after all sections.
     pub(crate) mentions: Vec<(Span, Mention)>,
-    /// Where lists of patterns and maps are first used.
+    /// The location of the first use of each pattern list and map.
     pub(crate) list_places: Vec<Span>,
-    /// Files that rules change, to be looked for at the end.
+    /// The files that rules modify, which are resolved after all sections.
     pub(crate) changed_lists: Vec<Arc<Target>>,
     /// `server-state-base`
     pub(crate) state_base: Option<PathBuf>,
     /// `server-state-file-name` by proxy.
     pub(crate) state_files: BTreeMap<Arc<str>, String>,
-    /// Addresses that `init-addr last` takes.
+    /// The saved addresses for `init-addr last`.
     pub(crate) saved: SavedAddresses,
-    /// `default-path`
+    /// The environment with the changes of `default-path` and `setenv`.
     pub(crate) overlay: &'a Overlay<'a>,
-    /// What it was at each of [`Global::lua_files`].
+    /// The overlay's state at each line of [`Global::lua_files`].
     pub(crate) lua_moments: Vec<Moment>,
     pub(crate) ca_base: Option<PathBuf>,
     pub(crate) crt_base: Option<PathBuf>,
     pub(crate) key_base: Option<PathBuf>,
-    /// `ssl-load-extra-files` and its siblings.
+    /// `ssl-load-extra-files` and related settings.
     pub(crate) extras: ExtraFiles,
     /// See [`crate::model::global::OcspUpdate::issuers`].
     pub(crate) issuers: BTreeSet<Arc<[u8]>>,
@@ -105,21 +107,21 @@ pub(crate) struct Context<'a> {
     pub(crate) bind_tls: ServerTls,
     /// `ssl-default-server-…`
     pub(crate) server_versions: Versions,
-    /// `no-tls-tickets` among them.
+    /// `ssl-default-server-options no-tls-tickets`
     pub(crate) server_no_tickets: bool,
     /// `ssl-server-verify`
     pub(crate) verify_servers: bool,
     /// `unix-bind`
     pub(crate) unix: UnixBind,
-    /// Something is configured that only who administers the network may do: `usesrc`, `set-mark`.
+    /// Whether a setting needs `CAP_NET_ADMIN`: `usesrc`, `set-mark`.
     pub(crate) administers_network: bool,
-    /// What is not there when the rule that is read will run.
+    /// The inputs that are unavailable when the current rule runs.
     pub(crate) missing: Needs,
-    /// What the expressions and the condition of the rule that is read look at.
+    /// The inputs that the current rule's expressions and condition read.
     pub(crate) looked_at: Needs,
-    /// The expressions of that rule's action.
+    /// The expressions of the current rule's action.
     pub(crate) taken: Vec<Expression>,
-    /// Of expressions, conditions and formats.
+    /// The compiler of expressions, conditions and formats.
     pub(crate) compiler: sample::Compiler<'a>,
 }
 
@@ -188,7 +190,7 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// A section begins, without any ACL: those of `defaults` are for the rules there.
+    /// Starts a section with no ACLs. The ACLs of `defaults` apply only to the rules in `defaults`.
     pub(crate) fn begin(&mut self, section: &str, name: &str) {
         section.clone_into(&mut self.section);
         name.clone_into(&mut self.name);
@@ -197,7 +199,7 @@ impl<'a> Context<'a> {
         self.compiler.begin(if section == "defaults" { "" } else { name });
     }
 
-    /// The path of a file with the state of servers.
+    /// Resolves the path of a server state file against `server-state-base`.
     pub(crate) fn state_path(&self, path: &Path) -> PathBuf {
         match &self.state_base {
             Some(base) if path.is_relative() => base.join(path),
@@ -205,19 +207,19 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Keeps what is to be said about a line that was read.
+    /// Records the warnings and the error of a parsed line.
     pub(crate) fn report(&mut self, args: Args<'_>, result: Result<(), Fault>) {
         self.list_places.resize(self.compiler.lists().len(), args.place);
         self.findings.extend(args.warnings);
         self.findings.extend(result.err().map(|fault| *fault));
     }
 
-    /// What was read, or nothing: then the fault is kept among the findings.
+    /// Returns the value, or records the error as a finding.
     pub(crate) fn keep<T>(&mut self, read: Result<T, Fault>) -> Option<T> {
         read.map_err(|fault| self.findings.push(*fault)).ok()
     }
 
-    /// A known keyword has no effect.
+    /// Warns that a known keyword has no effect.
     pub(crate) fn not_acted_on(&mut self, word: &str, place: Span) {
         self.findings.push(no_effect(word, place));
     }
@@ -232,7 +234,7 @@ impl<'a> Context<'a> {
         self.global.description.clone().unwrap_or_default()
     }
 
-    /// Our name among peers.
+    /// The name of the local peer.
     pub(crate) fn local_peer(&self) -> String {
         let written = self.options.local_peer.clone().or_else(|| self.global.local_peer.clone());
         written.unwrap_or_else(|| self.environment.host_name())
@@ -250,7 +252,7 @@ impl<'a> Context<'a> {
         found.ok_or_else(|| nobody(word, format!("cannot find group id for '{}'", word.text)))
     }
 
-    /// A network namespace that is there; `*` stands for that of a client.
+    /// Parses the name of an existing network namespace. `*` means the client's namespace.
     pub(crate) fn namespace(&self, args: &mut Args<'_>) -> Result<String, Fault> {
         let word = args.need("a name")?;
         if word.text != "*" && !self.environment.has_namespace(&word.text) {
@@ -276,7 +278,7 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// The answers of an `http-errors` section.
+    /// The error pages of an `http-errors` section.
     pub(crate) fn http_errors(&self, word: &Word) -> Result<Vec<Answer>, Fault> {
         let found = self.http_errors.iter().find(|(name, _)| *name == word.text);
         if found.is_none() && self.is_disabled {
@@ -291,14 +293,14 @@ impl<'a> Context<'a> {
         })
     }
 
-    /// A new slot for something that is captured.
+    /// Allocates a capture slot.
     pub(crate) fn new_slot(&mut self, response: bool, length: usize) -> usize {
         let list = &mut self.captures[usize::from(response)];
         list.push(Capture { header: String::new(), length });
         list.len() - 1
     }
 
-    /// The name of a table, which must be there at the end.
+    /// Parses the name of a stick table, whose existence is checked after all sections.
     pub(crate) fn table(&mut self, args: &mut Args<'_>) -> Result<String, Fault> {
         let word = args.need("a table name")?;
         if !self.is_disabled {
@@ -307,7 +309,7 @@ impl<'a> Context<'a> {
         Ok(word.text.clone())
     }
 
-    /// `txn.name`; without `scopes`, in any but those of health checks.
+    /// Parses a variable name such as `txn.name`. Empty `scopes` allow every scope except that of health checks.
     pub(crate) fn variable(&self, word: &Word, scopes: &[Scope]) -> Result<variables::Name, Fault> {
         let scopes = if scopes.is_empty() { SCOPES } else { scopes };
         let named = word.text.split_once('.').and_then(|(scope, name)| {
@@ -321,7 +323,7 @@ impl<'a> Context<'a> {
         })
     }
 
-    /// What the compiler finds wrong in one of some words.
+    /// Converts a compiler error into a finding that points into `words`.
     fn fault(words: &[Word], error: sample::Error) -> Fault {
         let mut finding = Finding::error(Usage::Expression, error.message);
         if let Some(word) = words.get(error.word).or(words.last()) {
@@ -331,7 +333,7 @@ impl<'a> Context<'a> {
         Box::new(finding)
     }
 
-    /// A map that scripts use by a matching method.
+    /// Loads a map for a script, with this match method.
     pub(crate) fn load_map(&mut self, file: &str, method: &str) -> Result<Expression, String> {
         let quoted = file.replace('\\', "\\\\").replace('"', "\\\"");
         let made = self.compiler.expression(&format!("str(),map_{method}(\"{quoted}\")"));
@@ -355,17 +357,18 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// A format of a header, a body, a name.
+    /// Compiles a format for a header, a body or a name.
     pub(crate) fn format(&mut self, word: &Word) -> Result<Format, Fault> {
         self.format_of(word, Makes::Message)
     }
 
-    /// A format whose values stay as they are: of a variable, or of data that a check sends or expects.
+    /// Compiles a format whose values are not escaped: for a variable, or for data that a check sends or expects.
     pub(crate) fn value_format(&mut self, word: &Word) -> Result<Format, Fault> {
         self.format_of(word, Makes::Value)
     }
 
-    /// A format of a variable, from the next word. It may be `""`, of which nothing is left at the end of a line.
+    /// Compiles the next word as a variable's format. The word may be missing, because a final `""`
+    /// is removed from a line.
     pub(crate) fn next_value_format(&mut self, args: &mut Args<'_>) -> Result<Format, Fault> {
         args.word().map_or_else(|| Ok(Format::literal("")), |word| self.value_format(word))
     }
@@ -379,7 +382,7 @@ impl<'a> Context<'a> {
         Ok(made)
     }
 
-    /// The expression of a rule. As in HAProxy its converters may be words of their own: `hdr(host), lower`.
+    /// Compiles the expression of a rule. As in HAProxy, its converters may be separate words: `hdr(host), lower`.
     pub(crate) fn next_expression(&mut self, args: &mut Args<'_>) -> Result<Expression, Fault> {
         let mut word = args.need("an expression")?.clone();
         while args.peek().is_some_and(sample::Compiler::names_converter)
@@ -390,20 +393,20 @@ impl<'a> Context<'a> {
         self.expression(&word)
     }
 
-    /// A format that belongs to no rule: of a log line, or of `unique-id`.
+    /// Compiles a format that belongs to no rule: a log format or `unique-id-format`.
     pub(crate) fn log_format(&mut self, word: &Word, makes: Makes) -> Result<Format, Fault> {
         let made = self.compiler.format(&word.text, makes);
         self.note(word.place);
         made.map_err(|error| Self::fault(std::slice::from_ref(word), error))
     }
 
-    /// Remembers where the last expression stands, for what it names.
+    /// Records the references of the last compiled expression, with its location.
     fn note(&mut self, place: Span) {
         let named = self.compiler.mentions().into_iter().map(|named| (place, named));
         self.mentions.extend(named.filter(|_| !self.is_disabled));
     }
 
-    /// Refuses what would find nothing.
+    /// Records the inputs that an expression reads, and fails if they are unavailable at this stage.
     fn finds(&mut self, word: &Word, needs: Needs) -> Result<(), Fault> {
         self.looked_at |= needs;
         let what = match needs & self.missing {
@@ -417,7 +420,7 @@ impl<'a> Context<'a> {
         Err(bad(word, message))
     }
 
-    /// `if …` or `unless …`, if there is one of them.
+    /// Parses an optional `if …` or `unless …`.
     pub(crate) fn condition(&mut self, args: &mut Args<'_>) -> Result<Option<Condition>, Fault> {
         if !matches!(args.peek(), Some("if" | "unless")) {
             return Ok(None);
@@ -450,12 +453,12 @@ impl<'a> Context<'a> {
         Ok(Some(made.without(self.missing)))
     }
 
-    /// The same with the line's place.
+    /// Like [`Self::condition`], with the line's location.
     pub(crate) fn when(&mut self, args: &mut Args<'_>) -> Result<When, Fault> {
         Ok(When { place: args.place, condition: self.condition(args)? })
     }
 
-    /// A line of a named ACL.
+    /// Adds a line to a named ACL.
     pub(crate) fn acl(&mut self, name: &Word, words: &[Word]) -> Result<(), Fault> {
         let fits = |it: &char| it.is_ascii_alphanumeric() || "-_.:".contains(*it);
         if let Some(wrong) = name.text.chars().find(|it| !fits(it)) {
@@ -478,7 +481,7 @@ impl<'a> Context<'a> {
             .map_err(|error| bad(word, format!("regex '{}' is invalid : {error}", word.text)))
     }
 
-    /// Patterns of a line that are matched by `-m <method>`.
+    /// Compiles an inline pattern for `-m <method>`.
     pub(crate) fn patterns(
         &mut self,
         method: &str,
@@ -491,7 +494,7 @@ impl<'a> Context<'a> {
         pattern::Patterns::new(found, ignore_case, &[&word.text]).map_err(|error| bad(word, error))
     }
 
-    /// The map of a file.
+    /// Loads a map file.
     pub(crate) fn map(&mut self, word: &Word) -> Result<Arc<pattern::Reference>, Fault> {
         self.compiler.map(&word.text).map_err(|error| bad(word, error))
     }
@@ -501,12 +504,12 @@ impl<'a> Context<'a> {
     }
 }
 
-/// The world as the compiler of expressions asks for it.
+/// Gives the expression compiler access to files, environment variables and host names.
 pub(crate) struct ExpressionFiles<'a>(pub(crate) &'a Overlay<'a>);
 
 impl sample::Files for ExpressionFiles<'_> {
     fn read(&self, path: &str) -> Result<String, String> {
-        // A list that the runtime API fills.
+        // A virtual list has no file; the runtime API fills it.
         if path.starts_with("virt@") {
             return Ok(String::new());
         }
@@ -542,7 +545,7 @@ impl sample::Files for ExpressionFiles<'_> {
     }
 }
 
-/// A user or group that this machine does not have.
+/// The error for a user or group that does not exist on this host.
 fn nobody(word: &Word, message: String) -> Fault {
     let fault = *bad(word, message);
     Box::new(fault.help(format!("create it: adduser --system --group {}", word.text)))

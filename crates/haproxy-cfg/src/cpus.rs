@@ -9,17 +9,17 @@ use crate::lexer::Word;
 const MOST: u32 = 64;
 const LAST_PROCESSOR: u32 = 1023;
 
-/// What all lines together say.
+/// The result of all `cpu-map` lines.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CpuMap {
-    /// For all threads.
+    /// The CPUs of all threads.
     all: Option<BTreeSet<usize>>,
-    /// By a thread's number, from 1.
+    /// The CPUs of individual threads, by thread number from 1.
     threads: BTreeMap<u32, BTreeSet<usize>>,
 }
 
 impl CpuMap {
-    /// Processors of a thread, by its number from 1. `None`: any.
+    /// The CPUs of a thread, by its number from 1. `None`: any CPU.
     pub fn of(&self, thread: u32) -> Option<Vec<usize>> {
         let own = self.threads.get(&thread);
         let both = match (&self.all, own) {
@@ -58,7 +58,7 @@ impl CpuMap {
                 return Err(bad(word, message));
             }
         }
-        // There is one group.
+        // There is only one thread group.
         if !has_first {
             return Ok(());
         }

@@ -17,13 +17,13 @@ use crate::value::{NAME, ON_OFF, put, set, text};
 
 /// A certificate of a store.
 pub(crate) struct Stored {
-    /// What `crt` may call it.
+    /// The names by which `crt` can refer to the certificate.
     names: Vec<String>,
     file: PathBuf,
     certificates: Vec<Certificate>,
 }
 
-/// A section while it is read.
+/// A `crt-store` section being parsed.
 struct Draft {
     name: String,
     crt_base: Option<PathBuf>,
@@ -85,7 +85,7 @@ pub(crate) fn section(section: &Section, context: &mut Context<'_>) {
     lines(SECTION, section, context, &mut draft);
 }
 
-/// Reads the arguments of a `load` line that stands in no section.
+/// Parses the arguments of a `load` line outside any `crt-store` section.
 pub(crate) fn unnamed(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<(), Fault> {
     let (crt_base, key_base) = (context.crt_base.clone(), context.key_base.clone());
     load(context, &mut Draft { name: String::new(), crt_base, key_base }, args)
@@ -102,7 +102,7 @@ fn load(context: &mut Context<'_>, store: &mut Draft, args: &mut Args<'_>) -> Re
         names.push(word.text.clone());
     }
     names.extend(load.alias.as_deref().map(own));
-    // What the runtime API calls it.
+    // The certificate's name in the runtime API.
     let name = load.alias.as_ref().or((!store.name.is_empty()).then_some(&word.text));
     let name = name.map_or_else(|| file.clone(), |name| own(name).into());
     let key = load.key.as_ref().map(|key| based(store.key_base.as_ref(), key));
@@ -129,7 +129,7 @@ fn load(context: &mut Context<'_>, store: &mut Draft, args: &mut Args<'_>) -> Re
     Ok(())
 }
 
-/// The certificates of a store that a line names, by a name there or by their file, and that file.
+/// Finds stored certificates by their name in the store or by their file. Returns them with that file.
 pub(crate) fn find(
     context: &Context<'_>,
     name: &str,
@@ -141,7 +141,7 @@ pub(crate) fn find(
     Some((found.certificates.clone(), found.file.clone()))
 }
 
-/// The certificate that a store has of this entry of a folder, with all that the store says of it.
+/// The stored certificate for this directory entry, with its settings from the store.
 pub(crate) fn of_entry(context: &Context<'_>, entry: &Path) -> Option<Certificate> {
     let file = context.overlay.whole(entry);
     context.stored.iter().flat_map(|it| &it.certificates).find(|it| it.file == file).cloned()

@@ -12,24 +12,24 @@ use crate::reader::Section;
 /// A `defaults` section.
 pub(crate) struct Defaults {
     pub(crate) name: Option<String>,
-    /// Where it begins.
+    /// The location of the section header.
     pub(crate) place: Span,
-    /// What proxies get from it.
+    /// The settings that proxies inherit.
     pub(crate) draft: Box<Draft>,
-    /// Who is made of it, as bits.
+    /// The types of sections that have inherited from this one, as bits.
     pub(crate) users: u8,
-    /// No proxy that runs is: see [`is_unused`].
+    /// Whether no enabled proxy inherits from this section: see [`is_unused`].
     pub(crate) is_idle: bool,
 }
 
 const FRONTEND: u8 = 1;
 const BACKEND: u8 = 2;
-/// A section that names it, one that does not.
+/// A section that inherits with `from`, and one that inherits implicitly.
 const NAMED: u8 = 4;
 const UNNAMED: u8 = 8;
 
-/// Whether none of the `later` sections can be made of the `defaults` with this name, but for proxies that are `disabled`.
-/// The heads are read as `sections::one` reads them.
+/// Whether none of the `later` sections, except `disabled` proxies, can inherit from the `defaults`
+/// with this name. Section headers are interpreted as in `sections::parse_proxy`.
 pub(crate) fn is_unused(name: &str, own: &Section, later: &[Section]) -> bool {
     let mut is_last = true;
     !later.iter().any(|section| {
@@ -45,14 +45,15 @@ pub(crate) fn is_unused(name: &str, own: &Section, later: &[Section]) -> bool {
     })
 }
 
-/// Whether the lines of a proxy, or else those of its `defaults`, switch it off.
+/// Whether a proxy is disabled by its own lines, or else by those of its `defaults`.
 fn is_disabled(defaults: &Section, proxy: &Section) -> bool {
     let mut words = defaults.lines.iter().chain(&proxy.lines).map(|it| it.words[0].text.as_str());
     words.rfind(|word| matches!(*word, "disabled" | "enabled")) == Some("disabled")
 }
 
 impl Defaults {
-    /// A section at `place` is made of it (`None`: another `defaults`). Returns what is wrong with that.
+    /// Records that the section at `span` inherits from this one; `kind` is `None` for another
+    /// `defaults`. Returns a finding if that is invalid or ambiguous.
     pub(crate) fn used_by(
         &mut self,
         kind: Option<Kind>,
@@ -104,7 +105,7 @@ impl Defaults {
         Some(finding.also(self.place, "the defaults section"))
     }
 
-    /// Keeps for its proxies what these mentions of its lines say about groups.
+    /// Stores the unknown user groups in this section's rules, to be reported for each proxy that inherits them.
     pub(crate) fn note_groups(&mut self, mentions: &[(Span, Mention)]) {
         for (place, mention) in mentions {
             if let Mention::UnknownGroup(message) = mention
@@ -128,7 +129,7 @@ impl Defaults {
         lists.into_iter().flatten().chain(&proxy.after_rules)
     }
 
-    /// `track-sc` without a table: `defaults` have none of their own.
+    /// The error for `track-sc` without a table, because `defaults` has no table of its own.
     pub(crate) fn lacks_table(&self) -> Option<Finding> {
         let proxy = &self.draft.proxy;
         let all = self.rules().chain(&proxy.connection_rules).chain(&proxy.session_rules);

@@ -11,7 +11,7 @@ use crate::password;
 use crate::small_sections::KINDS;
 
 findings::family! {
-    /// What is wrong with the text itself.
+    /// Syntax errors.
     Syntax {
         Quoting = "SH0101" "quoting": "A quote, brace or escape sequence is incomplete, or a variable name is invalid. Inside double quotes, `$` starts a variable and `\\$` is a literal dollar sign. Inside single quotes, no character is special.";
         Unreadable = "SH0102" "unreadable": "A file that the configuration needs cannot be read.";
@@ -28,7 +28,7 @@ findings::family! {
     }
 }
 findings::family! {
-    /// What is wrong with a keyword or its arguments.
+    /// Problems with a keyword or its arguments.
     Usage {
         Unknown = "SH0201" "unknown-word": "No HAProxy version from 1.5 to 3.x accepts this keyword here.";
         Removed = "SH0202" "removed-word": "HAProxy has removed this keyword. Where possible, Standfast reads it as its replacement.";
@@ -43,7 +43,7 @@ findings::family! {
     }
 }
 findings::family! {
-    /// What is wrong with the whole.
+    /// Inconsistencies between lines or sections.
     Consistency {
         Duplicate = "SH0301" "duplicate": "A name is defined twice.";
         Undefined = "SH0302" "undefined": "The line refers to something that does not exist.";
@@ -62,7 +62,7 @@ findings::family! {
     }
 }
 findings::family! {
-    /// What works until something fails.
+    /// Valid configurations that risk an outage.
     Outages {
         SameAddress = "SH0401" "same-address": "Two proxies listen on the same address. Both start, and the kernel assigns each new connection to either one. With a unix socket, only the last proxy gets clients. Usually a line was copied and not edited.";
         Unchecked = "SH0402" "unchecked-server": "A server without `check` keeps receiving its share of traffic when it is down, even if other servers are available.";
@@ -94,17 +94,17 @@ impl findings::limits::Limited for HaProxy {
     const LIMIT_CLASS: HaproxyLevel = HaproxyLevel::Alert;
 }
 
-/// What HAProxy makes of something.
+/// The level at which HAProxy reports a finding.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HaproxyLevel {
-    /// Nothing.
+    /// HAProxy does not report it.
     #[default]
     Nothing,
     /// `[NOTICE]`
     Notice,
     /// `[WARNING]`
     Warning,
-    /// `[ALERT]`: it does not start.
+    /// `[ALERT]`: HAProxy does not start.
     Alert,
 }
 
@@ -141,7 +141,7 @@ impl findings::Language for HaProxy {
         WORDS.contains(word)
     }
 
-    /// These name only words of the grammar or characters, or are a text that the file asks to log.
+    /// These findings quote only keywords or single characters, or text that the file itself asks to log.
     fn is_logged_whole(code: Code) -> bool {
         matches!(
             code,

@@ -9,24 +9,24 @@ use std::path::{Path, PathBuf};
 use findings::files::{FileSystem, ReadError, RealFiles};
 use sample::raw;
 
-/// What the reader asks of the world. A master can record the answers and a worker replay them.
+/// The parser's access to the system. A master can record the results, and a worker can replay them.
 pub trait Environment {
-    /// Reads the bytes of a regular file. [`textfile::decode`] makes text of them.
+    /// Reads the bytes of a regular file. [`textfile::decode`] converts them to text.
     ///
     /// # Errors
-    /// When it cannot be read or is no regular file; [`ReadError::Directory`] for a folder.
+    /// The file is unreadable or not a regular file; [`ReadError::Directory`] for a directory.
     fn read(&self, path: &Path) -> Result<Vec<u8>, ReadError>;
 
-    /// The paths of what is in a folder, sorted by their bytes; `None` if it is no folder.
+    /// The entries of a directory, sorted bytewise; `None` if the path is not a directory.
     fn folder(&self, path: &Path) -> Option<Vec<PathBuf>>;
 
     /// An environment variable.
     fn variable(&self, name: &str) -> Option<String>;
 
-    /// The number of a user.
+    /// The uid of a user.
     fn user(&self, name: &str) -> Option<u32>;
 
-    /// The number of a group.
+    /// The gid of a group.
     fn group(&self, name: &str) -> Option<u32>;
 
     /// The addresses of a host, in the order of the system's resolver; empty if there is none.
@@ -35,18 +35,17 @@ pub trait Environment {
     /// The name of this host.
     fn host_name(&self) -> String;
 
-    /// The one path that all names of a file have in common: absolute, and without links. Who cannot know gives
-    /// `path` back.
+    /// The canonical path of a file: absolute, and without links. The default returns `path` unchanged.
     fn real_path(&self, path: &Path) -> PathBuf {
         path.to_owned()
     }
 
-    /// Whether there is a network namespace of this name, by `ip netns`. Who cannot know says yes.
+    /// Whether `ip netns` has a network namespace with this name. The default assumes that it does.
     fn has_namespace(&self, _name: &str) -> bool {
         true
     }
 
-    /// Seconds since 1970, to say which certificates are expired; `None`: nobody wants to know.
+    /// The Unix time, for finding expired certificates; `None`: validity periods are not checked.
     fn seconds(&self) -> Option<i64> {
         None
     }
@@ -58,8 +57,9 @@ impl dyn Environment + '_ {
         Ok(textfile::decode(&self.read(path)?)?)
     }
 
-    /// Reads a text file with one entry per line. With the line ends of some spreadsheets on macOS it would be a
-    /// single line, and all entries but the first would be lost.
+    /// Reads a text file with one entry per line. It rejects CR-only line endings, which some
+    /// spreadsheets on macOS write: the file would be a single line, and all entries but the first
+    /// would be lost.
     pub(crate) fn lines(&self, path: &Path) -> Result<Vec<u8>, ReadError> {
         if path == Path::new("/dev/null") {
             return Ok(Vec::new());
@@ -135,12 +135,12 @@ impl Environment for System {
     }
 }
 
-/// Paths are texts, like the words that name them: bytes that are no UTF-8 are hidden in both.
+/// Converts a path to its on-disk bytes. Paths, like the words that name them, keep non-UTF-8 bytes escaped.
 fn on_disk(path: &Path) -> PathBuf {
     OsStr::from_bytes(&raw::show(path.as_os_str().as_bytes())).into()
 }
 
-/// A world in memory: for text that is not in a file, and for tests.
+/// An in-memory environment: for text that is not in a file, and for tests.
 #[derive(Clone, Debug, Default)]
 pub struct Memory {
     files: BTreeMap<PathBuf, Vec<u8>>,
@@ -149,7 +149,7 @@ pub struct Memory {
 }
 
 impl Memory {
-    /// Nothing is there.
+    /// An empty environment.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -169,7 +169,7 @@ impl Memory {
         self
     }
 
-    /// Adds a user and a group of this name and number.
+    /// Adds a user and a group with this name and id.
     #[must_use]
     pub fn with_user(mut self, name: &str, number: u32) -> Self {
         self.users.insert(name.to_owned(), number);

@@ -20,7 +20,7 @@ use crate::reference::{Entry, entries};
 use crate::rule::list;
 use crate::value::{SWITCH, text};
 
-/// An application while it is read.
+/// An `fcgi-app` section being parsed.
 struct Reading {
     application: Application,
     log_global: bool,
@@ -146,7 +146,7 @@ pub(crate) fn used(
     Ok(())
 }
 
-/// What does not go together is told, and the application gets what it needs.
+/// Checks a proxy's FastCGI settings for consistency, and enables the options that the application needs.
 pub(crate) fn finish(draft: &mut Draft, context: &mut Context<'_>) {
     let proxy = &mut draft.proxy;
     let name = Arc::clone(&proxy.name);
@@ -206,9 +206,9 @@ pub(crate) fn finish(draft: &mut Draft, context: &mut Context<'_>) {
         context.findings.push(finding);
     }
     proxy.application = found;
-    // The application is told how long a body is: one in chunks must be there before.
+    // The application needs the body's length in advance, so a chunked body must be buffered.
     proxy.options.buffer_request = true;
-    // `X_A` and `X-A` would be the same to it.
+    // The application cannot distinguish the headers `X_A` and `X-A`.
     if !draft.names_said {
         proxy.options.restrict_names = Some(false);
     }

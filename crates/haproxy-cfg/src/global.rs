@@ -26,10 +26,10 @@ use crate::value::{
 };
 use crate::{address, bind, header_case, log, tls};
 
-/// The size of a window of HTTP/2.
+/// The size of an HTTP/2 flow-control window.
 const WINDOW: Value = range(0, i32::MAX as u64);
 
-/// `on` or `off`, for a field that says that something is off.
+/// `on` or `off`, for a field that is `true` when the feature is off.
 const OFF_ON: Value = words(&[("on", false), ("off", true)]);
 
 const CIPHERS: &str = "only ECDHE with AES-GCM or ChaCha20-Poly1305; other ciphers have no effect";
@@ -505,7 +505,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     field("tune.lua.session-timeout", TIMEOUT, |it| &mut it.lua.session),
     field("tune.lua.service-timeout", TIMEOUT, |it| &mut it.lua.service),
     field("tune.lua.task-timeout", TIMEOUT, |it| &mut it.lua.task),
-    // ---- dealt with while the text is read ----------------------------------------------------
+    // ---- handled by the reader ----------------------------------------------------------------
     done(&["setenv", "presetenv", "unsetenv", "resetenv"], ANY),
 ];
 
@@ -520,14 +520,14 @@ pub(crate) fn path(args: &mut Args<'_>) -> Result<PathBuf, Fault> {
     args.need("one argument: a file path").map(|word| Path::new(&word.text).to_owned())
 }
 
-/// All words that are left, with a space between them.
+/// All remaining words, joined with spaces.
 pub(crate) fn joined(args: &mut Args<'_>) -> String {
     args.rest().iter().map(|word| word.text.as_str()).collect::<Vec<_>>().join(" ")
 }
 
 const CODES: &str = "[+|-]<status>[-<status>][,…]…";
 
-/// Words that add statuses to a set (`+`), take some away (`-`), or replace it.
+/// Parses words that add statuses to a set (`+`), remove them (`-`), or replace the set.
 fn codes(set: &mut Vec<(RangeInclusive<u16>, bool)>, args: &mut Args<'_>) -> Result<(), Fault> {
     let first = args.need("a range of status codes")?;
     for word in std::iter::once(first).chain(args.rest()) {
@@ -548,7 +548,7 @@ fn codes(set: &mut Vec<(RangeInclusive<u16>, bool)>, args: &mut Args<'_>) -> Res
     Ok(())
 }
 
-/// A file of Lua; it is loaded once `global` is read.
+/// Records a Lua file, which is loaded after `global` is parsed.
 fn script(
     context: &mut Context<'_>,
     it: &mut Global,
@@ -562,7 +562,7 @@ fn script(
     Ok(())
 }
 
-/// `ssl-default-*-options`: versions, and what `other` knows.
+/// Parses `ssl-default-*-options`: the version options, and those that `other` accepts.
 fn tls_options(
     context: &mut Context<'_>,
     versions: &mut Versions,
@@ -588,7 +588,7 @@ fn tls_options(
     Ok(())
 }
 
-/// An address and a port for sections that name other hosts.
+/// Parses the address and port of a remote host.
 pub(crate) fn socket(
     context: &Context<'_>,
     args: &mut Args<'_>,
@@ -599,7 +599,7 @@ pub(crate) fn socket(
         .map_err(|message| bad(word, format!("'{}' : {message}", args.keyword)))
 }
 
-/// `on` or `off`, where HAProxy starts with anything else too.
+/// Parses `on` or `off`. Any other value is only a warning, because HAProxy starts with it.
 fn lenient(field: &mut bool, args: &mut Args<'_>) -> Result<(), Fault> {
     match args.rest().first().map(|word| word.text.as_str()) {
         Some("on") => put(field, true),

@@ -4,7 +4,8 @@ use crate::arguments::{Fault, bad};
 use crate::context::Context;
 use crate::lexer::Word;
 
-/// A name in lower case, and as it is to go out. A slip must not rename a field: it may be the length of the body.
+/// A header name in lower case, and the spelling to send. A typo must not rename a header, because
+/// that header may be `Content-Length`.
 pub(crate) fn pair(from: &str, to: &str, word: &Word) -> Result<(String, String), Fault> {
     if !from.eq_ignore_ascii_case(to) {
         return Err(bad(word, format!("'{from}' and '{to}' must differ only in case")));

@@ -15,7 +15,7 @@ use crate::reader::{Line, Prefix};
 use crate::reference::Support;
 use crate::value::{Field, Value};
 
-/// Sections and lines in which keywords stand, as bits.
+/// The sections that allow a keyword, as bits.
 pub(crate) mod place {
     pub(crate) const DEFAULTS: u8 = 1;
     pub(crate) const FRONTEND: u8 = 2;
@@ -25,9 +25,9 @@ pub(crate) mod place {
     pub(crate) const ANY: u8 = 0xff;
     /// `defaults` and proxies.
     pub(crate) const ALL: u8 = DEFAULTS | FRONTEND | LISTEN | BACKEND;
-    /// Where clients come in.
+    /// Sections with frontend capability.
     pub(crate) const FRONT: u8 = DEFAULTS | FRONTEND | LISTEN;
-    /// Where servers are.
+    /// Sections with backend capability.
     pub(crate) const BACK: u8 = DEFAULTS | LISTEN | BACKEND;
     /// Not in `defaults`.
     pub(crate) const OWN: u8 = !DEFAULTS;
@@ -39,33 +39,33 @@ pub(crate) type Read<T> = fn(&mut Context<'_>, &mut T, &mut Args<'_>) -> Result<
 /// A field of `T`.
 pub(crate) type Target<T> = fn(&mut T) -> &mut dyn Field;
 
-/// What becomes of a keyword.
+/// How a keyword is handled.
 pub(crate) enum Handling<T: 'static> {
-    /// Its value goes into a field.
+    /// The value is stored in a field.
     Field(Target<T>, Value),
-    /// It is more than a value for a field.
+    /// A function parses the arguments.
     Read(Read<T>),
-    /// It is known, and has no effect here.
+    /// The keyword is accepted but has no effect.
     Ignored,
-    /// It was dealt with while the text was read.
+    /// The reader has already handled the keyword, or nothing needs to be done.
     Done,
 }
 
 /// One row.
 pub(crate) struct Keyword<T: 'static> {
-    /// One or two words.
+    /// The keyword: one or two words.
     pub(crate) name: &'static str,
-    /// Or one of these, all of which have the rest of the row in common.
+    /// Other keywords that share this row.
     pub(crate) others: &'static [&'static str],
-    /// Its arguments, for people. Those of a field follow from its [`Value`].
+    /// The usage text. That of a field is derived from its [`Value`].
     pub(crate) arguments: &'static str,
-    /// Where it may stand.
+    /// The sections or rule sets that allow the keyword, as bits.
     pub(crate) places: u8,
-    /// `no` and `default` may stand before it.
+    /// Whether `no` or `default` may precede the keyword.
     pub(crate) negatable: bool,
-    /// What becomes of it.
+    /// How the keyword is handled.
     pub(crate) with: Handling<T>,
-    /// What the keyword reference says about it.
+    /// The keyword's status in the reference.
     pub(crate) support: Support,
 }
 
@@ -75,19 +75,19 @@ impl<T> Keyword<T> {
         std::iter::once(self.name).chain(self.others.iter().copied()).filter(|it| !it.is_empty())
     }
 
-    /// `no` and `default` may stand before it.
+    /// Allows `no` or `default` before the keyword.
     pub(crate) const fn negatable(mut self) -> Self {
         self.negatable = true;
         self
     }
 
-    /// It has these names too.
+    /// Adds aliases.
     pub(crate) const fn also(mut self, others: &'static [&'static str]) -> Self {
         self.others = others;
         self
     }
 
-    /// Why it has no effect. The warning and the reference show the reason.
+    /// Sets the reason why the keyword has no effect. The warning and the reference show it.
     pub(crate) const fn because(self, reason: &'static str) -> Self {
         self.with_support(Support::NoEffect(reason))
     }
@@ -97,13 +97,13 @@ impl<T> Keyword<T> {
         self.with_support(Support::Note(text))
     }
 
-    /// Sets what the reference says about it.
+    /// Sets the keyword's status in the reference.
     pub(crate) const fn with_support(mut self, support: Support) -> Self {
         self.support = support;
         self
     }
 
-    /// The warning that it has no effect. `written`: the keyword as the message names it.
+    /// The warning that the keyword has no effect. `written` is its name in the message.
     pub(crate) fn warning(&self, written: &str, place: Span) -> Finding {
         match self.support {
             Support::NoEffect(reason) => no_effect(written, place).help(reason),
@@ -112,12 +112,12 @@ impl<T> Keyword<T> {
     }
 }
 
-/// A keyword whose value goes into a field, whatever section it stands in.
+/// A keyword that sets a field, and is allowed in any section that uses the table.
 pub(crate) const fn field<T>(name: &'static str, value: Value, target: Target<T>) -> Keyword<T> {
     field_in(name, place::ANY, value, target)
 }
 
-/// A keyword of some sections whose value goes into a field.
+/// A keyword that sets a field, and is allowed only in some sections.
 pub(crate) const fn field_in<T>(
     name: &'static str,
     places: u8,
@@ -129,7 +129,7 @@ pub(crate) const fn field_in<T>(
     Keyword { name, others: &[], arguments: "", places, negatable, with, support: Support::Full }
 }
 
-/// A keyword with arguments of its own kind.
+/// A keyword with its own argument parser.
 pub(crate) const fn key<T>(
     name: &'static str,
     arguments: &'static str,
@@ -150,7 +150,7 @@ pub(crate) const fn key<T>(
 /// The reason of a keyword without effect whose row gives none.
 const UNIMPLEMENTED: Support = Support::NoEffect("Standfast does not implement it");
 
-/// Keywords that are known and have no effect here.
+/// Keywords that are accepted but have no effect.
 pub(crate) const fn ignored<T>(others: &'static [&'static str], places: u8) -> Keyword<T> {
     Keyword {
         name: "",
@@ -163,7 +163,7 @@ pub(crate) const fn ignored<T>(others: &'static [&'static str], places: u8) -> K
     }
 }
 
-/// Keywords that were dealt with while the text was read.
+/// Keywords that the reader has already handled, or that need no handling.
 pub(crate) const fn done<T>(others: &'static [&'static str], places: u8) -> Keyword<T> {
     Keyword {
         name: "",
@@ -176,7 +176,7 @@ pub(crate) const fn done<T>(others: &'static [&'static str], places: u8) -> Keyw
     }
 }
 
-/// Names of a table's keywords, and whether they are acted on.
+/// The names of a table's keywords, each with whether it has an effect.
 pub(crate) fn names<T>(table: Table<T>) -> Vec<(&'static str, bool)> {
     let all = table.iter().copied().flatten().flat_map(|row| {
         let acted_on = !matches!(row.with, Handling::Ignored);
@@ -185,13 +185,13 @@ pub(crate) fn names<T>(table: Table<T>) -> Vec<(&'static str, bool)> {
     all.collect()
 }
 
-/// The table of a kind of section, in parts.
+/// The keyword table of a section type, in parts.
 pub(crate) type Table<T> = &'static [&'static [Keyword<T>]];
 
-/// Where a table is used: for messages.
+/// The section in which a table is used, for messages.
 #[derive(Clone, Copy)]
 pub(crate) struct SectionInfo<'a> {
-    /// The bit of [`place`].
+    /// The section's bit in [`allowed_in`].
     pub(crate) place: u8,
     /// `global`, `frontend`, …
     pub(crate) section: &'a str,
@@ -199,11 +199,11 @@ pub(crate) struct SectionInfo<'a> {
     pub(crate) name: &'a str,
 }
 
-/// Where the keywords of each table stand, by its address: every line of a file asks.
+/// The index of each table, by the table's address. Every line of a file needs a lookup.
 #[derive(Default)]
 pub(crate) struct Indexes(FxHashMap<usize, Index>);
 
-/// Part and row of a keyword with its name, by its words; the second may be missing.
+/// Maps the words of a keyword to its part, row and name. The second word may be empty.
 type Index = FxHashMap<(&'static str, &'static str), (usize, usize, &'static str)>;
 
 fn index<T>(table: Table<T>) -> Index {
@@ -218,7 +218,7 @@ fn index<T>(table: Table<T>) -> Index {
     index
 }
 
-/// The row of a keyword, and the name in it. `second`: the next word on its line, if it may belong to it.
+/// Finds the row of a keyword, and the name that matched. `second` is the next word, if it can be part of the keyword.
 fn find<T>(
     table: Table<T>,
     indexes: &mut Indexes,
@@ -232,7 +232,7 @@ fn find<T>(
     Some((&table[part][row], name))
 }
 
-/// Reads a line by a table. What is wrong with it goes to the findings.
+/// Parses a line with a table, and records any findings.
 pub(crate) fn apply<T>(
     table: Table<T>,
     site: SectionInfo<'_>,
@@ -295,7 +295,7 @@ pub(crate) fn apply<T>(
     }
 }
 
-/// Keywords of `global` of which the first line counts, with their other names: of all others it is the last.
+/// The `global` keywords for which the first line wins, each with its aliases. For all others the last line wins.
 const FIRST: &[&[&str]] = &[
     &["chroot"],
     &["cluster-secret"],
@@ -316,7 +316,7 @@ const FIRST: &[&[&str]] = &[
     &["user", "uid"],
 ];
 
-/// Keywords behind whose arguments HAProxy does not look: `stats realm HAProxy Statistics` works.
+/// The keywords whose extra arguments HAProxy ignores: `stats realm HAProxy Statistics` is valid.
 const OPEN: &[&str] = &[
     "balance",
     "capture cookie",
@@ -386,16 +386,16 @@ const OPEN: &[&str] = &[
     "unique-id-header",
 ];
 
-/// Sections in which that is so for all keywords.
+/// The sections in which HAProxy ignores the extra arguments of every keyword.
 const OPEN_SECTIONS: &[&str] = &["mailers", "resolvers", "ring"];
 
-/// Nothing may be left; `form`: what may stand here, for people.
+/// Reports extra arguments. `form` returns the usage text.
 fn end(
     args: &mut Args<'_>,
     site: SectionInfo<'_>,
     form: impl FnOnce() -> String,
 ) -> Result<(), Fault> {
-    // An empty word ends the line, unless a rule would lose its condition by that.
+    // An empty word ends the line, unless that would drop a rule's condition.
     if !args.has_condition() && !args.goes_on() {
         return Ok(());
     }
@@ -465,7 +465,7 @@ fn unknown<T>(table: Table<T>, site: SectionInfo<'_>, words: &[Word]) -> Finding
     }
 }
 
-/// An unknown word, with the one that was meant.
+/// The error for an unknown word, with a suggestion if a known word is similar.
 pub(crate) fn similar<'a>(
     message: String,
     word: &Word,
@@ -481,7 +481,7 @@ pub(crate) fn similar<'a>(
     }
 }
 
-/// Likewise, for names that people give: one of a similar name may be missing.
+/// Like [`similar`], for user-defined names. The suggestion is uncertain, because the definition may simply be missing.
 pub(crate) fn similar_name<'a>(
     message: String,
     word: &Word,
@@ -499,11 +499,11 @@ pub(crate) fn listed(words: &[&str]) -> String {
     }
 }
 
-/// So many options are listed for who wrote another one.
+/// The error for an unknown option lists the valid ones if there are at most this many.
 const FEW: usize = 16;
 
-/// Reads options that follow each other on one line: those of `bind`, `server`, `stats socket`.
-/// `what` begins messages, as in `'bind :80' in section 'frontend'`.
+/// Parses a sequence of options on one line, such as `bind`, `server` or `stats socket`. `what` is
+/// the prefix of messages, as in `'bind :80' in section 'frontend'`.
 pub(crate) fn options<T>(
     table: Table<T>,
     what: &str,
@@ -530,7 +530,7 @@ pub(crate) fn options<T>(
             Handling::Field(field, value) => field(target).set(context, args, value)?,
             Handling::Read(read) => read(context, target, args)?,
             Handling::Ignored | Handling::Done => {
-                // The column of arguments tells how many words belong to it.
+                // The usage text has one word for each argument to skip.
                 for _ in 0..row.arguments.split_whitespace().count() {
                     args.need("an argument")?;
                 }
@@ -541,7 +541,7 @@ pub(crate) fn options<T>(
     Ok(())
 }
 
-/// An option without effect here, with its arguments.
+/// An option that is accepted but has no effect, with its usage text.
 pub(crate) const fn ignored_option<T>(name: &'static str, arguments: &'static str) -> Keyword<T> {
     Keyword {
         name,
@@ -554,7 +554,7 @@ pub(crate) const fn ignored_option<T>(name: &'static str, arguments: &'static st
     }
 }
 
-/// An option that is acted on.
+/// An option with its own argument parser.
 pub(crate) const fn option<T>(
     name: &'static str,
     arguments: &'static str,

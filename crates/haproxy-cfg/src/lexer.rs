@@ -7,11 +7,11 @@ use crate::conditional;
 /// One word of a line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Word {
-    /// What it says, without quotes and escapes.
+    /// The text, without quotes and escapes.
     pub(crate) text: String,
-    /// The characters that it was made of.
+    /// The word's location in the source.
     pub(crate) place: Span,
-    /// How far into `place` the text begins, if it stands there unchanged.
+    /// The offset of the text in `span`, if it appears there unchanged.
     offset: Option<usize>,
 }
 
@@ -22,7 +22,7 @@ impl AsRef<str> for Word {
 }
 
 impl Word {
-    /// The place of some bytes of the text; the whole word where quotes or variables stand between.
+    /// The location of a byte range of the text, or of the whole word if quotes or variables have changed the text.
     pub(crate) fn part(&self, range: std::ops::Range<usize>) -> Span {
         match self.offset {
             Some(offset) => self.place.part(offset + range.start, range.len()),
@@ -30,31 +30,31 @@ impl Word {
         }
     }
 
-    /// Words that nobody wrote, at the place that asked for them.
+    /// A word that is not in the source, attributed to `span`.
     pub(crate) fn made(text: &str, place: Span) -> Self {
         Self { text: text.to_owned(), place, offset: None }
     }
 
-    /// The same place, saying something else.
+    /// A word with the same location and another text.
     pub(crate) fn with_text(&self, text: impl Into<String>) -> Self {
         Self { text: text.into(), place: self.place, offset: None }
     }
 }
 
-/// What is wrong with a line: at which byte, and what.
+/// The byte offset and description of a syntax error in a line.
 pub(crate) type SyntaxError = (usize, String);
 
 /// A word with a variable that is unset or empty.
 pub(crate) struct Unset {
     /// The name of the variable; of several, the last.
     pub(crate) name: String,
-    /// The word, which the line may lack if nothing is left of it.
+    /// The word. The line may omit it if it expands to nothing.
     pub(crate) word: Word,
     /// How many words precede it.
     pub(crate) index: usize,
 }
 
-/// Splits a line. `whole` is its place; `variable` gives the environment.
+/// Splits a line into words. `whole` is the line's location; `variable` looks up environment variables.
 pub(crate) fn split(
     line: &str,
     whole: Span,
@@ -63,7 +63,7 @@ pub(crate) fn split(
     split_with_unset(line, whole, variable).map(|(words, _)| words)
 }
 
-/// The same, and the words whose variables have no value.
+/// Like [`split`], but also returns the words whose variables have no value.
 pub(crate) fn split_with_unset(
     line: &str,
     whole: Span,
@@ -84,7 +84,7 @@ pub(crate) fn split_with_unset(
         empty: None,
         all_unset: Vec::new(),
     };
-    // The place of the quote that is open.
+    // The offset of the open quote, if any.
     let (mut single, mut double) = (None, None);
     let mut at = 0;
     while let Some(&byte) = bytes.get(at) {
@@ -126,7 +126,7 @@ pub(crate) fn split_with_unset(
     Ok((splitter.words, splitter.all_unset))
 }
 
-/// Splits a line in which every character stands for itself, as most do.
+/// The fast path for the common case: a line without quotes, escapes or comments.
 fn plain(line: &str, whole: Span) -> Vec<Word> {
     let start = |text: &str| text.as_ptr().addr() - line.as_ptr().addr();
     line.split_ascii_whitespace()
@@ -138,7 +138,7 @@ fn plain(line: &str, whole: Span) -> Vec<Word> {
         .collect()
 }
 
-/// The byte that an escape means, and how long it is. An unknown one is a backslash.
+/// The value and length of an escape sequence. An unknown sequence is a literal backslash.
 fn escape(bytes: &[u8], double: bool) -> Option<(u8, usize)> {
     Some(match bytes.get(1) {
         Some(b' ') => (b' ', 2),
@@ -167,7 +167,7 @@ struct Splitter<'l> {
     variable: &'l dyn Fn(&str) -> Option<String>,
     words: Vec<Word>,
     text: Vec<u8>,
-    /// Where the word began; `None` between words.
+    /// The offset of the current word; `None` between words.
     start: Option<usize>,
     /// The word names a variable that is not set and has no default.
     unset: bool,
@@ -184,7 +184,7 @@ impl Splitter<'_> {
     fn end(&mut self, at: usize) {
         let Some(start) = self.start.take() else { return };
         let is_nothing = std::mem::take(&mut self.unset) && self.text.is_empty();
-        // Bytes of the line are hidden already, those of escapes are not.
+        // The line's non-UTF-8 bytes are already escaped, but those from `\x` sequences are not.
         let text = sample::raw::hide(&sample::raw::show(&std::mem::take(&mut self.text)));
         let offset = self.line.get(start..at).and_then(|raw| raw.find(&text));
         let word = Word { text, place: self.whole.part(start, at - start), offset };
@@ -197,14 +197,14 @@ impl Splitter<'_> {
         }
     }
 
-    /// `$NAME`, `${NAME}`, `${NAME-default}`, `${LIST[*]}`: how long it is.
+    /// Expands `$NAME`, `${NAME}`, `${NAME-default}` or `${LIST[*]}`, and returns its length in the line.
     fn expand(&mut self, at: usize) -> Result<usize, SyntaxError> {
         let rest = &self.line[at + 1..];
         let (braces, rest) = match rest.strip_prefix('{') {
             Some(rest) => (1, rest),
             None => (0, rest),
         };
-        // `.FILE` and its kin; a JSON path (`$.name`) needs a backslash before it.
+        // Pseudo-variables such as `.FILE` start with a dot. The `$` of a JSON path (`$.name`) must be escaped.
         let letters = rest.strip_prefix('.').unwrap_or(rest);
         let first = letters.bytes().next().unwrap_or_default();
         if !(first.is_ascii_alphabetic() || first == b'_')
@@ -257,8 +257,9 @@ impl Splitter<'_> {
     }
 }
 
-/// The second level of quoting: arguments in parentheses, as in `streq("a b",c)`. `text` begins
-/// behind the opening one. The arguments, and how many bytes were used with the closing one.
+/// The second level of quoting: arguments in parentheses, as in `streq("a b",c)`. `text` starts
+/// after the opening parenthesis. Returns the arguments, and the number of bytes consumed including
+/// the closing parenthesis.
 pub(crate) fn arguments(text: &str) -> Option<(Vec<String>, usize)> {
     let (mut list, mut current) = (Vec::new(), String::new());
     let mut quote = None;
@@ -295,7 +296,7 @@ mod tests {
         Ok(split(line, whole, &variable)?.into_iter().map(|word| word.text).collect())
     }
 
-    /// Each of these was shown to HAProxy 2.6.12, which names the word that it read.
+    /// The expected words are those that HAProxy 2.6.12 printed for these lines.
     #[test]
     fn words_are_haproxys() {
         for (line, word) in [

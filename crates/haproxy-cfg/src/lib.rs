@@ -102,10 +102,10 @@ pub use outline::Outline;
 pub use saved::{States, publication_line, restore_publication, restore_tls};
 pub use tls::{based, system_authorities};
 
-/// The version that we tell, and that `version_atleast()` compares with unless the file names another one.
+/// The HAProxy version that Standfast reports. `version_atleast()` compares with it, unless the file specifies another.
 pub const VERSION: &str = "2.6.12";
 
-/// All keywords by the kind of line in which they stand, and whether they are acted on.
+/// All keywords by line type, each with whether it has an effect.
 pub fn keywords() -> [(&'static str, Vec<(&'static str, bool)>); 5] {
     [
         ("global", keyword::names(sections::GLOBAL)),
@@ -116,45 +116,45 @@ pub fn keywords() -> [(&'static str, Vec<(&'static str, bool)>); 5] {
     ]
 }
 
-/// What the command line says about the reading.
+/// The command-line options that affect parsing.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// `-L`: the name among peers; the host's without one.
+    /// `-L`: the local peer name; by default the host name.
     pub local_peer: Option<String>,
-    /// `-W`, `-Ws`: there is a master.
+    /// `-W`, `-Ws`: master-worker mode.
     pub master_worker: bool,
-    /// `-S`: the sockets of the master, with their options.
+    /// `-S`: the master CLI sockets, with their options.
     pub master_api: Vec<String>,
-    /// `-dr`: a server whose name has no address is no error.
+    /// `-dr`: an unresolvable server name is not an error.
     pub ignore_unresolved: bool,
     /// `-dW`: a warning is an error.
     pub zero_warning: bool,
-    /// `-N`: `maxconn` of proxies that have none.
+    /// `-N`: the default `maxconn` of proxies.
     pub proxy_maxconn: Option<u32>,
-    /// `-dV`: as `ssl-server-verify none` before the first line.
+    /// `-dV`: like `ssl-server-verify none` before the first line.
     pub trusts_servers: bool,
-    /// `-dR`: as `noreuseport`.
+    /// `-dR`: like `noreuseport`.
     pub own_ports: bool,
-    /// `-dG`: as `nogetaddrinfo`.
+    /// `-dG`: like `nogetaddrinfo`.
     pub ipv4_first: bool,
-    /// `-4`: as `dns-accept-family ipv4` behind the last line.
+    /// `-4`: like `dns-accept-family ipv4` after the last line.
     pub only_ipv4: bool,
-    /// For a line that is added to a configuration: the version of that. `None`: the text says it.
+    /// For a line that is added at run time: the version of the running configuration. `None`: the text specifies it.
     pub written_for: Option<WrittenFor>,
-    /// For a `server` line that is added to a backend: the checks of that need no port from it.
+    /// For a `server` line that is added at run time: the backend's checks specify their own ports.
     pub checks_name_ports: bool,
-    /// `-c`: nothing will run by it, so the functions of `core.register_init` are not called.
+    /// `-c`: the configuration will not run, so the functions of `core.register_init` are not called.
     pub only_checks: bool,
 }
 
-/// What came of reading.
+/// The result of loading a configuration.
 #[derive(Clone, Debug)]
 pub struct Loaded {
     /// The configuration; `None` if there are errors.
     pub config: Option<Config>,
-    /// What is to be said about it, in the order of the text.
+    /// The findings, in source order.
     pub findings: Vec<Finding>,
-    /// The text.
+    /// The source text.
     pub sources: SourceMap,
     zero_warning: bool,
 }
@@ -162,7 +162,7 @@ pub struct Loaded {
 /// Whether the program can start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It can.
+    /// The configuration is valid.
     Good,
     /// There are errors.
     Wrong,
@@ -183,7 +183,7 @@ impl Verdict {
 }
 
 impl Loaded {
-    /// Whether the program can start with it.
+    /// Whether the program can start with this configuration.
     #[must_use]
     pub fn verdict(&self) -> Verdict {
         let Some(config) = &self.config else { return Verdict::Wrong };
@@ -196,8 +196,8 @@ impl Loaded {
         }
     }
 
-    /// The error that `zero-warning` makes of warnings. It is not among the findings: a worker has to load what its
-    /// master has accepted, also if a warning has come with time.
+    /// The error that `zero-warning` turns warnings into. It is not among the findings, because a
+    /// worker must load what its master has accepted, even if a warning has appeared since.
     #[must_use]
     pub fn refused_warnings(&self) -> Option<Finding> {
         let strict = self.config.as_ref()?.global.zero_warning || self.zero_warning;
@@ -211,13 +211,13 @@ impl Loaded {
         Some(finding)
     }
 
-    /// The findings as HAProxy writes them to stderr, a line each (and what explains it below). For a terminal.
+    /// The findings in HAProxy's stderr format, for a terminal: one line each, followed by its help lines.
     #[must_use]
     pub fn lines(&self, pid: u32) -> String {
         self.render(pid, None)
     }
 
-    /// The same without configuration values, for a log.
+    /// Like [`Self::lines`], but without configuration values, for a log.
     #[must_use]
     pub fn public_lines(&self, pid: u32) -> String {
         let mut out = self.render(pid, Some(&Public::new(&self.sources)));
@@ -260,53 +260,53 @@ impl Loaded {
         out
     }
 
-    /// Files with lines that are wrong by themselves, whatever stands elsewhere.
+    /// The files that have syntax or usage errors, which do not depend on other files.
     fn wrong_files(&self) -> BTreeSet<FileId> {
         let alone = |it: &&Finding| matches!(it.code, Code::Syntax(_) | Code::Usage(_));
         let wrong = self.findings.iter().filter(|it| it.class == HaproxyLevel::Alert).filter(alone);
         wrong.filter_map(|it| Some(it.primary.as_ref()?.span.file)).collect()
     }
 
-    /// What is known of each code of a finding.
+    /// The description of each finding code.
     pub fn codes() -> impl Iterator<Item = CodeInfo> {
         Code::all().map(Code::info)
     }
 }
 
-/// Whether a file of this name is read when its folder is given as the configuration.
+/// Whether a file with this name is loaded when its directory is given as the configuration.
 #[must_use]
 pub fn is_read_from_folder(file: &Path) -> bool {
     let name = file.file_name().unwrap_or_default().to_string_lossy();
     name.ends_with(".cfg") && !name.starts_with('.')
 }
 
-/// Whether this word begins a section.
+/// Whether this word starts a section.
 #[must_use]
 pub fn begins_section(word: &str) -> bool {
     small_sections::KINDS.contains(&word)
 }
 
-/// Whether a condition of `.if` and of the command line's `-cc` holds.
+/// Evaluates a condition of `.if` or of the command line's `-cc`.
 ///
 /// # Errors
-/// What is not understood, and at which character (from 1).
+/// The syntax error, with its position (from 1).
 pub fn holds(condition: &str, environment: &dyn Environment) -> Result<bool, String> {
     let variable = |name: &str| environment.variable(name);
     let wrong = |(at, message): lexer::SyntaxError| {
         format!("{message} '{condition}' at position {}", at + 1)
     };
-    // Quotes and variables mean what they mean on a line with `.if`.
+    // Quotes and variables work as on an `.if` line.
     let words = lexer::split(condition, Span::NOWHERE, &variable).map_err(wrong)?;
     let text = words.iter().map(|word| word.text.as_str()).collect::<Vec<_>>().join(" ");
     conditional::holds(&text, &variable).map_err(wrong)
 }
 
-/// Reads files and folders in this order and makes one configuration of them.
+/// Loads files and directories, in this order, as one configuration.
 pub fn load(sources: &[PathBuf], options: &Options, environment: &dyn Environment) -> Loaded {
     reader::read(sources, options, environment)
 }
 
-/// Reads texts, each with its path, only as far as to know which lines count.
+/// Reads texts, each with its path, only far enough to determine their effective lines.
 pub fn outline(texts: &[(&Path, &str)], environment: &dyn Environment) -> Outline {
     reader::outline(texts, environment)
 }

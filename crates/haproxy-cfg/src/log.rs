@@ -11,7 +11,7 @@ use crate::model::log::{LineFormat, Sink, Target};
 use crate::model::section::Ring;
 use crate::value::Choice;
 
-/// What follows `log`.
+/// The usage text of `log`.
 pub(crate) const ARGUMENTS: &str =
     "<target> [len <n>] [format <f>] [sample <ranges>:<size>] <facility> [<level> [<minlevel>]]";
 
@@ -36,7 +36,7 @@ impl Choice for LineFormat {
     ];
 }
 
-/// Adds the ring that needs no section.
+/// Adds the built-in ring, unless a section declares it.
 pub(crate) fn add_usual_ring(rings: &mut Vec<Ring>) {
     if rings.iter().all(|ring| ring.name != USUAL_RING) {
         rings.push(Ring {
@@ -49,7 +49,7 @@ pub(crate) fn add_usual_ring(rings: &mut Vec<Ring>) {
     }
 }
 
-/// Gives targets what the `ring` that they name says.
+/// Applies the format and maximum length of each `ring` to the targets that use it.
 pub(crate) fn settle(targets: &mut [Target], rings: &[Ring]) {
     for target in targets {
         let Sink::Ring(name) = &target.sink else { continue };
@@ -59,7 +59,7 @@ pub(crate) fn settle(targets: &mut [Target], rings: &[Ring]) {
     }
 }
 
-/// A `log` line; `global`: whether the targets of `global` count too.
+/// Parses a `log` line. `global` records whether `log global` is in effect.
 pub(crate) fn line(
     context: &mut Context<'_>,
     args: &mut Args<'_>,
@@ -160,7 +160,7 @@ pub(crate) fn target(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<T
     Ok(target)
 }
 
-/// A level by its name.
+/// Parses the name of a log level.
 pub(crate) fn level(args: &mut Args<'_>) -> Result<u8, Fault> {
     number(args, LEVELS, "log level")
 }

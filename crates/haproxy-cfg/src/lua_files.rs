@@ -44,8 +44,8 @@ pub(crate) fn load(context: &mut Context<'_>, global: &mut Global) {
     global.scripts = Some(Arc::new(scripts));
 }
 
-/// Loads the scripts of the other threads, and runs those of `register_init`: before `chroot` and `user` count, and
-/// while a reload can be refused.
+/// Loads the scripts of the other threads and runs the `register_init` functions. This happens
+/// before `chroot` and `user` take effect, and while a reload can still be rejected.
 pub(crate) fn initialize(context: &mut Context<'_>, config: &Config) {
     let Some(scripts) = &config.global.scripts else { return };
     if context.findings.iter().any(|finding| finding.class == HaproxyLevel::Alert) {
@@ -59,8 +59,8 @@ pub(crate) fn initialize(context: &mut Context<'_>, config: &Config) {
     }
 }
 
-/// Proxies with their servers as the class `core` has them. `listeners`: their names, by the place of their
-/// proxy.
+/// The proxies and their servers, as Lua's `core` class exposes them. `listeners` returns the
+/// listener names for a proxy index.
 pub fn proxies(config: &Config, listeners: impl Fn(usize) -> Vec<String>) -> Datum {
     let table = |all: Vec<(&str, Datum)>| {
         Datum::Table(all.into_iter().map(|(key, value)| (key.into(), value)).collect())
@@ -100,10 +100,11 @@ pub fn proxies(config: &Config, listeners: impl Fn(usize) -> Vec<String>) -> Dat
     }))
 }
 
-/// `add`, `set` or `delete` in one of these lists, as scripts ask for it: that word, the file, the key, the value.
+/// Applies a script's change to a pattern list or map. `args` are the operation (`add`, `set` or
+/// `delete`), the file, the key and the value.
 ///
 /// # Errors
-/// There is no such list, or an argument is missing.
+/// The list does not exist, or an argument is missing.
 pub fn change_list(lists: &[Arc<Reference>], args: &[Datum]) -> Result<(), String> {
     let text = |at: usize| {
         let text = args.get(at).and_then(Datum::text);
@@ -116,7 +117,8 @@ pub fn change_list(lists: &[Arc<Reference>], args: &[Datum]) -> Result<(), Strin
         return Err(format!("unknown map or acl file '{file}'"));
     }
     for list in found {
-        // As in HAProxy a key that the list cannot use is passed over: an error would end the task that feeds it.
+        // As in HAProxy, a key that is invalid for the list is skipped. An error would end the task
+        // that fills the list.
         match &*what {
             "add" => drop(list.ensure(&key, None)),
             "delete" => list.discard(&key),
@@ -126,7 +128,7 @@ pub fn change_list(lists: &[Arc<Reference>], args: &[Datum]) -> Result<(), Strin
     Ok(())
 }
 
-/// What is known of a server before the proxy runs: its name, address and weight.
+/// The statistics of a server that are known before the proxy runs: its name, address and weight.
 fn server(config: &Config, proxy: &str, name: &str) -> Option<Datum> {
     let all = config.proxies.iter().filter(|it| *it.name == *proxy);
     let server = all.flat_map(|it| &it.servers).find(|it| *it.name == *name)?;
@@ -148,7 +150,7 @@ fn server(config: &Config, proxy: &str, name: &str) -> Option<Datum> {
     Some(Datum::Table(all.into_iter().map(|(key, value)| (key.into(), value)).collect()))
 }
 
-/// What a file may ask while it is loaded, and its functions once the configuration is read.
+/// The host interface for scripts while their files load, and for their init functions after parsing.
 struct Loading<'c, 'w> {
     context: &'c mut Context<'w>,
     config: Option<&'c Config>,
@@ -200,7 +202,7 @@ impl lua::Host for Loading<'_, '_> {
     }
 }
 
-/// The function of `lua.name`, which may stand in such a list of rules.
+/// Finds the registered function for `lua.name` that has this kind and satisfies `fits`.
 fn function<'g>(
     global: &'g Global,
     word: &Word,
@@ -219,7 +221,7 @@ fn function<'g>(
     Err(Box::new(similar_name(message, word, names.iter().map(String::as_str))))
 }
 
-/// `http-request lua.name <argument>…` and its like.
+/// `lua.name <argument>…` in `http-request` or another rule set.
 pub(crate) fn action(
     context: &mut Context<'_>,
     args: &mut Args<'_>,

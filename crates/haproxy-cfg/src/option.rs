@@ -25,7 +25,7 @@ macro_rules! mode {
             if args.on() {
                 *mode = $mode;
             } else if *mode == $mode {
-                // `no` takes away this mode, and no other one that `defaults` may have set.
+                // `no` clears only this mode, not another one that `defaults` may have set.
                 *mode = ConnectionMode::KeepAlive;
             }
             Ok(())
@@ -61,7 +61,7 @@ macro_rules! removed {
 
 /// One row for each option.
 pub(crate) static OPTIONS: &[Keyword<Draft>] = &[
-    // ---- what becomes of connections ----------------------------------------------------------
+    // ---- connection handling ------------------------------------------------------------------
     mode!("option http-keep-alive", ConnectionMode::KeepAlive),
     mode!("option http-server-close", ConnectionMode::ServerClose),
     mode!("option httpclose", ConnectionMode::Close),
@@ -156,18 +156,18 @@ pub(crate) static OPTIONS: &[Keyword<Draft>] = &[
     switch!("option log-health-checks", BACK, log_checks),
     switch!("option socket-stats", FRONT, socket_stats),
     switch!("option contstats", FRONT, continuous_stats),
-    // ---- choosing a server --------------------------------------------------------------------
+    // ---- server selection ---------------------------------------------------------------------
     switch!("option allbackups", BACK, all_backups),
     switch!("option persist", BACK, persist),
     switch!("option checkcache", BACK, check_cache),
     switch!("option prefer-last-server", BACK, prefer_last_server),
     key("option redispatch", "[<interval>]", BACK, |context, draft: &mut Draft, args| {
-        // Before 3.0 the option is on with 0, although no retry leaves by its number.
+        // Before 3.0, an interval of 0 enables the option, but no retry number triggers a redispatch.
         let zero = if context.global.written_for.is_at_least(3, 0) { 0 } else { i32::MAX };
         draft.proxy.redispatch = match (args.on(), args.peek()) {
             (false, _) => 0,
             (true, None) => -1,
-            // To HAProxy a word such as `yes` is 0.
+            // HAProxy reads a word such as `yes` as 0.
             (true, Some(text)) if text.starts_with(char::is_alphabetic) => zero,
             (true, Some(_)) => match args.number(i32::MIN..=i32::MAX)? {
                 0 => zero,
@@ -182,7 +182,7 @@ pub(crate) static OPTIONS: &[Keyword<Draft>] = &[
     })
     .also(&["transparent"])
     .negatable(),
-    // ---- times --------------------------------------------------------------------------------
+    // ---- timeouts -----------------------------------------------------------------------------
     timeout!("timeout client", FRONT, client),
     timeout!("timeout server", BACK, server),
     timeout!("timeout connect", BACK, connect),
@@ -198,7 +198,7 @@ pub(crate) static OPTIONS: &[Keyword<Draft>] = &[
     removed!("contimeout", BACK, "timeout connect", connect),
     removed!("clitimeout", FRONT, "timeout client", client),
     removed!("srvtimeout", BACK, "timeout server", server),
-    // ---- known, and without effect here -------------------------------------------------------
+    // ---- accepted, but without effect ---------------------------------------------------------
     ignored(&["option log-steps"], ALL).because(reason::LOG_PROFILE),
     ignored(&["option use-small-buffers"], ALL).because("it tunes HAProxy's memory management"),
     ignored(&["option splice-auto", "option splice-request", "option splice-response"], ALL)
@@ -250,7 +250,7 @@ fn told(
     Ok(told)
 }
 
-/// A network, whose address may be the name of a host of IPv4.
+/// Parses the network of `except`, whose address may be a host name that resolves to IPv4.
 fn excepted(
     context: &mut crate::context::Context<'_>,
     word: &crate::lexer::Word,
@@ -288,7 +288,7 @@ fn forwarded(
     Ok(Some(made))
 }
 
-/// Those without which dead connections stay, and that are not set.
+/// The unset timeouts without which dead connections are never closed.
 pub(crate) fn lacks(timeouts: &Timeouts, front: bool, back: bool) -> Vec<&'static str> {
     let mut list = Vec::new();
     if front && timeouts.client.is_none() {

@@ -19,7 +19,7 @@ use crate::model::{Config, Proxy};
 use crate::resolve::kind;
 use crate::{Environment, HaproxyLevel};
 
-/// Who serves clients as root, if root starts it.
+/// The finding for a proxy that handles clients as root if root starts it.
 #[must_use]
 pub fn privileged(config: &Config) -> Option<Finding> {
     let message =
@@ -30,18 +30,18 @@ pub fn privileged(config: &Config) -> Option<Finding> {
     })
 }
 
-/// Descriptors of a connection: the client's and the server's.
+/// The file descriptors per connection: one for the client and one for the server.
 const EACH: u64 = 2;
-/// Those of listeners, logs and checks.
+/// The file descriptors reserved for listeners, logs and checks.
 const OTHERS: u64 = 200;
-/// The same of a small configuration, as HAProxy counts.
+/// The reserve of a small configuration, as HAProxy counts it.
 const FEWEST_OTHERS: u64 = 28;
-/// The same with room for a reload, which happens in the process that has the connections.
+/// The reserve of a small configuration with room for a reload, which runs in the process that has the connections.
 const RELOADING_OTHERS: u64 = 60;
 /// The port of MySQL and MariaDB.
 const MYSQL: u16 = 3306;
 
-/// How many connections HAProxy allows in so many megabytes (`-m`): each has two buffers and what TLS needs.
+/// The number of connections that HAProxy allows for a memory limit (`-m`). Each needs two buffers and any TLS state.
 pub fn connections_within(megabytes: u64, config: &Config) -> u32 {
     const SESSION: u64 = 2232;
     const HANDSHAKE: u64 = 76 * 1024;
@@ -55,29 +55,29 @@ pub fn connections_within(megabytes: u64, config: &Config) -> u32 {
     let kept = u64::from(config.global.tls.sessions.unwrap_or(20_000)) * 200;
     let room = (megabytes << 20).saturating_sub(kept) * 97 / 100;
     let most = room / (SESSION + 2 * config.global.tune.buffer as u64 + tls);
-    // Its first two digits.
+    // Round down to two significant digits.
     let unit = 10_u64.pow(most.max(1).ilog10().saturating_sub(1));
     u32::try_from(most / unit * unit).unwrap_or(u32::MAX).max(1)
 }
 
-/// How many descriptors so many connections need.
+/// The number of file descriptors that this many connections need.
 pub fn descriptors(connections: u32) -> u64 {
     u64::from(connections) * EACH + OTHERS
 }
 
-/// Without so many descriptors the process does not start with so many connections.
+/// The minimum number of file descriptors with which the process starts for this many connections.
 pub fn least_descriptors(connections: u32) -> u64 {
     u64::from(connections) * EACH + FEWEST_OTHERS
 }
 
-/// How many connections so many descriptors carry. Of few descriptors, few are kept for other things.
+/// The number of connections that a descriptor limit allows. The reserve shrinks with a low limit.
 pub fn connections(descriptors: u64) -> u32 {
     let fewest = (descriptors / 4).clamp(FEWEST_OTHERS, RELOADING_OTHERS);
     let others = (descriptors / 16).clamp(fewest, OTHERS);
     u32::try_from(descriptors.saturating_sub(others) / EACH).unwrap_or(u32::MAX).max(1)
 }
 
-/// Looks for them all.
+/// Runs the outage checks.
 #[must_use]
 pub fn find(config: &Config, environment: &dyn Environment) -> Vec<Finding> {
     let mut findings = same_addresses(config);
@@ -99,7 +99,7 @@ fn warning(code: Outages, place: Span, message: String) -> Finding {
     Finding::warning(code, message).class(HaproxyLevel::Nothing).at(place, "")
 }
 
-/// A page of statistics that `stats auth` of `defaults` only seems to protect.
+/// Finds a statistics page that `stats auth` in `defaults` only appears to protect.
 fn open_statistics(proxy: &Proxy) -> Option<Finding> {
     let page = proxy.stats.as_ref().filter(|_| !proxy.disabled)?;
     (page.hides_users && page.users.is_empty() && page.rules.is_empty()).then(|| {
@@ -112,7 +112,7 @@ fn open_statistics(proxy: &Proxy) -> Option<Finding> {
     })
 }
 
-/// A page of statistics on which everybody may take servers out.
+/// Finds a statistics page on which anyone can disable servers.
 fn open_administration(proxy: &Proxy) -> Option<Finding> {
     let page = proxy.stats.as_ref().filter(|_| !proxy.disabled && proxy.mode == Mode::Http)?;
     let obeys_all = page.admin.iter().flatten().any(|it| it.text() == "if TRUE");
@@ -123,7 +123,7 @@ fn open_administration(proxy: &Proxy) -> Option<Finding> {
         &proxy.request_rules,
         &page.rules,
     ];
-    // Any other rule may be meant to keep strangers out.
+    // Any other rule may be meant to restrict access.
     let lets_pass = |action: &Action| matches!(action, Action::Edit(_) | Action::Prometheus);
     let has_no_guard = lists.into_iter().flatten().all(|rule| lets_pass(&rule.action));
     let is_open = obeys_all && page.users.is_empty() && has_no_guard && proxy.redirects.is_empty();
@@ -134,7 +134,7 @@ fn open_administration(proxy: &Proxy) -> Option<Finding> {
     Some(finding.help("add `stats auth USER:PASSWORD`, or use `stats admin if LOCALHOST`"))
 }
 
-/// It listens on all addresses or on a public one, and demands no certificate.
+/// Whether a listener is on a wildcard or public address, and requires no client certificate.
 fn is_for_everybody(bind: &Bind) -> bool {
     let is_inner = |address: IpAddr| match address {
         IpAddr::V4(it) => it.is_loopback() || it.is_private() || it.is_link_local(),
@@ -144,7 +144,7 @@ fn is_for_everybody(bind: &Bind) -> bool {
         && bind.tls.as_ref().is_none_or(|tls| tls.verify != Verify::Required)
 }
 
-/// Two proxies with one address.
+/// Finds proxies that listen on the same address.
 fn same_addresses(config: &Config) -> Vec<Finding> {
     let mut first: HashMap<_, (usize, Span)> = HashMap::new();
     let mut findings = Vec::new();
@@ -153,7 +153,7 @@ fn same_addresses(config: &Config) -> Vec<Finding> {
             let endpoints = bind.endpoints.iter().filter_map(|it| match it {
                 Endpoint::Ip(address) => Some((it, address.to_string())),
                 Endpoint::Unix(path) => Some((it, path.display().to_string())),
-                // The system refuses the second one; and who passes sockets knows what they do.
+                // The kernel rejects a duplicate abstract name, and sharing an inherited socket is deliberate.
                 _ => None,
             });
             for (endpoint, address) in endpoints {
@@ -183,11 +183,11 @@ fn same_addresses(config: &Config) -> Vec<Finding> {
     findings
 }
 
-/// `maxconn` of the process, which its descriptors cannot carry.
+/// Finds a global `maxconn` that exceeds the file descriptor limit.
 fn too_many_connections(config: &Config, environment: &dyn Environment) -> Option<Finding> {
     let (maxconn, place) = config.global.maxconn.zip(config.global.maxconn_place)?;
     let needs = descriptors(maxconn);
-    // A low `ulimit-n` is no limit: the proxy takes what `maxconn` needs.
+    // A low `ulimit-n` does not matter: the proxy raises the limit to what `maxconn` needs.
     let text = environment.read(Path::new("/proc/sys/fs/nr_open")).ok()?;
     let has: u64 = String::from_utf8(text).ok()?.trim().parse().ok()?;
     let message =
@@ -196,7 +196,8 @@ fn too_many_connections(config: &Config, environment: &dyn Environment) -> Optio
     (has < needs).then(|| warning(Outages::Descriptors, place, message).help(remedy))
 }
 
-/// `maxconn` of a proxy that is more than the process takes; one finding, for it mostly stands in `defaults`.
+/// Finds a proxy's `maxconn` that exceeds the global one. It is reported once, because it usually
+/// comes from `defaults`.
 fn unreachable_limit(config: &Config) -> Option<Finding> {
     let (most, place) = config.global.maxconn.zip(config.global.maxconn_place)?;
     let fronts = config.proxies.iter().filter(|it| !it.disabled && it.kind.is_frontend());
@@ -211,7 +212,7 @@ fn unreachable_limit(config: &Config) -> Option<Finding> {
     Some(finding.also(place, "the process-wide limit"))
 }
 
-/// Addresses of `bind` lines that the machine does not have and does not get.
+/// Finds `bind` addresses that this host does not have and will not get.
 pub fn absent(config: &Config, has: impl Fn(SocketAddr) -> bool) -> Vec<Finding> {
     let proxies = config.proxies.iter().filter(|it| !it.disabled);
     let binds = proxies.flat_map(|it| &it.binds).filter(|it| !it.transparent);
@@ -231,7 +232,7 @@ pub fn absent(config: &Config, has: impl Fn(SocketAddr) -> bool) -> Vec<Finding>
     lacking.map(finding).collect()
 }
 
-/// Backends that nobody is sent to, where that can be known.
+/// Finds backends that no frontend uses, if that is known at load time.
 fn unused(config: &Config) -> Vec<Finding> {
     let mut used: HashSet<usize> = HashSet::new();
     let mut has_frontend = false;
@@ -241,7 +242,7 @@ fn unused(config: &Config) -> Vec<Finding> {
         for switch in &proxy.switching {
             match switch.to {
                 BackendChoice::Known(backend) => used.insert(backend),
-                // It may be any.
+                // A dynamic name may select any backend.
                 BackendChoice::Named(_) => return Vec::new(),
             };
         }
@@ -251,7 +252,7 @@ fn unused(config: &Config) -> Vec<Finding> {
         servers.any(|it| it.track.as_ref().is_some_and(|(backend, _)| **backend == *name))
     };
     let all = config.proxies.iter().enumerate().filter(|(index, it)| {
-        // One without servers holds a table, or answers itself.
+        // A backend without servers holds a stick table or responds by itself.
         has_frontend && it.kind == Kind::Backend && !it.servers.is_empty() && !used.contains(index)
     });
     all.filter(|(_, it)| !it.disabled && !tracked(&it.name))
@@ -262,7 +263,7 @@ fn unused(config: &Config) -> Vec<Finding> {
         .collect()
 }
 
-/// Servers that get clients after their death, where others could take them.
+/// Finds servers that keep receiving traffic when they are down, although other servers could take it.
 fn unchecked(proxy: &Proxy) -> Option<Finding> {
     let active = || proxy.servers.iter().filter(|it| !it.disabled);
     let is_blind =
@@ -300,7 +301,7 @@ fn blocked_checks(proxy: &Proxy) -> Option<Finding> {
     )
 }
 
-/// Applications that get more connections than they have processes.
+/// Finds FastCGI applications that may get more connections than they have processes.
 fn held_processes(proxy: &Proxy) -> Option<Finding> {
     let application = proxy.application.as_ref().filter(|it| it.keep && !it.multiplexes)?;
     let asked = |it: &&Arc<Server>| it.protocol.as_deref() == Some("fcgi") && !it.disabled;
@@ -318,7 +319,7 @@ fn held_processes(proxy: &Proxy) -> Option<Finding> {
     )
 }
 
-/// Databases of which one takes all writes, and takes them back as soon as it answers again.
+/// Finds a primary database that takes all writes, and takes them back as soon as it recovers.
 fn returning_writer(proxy: &Proxy) -> Option<Finding> {
     let writer = proxy.servers.iter().find(|it| !it.backup && !it.disabled)?;
     let is_database = matches!(&proxy.checks_of(writer).kind, CheckKind::Protocol(it) if it.protocol == "mysql")

@@ -6,13 +6,13 @@ use findings::source::{SourceMap, Span};
 use crate::lexer::Word;
 use crate::reader::{Line, Prefix, Section};
 
-/// A text after quotes, variables and `.if`. Two lines that say the same are equal.
+/// A configuration after quotes, variables and `.if` are processed. Equivalent lines compare equal.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outline {
     /// The first line of each section and its other lines, with one space between words.
     pub sections: Vec<(String, Vec<String>)>,
-    /// The lines that may say something else to a process with other variables, as they are written: those of `.if`,
-    /// those that it leaves out, those with variables, and those that cannot be read.
+    /// The lines, as written, whose meaning may differ in another environment: `.if` directives,
+    /// the lines that they exclude, lines with variables, and lines with syntax errors.
     pub uncertain: Vec<String>,
 }
 

@@ -13,21 +13,21 @@ use crate::lexer::Word;
 use crate::model::Variables;
 use crate::side_files::SideFiles;
 
-/// Where relative paths begin.
+/// The base of relative paths: `default-path`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// Where the program was started.
+    /// The working directory.
     #[default]
     Current,
-    /// In the folder of the file that names them.
+    /// The directory of the current configuration file.
     Config,
-    /// One above it.
+    /// The parent of the current configuration file's directory.
     Parent,
-    /// There.
+    /// This directory.
     Folder(PathBuf),
 }
 
-/// What a line has seen, for a script that is loaded later than its line is read.
+/// The base directory and variables at a line, for a script that is loaded after its line is parsed.
 pub(crate) struct Moment {
     folder: PathBuf,
     variables: Variables,
@@ -37,19 +37,19 @@ pub(crate) struct Overlay<'a> {
     /// The environment without these changes.
     pub(crate) outer: &'a dyn Environment,
     variables: RefCell<Variables>,
-    /// The command line has named this node: `localpeer` does not count.
+    /// Whether the command line sets the local peer name, which overrides `localpeer`.
     pub(crate) has_local_peer: bool,
-    /// `nogetaddrinfo`: HAProxy calls `gethostbyname` then, which knows IPv4 alone.
+    /// `nogetaddrinfo`: HAProxy then calls `gethostbyname`, which returns only IPv4 addresses.
     pub(crate) ipv4_first: Cell<bool>,
-    /// Findings about the files that were read through it.
+    /// Findings about the files that were read through this overlay.
     pub(crate) side_files: SideFiles,
     origin: RefCell<Origin>,
-    /// The folder of the file that is read.
+    /// The directory of the current configuration file.
     folder: RefCell<PathBuf>,
 }
 
 impl<'a> Overlay<'a> {
-    /// `own`: variables that the program sets itself.
+    /// `own` are the variables that the program sets itself.
     pub(crate) fn new(outer: &'a dyn Environment, own: BTreeMap<&'static str, String>) -> Self {
         let mut variables = Variables::default();
         variables.own = own;
@@ -64,7 +64,7 @@ impl<'a> Overlay<'a> {
         }
     }
 
-    /// A line of `global` takes effect on the variables of the lines below it.
+    /// Applies a `global` line's effect on the variables of later lines.
     pub(crate) fn change(&mut self, words: &[Word]) {
         let text = |at: usize| words.get(at).map(|word| word.text.as_str());
         match (text(0), text(1), text(2)) {
@@ -81,7 +81,7 @@ impl<'a> Overlay<'a> {
         }
     }
 
-    /// The same for `setenv` and its siblings alone.
+    /// Like [`Self::change`], but only for `setenv`, `presetenv`, `unsetenv` and `resetenv`.
     pub(crate) fn set(&self, words: &[Word]) {
         let text = |at: usize| words.get(at).map(|word| word.text.clone());
         let (Some(keyword), name) = (words.first(), text(1)) else { return };
@@ -98,7 +98,7 @@ impl<'a> Overlay<'a> {
         }
     }
 
-    /// Undoes what they did, for who goes through the lines again.
+    /// Undoes the changes of [`Self::set`], before a second pass over the lines.
     pub(crate) fn rewind(&self) {
         self.variables.borrow_mut().rewind();
     }
@@ -116,22 +116,22 @@ impl<'a> Overlay<'a> {
         all.extend([separator, family, address]);
     }
 
-    /// What the program and the file have set.
+    /// The variables that the program and the file have set.
     pub(crate) fn variables(&self) -> Variables {
         self.variables.borrow().clone()
     }
 
-    /// Relative paths begin there from now on.
+    /// Sets the base of relative paths.
     pub(crate) fn begin_at(&self, origin: Origin) {
         *self.origin.borrow_mut() = origin;
     }
 
-    /// Where they begin now.
+    /// The current base of relative paths.
     pub(crate) fn origin(&self) -> Origin {
         self.origin.borrow().clone()
     }
 
-    /// The text of this file is read now.
+    /// Makes this the current configuration file.
     pub(crate) fn enter(&self, file: &Path) {
         let folder = file.parent().unwrap_or(Path::new(""));
         if self.folder.borrow().as_os_str() != folder.as_os_str() {
@@ -139,12 +139,12 @@ impl<'a> Overlay<'a> {
         }
     }
 
-    /// A path as the outer environment has it.
+    /// Resolves a path for the outer environment.
     pub(crate) fn whole(&self, path: &Path) -> PathBuf {
         self.base().join(path)
     }
 
-    /// Reads what a line has named whose paths began in `folder`.
+    /// Runs `read` with `folder` as the base of relative paths.
     pub(crate) fn within<T>(&self, folder: PathBuf, read: impl FnOnce() -> T) -> T {
         let before = self.origin.replace(Origin::Folder(folder));
         let found = read();
@@ -152,12 +152,12 @@ impl<'a> Overlay<'a> {
         found
     }
 
-    /// The variables and the folder of the line that is read.
+    /// The base directory and variables of the current line.
     pub(crate) fn moment(&self) -> Moment {
         Moment { folder: self.base(), variables: self.variables() }
     }
 
-    /// Reads something with those of an earlier line.
+    /// Runs `read` with the base directory and variables of an earlier line.
     pub(crate) fn back_at<T>(&self, moment: Moment, read: impl FnOnce() -> T) -> T {
         let variables = self.variables.replace(moment.variables);
         let found = self.within(moment.folder, read);
@@ -165,7 +165,7 @@ impl<'a> Overlay<'a> {
         found
     }
 
-    /// The folder in which relative paths begin now.
+    /// The directory against which relative paths are currently resolved.
     pub(crate) fn base(&self) -> PathBuf {
         match &*self.origin.borrow() {
             Origin::Current => PathBuf::new(),
@@ -181,7 +181,7 @@ impl Environment for Overlay<'_> {
         self.outer.read(&self.whole(path))
     }
 
-    /// What is found there has names that begin as `path` does.
+    /// The returned paths start with `path` as it was given.
     fn folder(&self, path: &Path) -> Option<Vec<PathBuf>> {
         let base = self.base();
         let found = self.outer.folder(&base.join(path))?;

@@ -14,13 +14,13 @@ const STATEMENT: Quoting = Quoting { quotes: &['"', '\''], comments: &['#'] };
 /// The words that may follow the body of a response.
 const AFTER_BODY: &[&str] = &["if", "unless", "status", "deny_status", "content-type", "hdr"];
 
-/// A statement as the lexer is to read it, and the findings about it. `place` is the whole line.
+/// The statement to pass to the lexer, and its findings. `span` is the whole line.
 pub(crate) fn statement(line: &str, place: Span) -> (Cow<'_, str>, Vec<Finding>) {
     let pasted = Pasted::new(line, STATEMENT, roles);
     (pasted.line(), findings(&pasted, place))
 }
 
-/// The findings about a line of any file. `place` is the whole line.
+/// The findings about a line of any file. `span` is the whole line.
 pub(crate) fn findings(pasted: &Pasted<'_>, place: Span) -> Vec<Finding> {
     let codes = [Syntax::OddSpace.into(), Syntax::PastedCharacter.into()];
     let mut found: Vec<Finding> = pasted.findings(|it| place.part(it.start, it.len()), codes);
@@ -72,7 +72,7 @@ fn roles(words: &Words<'_>) -> Roles {
 enum Argument {
     /// The body of a response.
     Body,
-    /// Another text for people.
+    /// Other human-readable text.
     Message,
     /// A log format. Without straight quotes around it, typographic ones may have been meant as quotes.
     LogFormat,
@@ -82,7 +82,7 @@ enum Argument {
     Variable,
 }
 
-/// The free-form argument of `word` in `line`, and how many words further it is.
+/// The free-form argument of `word` in `line`, and its distance from `word` in words.
 fn argument(line: &[&str], word: &str) -> Option<(usize, Argument)> {
     let keyword = line[0];
     let is_check = matches!(keyword, "http-check" | "tcp-check");

@@ -13,10 +13,10 @@ use crate::reference::{Entry, entries};
 use crate::value::{OFF, ON};
 use crate::{bind, server, small_sections, stick_table};
 
-/// A section while it is read.
+/// A `peers` section being parsed.
 pub(crate) struct Draft {
     peers: Peers,
-    /// Our name.
+    /// The name of the local peer.
     own: String,
     /// `default-server`
     defaults: server::Draft,
@@ -24,7 +24,7 @@ pub(crate) struct Draft {
     bind_options: Vec<Word>,
     /// Each `bind` line with its address and its options so far.
     binds: Vec<(Span, Word, Vec<Word>)>,
-    /// Our address in a `peer` line, and where that stands.
+    /// The address on the local peer's `peer` line, and that line's location.
     address: Option<(Word, Span)>,
 }
 
@@ -45,7 +45,7 @@ static PEERS: &[&[Keyword<Draft>]] = &[&[
     key("default-bind", "<option>…", ANY, |_, it, args| {
         let words = args.rest();
         it.bind_options.extend_from_slice(words);
-        // As in HAProxy it counts for a `bind` above it too, and the last word wins.
+        // As in HAProxy, the options also apply to an earlier `bind` line, and the last one wins.
         for (_, _, options) in &mut it.binds {
             options.extend_from_slice(words);
         }

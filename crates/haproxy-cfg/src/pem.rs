@@ -22,8 +22,8 @@ pub(crate) fn named_file(
     x509::pem::read(&bytes).map_err(refusal)
 }
 
-/// The PEM texts of files that lie in a folder or beside a certificate. HAProxy starts without those that it cannot
-/// use, so they are skipped with a warning.
+/// The PEM texts of files in a directory or next to a certificate. HAProxy starts without those
+/// that it cannot use, so they are skipped with a warning.
 pub(crate) fn found_files(
     context: &mut Context<'_>,
     word: &Word,
@@ -47,7 +47,7 @@ pub(crate) fn found_files(
     Ok(found)
 }
 
-/// The blocks of a file whose label ends with `CERTIFICATE`, each up to its last line if it has that.
+/// The blocks whose label ends with `CERTIFICATE`, each through its END line if it has one.
 fn certificate_blocks(pem: &str) -> impl Iterator<Item = &str> {
     const BEGIN: &str = "-----BEGIN ";
     const TAIL: &str = "CERTIFICATE-----";
@@ -65,12 +65,12 @@ fn is_certificate(block: &str) -> bool {
     read.is_ok_and(|all| all.iter().all(|der| x509::Certificate::parse(der).is_some()))
 }
 
-/// The first certificate of a file, if it is whole. Keys may lie beside it.
+/// The first certificate of a file, if it is intact. The file may also contain keys.
 pub(crate) fn first_certificate(pem: &str) -> Option<&str> {
     certificate_blocks(pem).next().filter(|block| is_certificate(block))
 }
 
-/// The file, or its whole certificates if something else in it cannot be read.
+/// The whole file, or only its intact certificates if another part is unreadable.
 pub(crate) fn readable_certificates(pem: &[u8]) -> String {
     let text = String::from_utf8_lossy(pem);
     if x509::judge::certificates(pem).is_ok() {
@@ -82,7 +82,7 @@ pub(crate) fn readable_certificates(pem: &[u8]) -> String {
         .collect()
 }
 
-/// There are authorities, and no chain can end with any: none is self-signed or has marks of trust.
+/// Whether the file has CA certificates but no trust anchor: none is self-signed or has trust settings.
 pub(crate) fn lacks_root(pem: &[u8]) -> bool {
     let blocks = x509::blocks(pem, "CERTIFICATE");
     let all: Vec<_> = blocks.iter().filter_map(|der| x509::Certificate::parse(der)).collect();
@@ -91,13 +91,13 @@ pub(crate) fn lacks_root(pem: &[u8]) -> bool {
         && x509::blocks(pem, "TRUSTED CERTIFICATE").is_empty()
 }
 
-/// The readable blocks of a file that has others too, if a certificate and a key are among them.
+/// The readable blocks of a partly damaged file, if they include a certificate and a key.
 pub(crate) fn without_damage(pem: &[u8]) -> Option<String> {
     const BEGIN: &str = "\n-----BEGIN ";
     let text = format!("\n{}", String::from_utf8_lossy(pem));
     let (whole, damaged): (Vec<&str>, Vec<&str>) =
         text.split(BEGIN).skip(1).partition(|block| is_readable(block));
-    // That stays an error: a reload must not replace a whole chain by one that is half written.
+    // A damaged certificate remains an error: a reload must not replace a complete chain with a half-written one.
     if damaged.iter().any(|block| begins_certificate(block)) {
         return None;
     }
@@ -106,13 +106,13 @@ pub(crate) fn without_damage(pem: &[u8]) -> Option<String> {
         .then(|| format!("{BEGIN}{}\n", whole.join(BEGIN)))
 }
 
-/// What follows `-----BEGIN ` is the first line of a certificate, and its end does not come next.
+/// Whether the text after `-----BEGIN ` starts a non-empty certificate.
 fn begins_certificate(block: &str) -> bool {
     let (first, rest) = block.split_once('\n').unwrap_or((block, ""));
     first.trim_end() == "CERTIFICATE-----" && !rest.trim_start().starts_with("-----END ")
 }
 
-/// What follows `-----BEGIN ` is a label, lines of Base64, and the end with that label.
+/// Whether the text after `-----BEGIN ` is a label, base64 lines, and an END line with the same label.
 fn is_readable(block: &str) -> bool {
     let Some((label, rest)) = block.split_once("-----") else { return false };
     let end = format!("-----END {label}-----");

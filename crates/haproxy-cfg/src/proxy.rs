@@ -27,21 +27,21 @@ use crate::{
     stick_table,
 };
 
-/// A proxy while it is read. `defaults` are one too, of which the proxies below them are made.
+/// A proxy being parsed. A `defaults` section is a draft too, and the proxies that inherit from it start as copies.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Draft {
     pub(crate) proxy: Proxy,
     pub(crate) checks: check::Draft,
     /// `default-server`
     pub(crate) server: server::Draft,
-    /// Which lines are logged: the last keyword counts.
+    /// The log format; the last keyword wins.
     pub(crate) log: Option<(LogFormat, Span)>,
     pub(crate) error_log: Option<Word>,
     pub(crate) structured_log: Option<Word>,
     /// `log global`
     pub(crate) log_global: bool,
     pub(crate) default_backend: Option<Word>,
-    /// It has a `bind` line, perhaps a wrong one.
+    /// Whether there is a `bind` line, even an invalid one.
     pub(crate) has_bind: bool,
     pub(crate) switches: Vec<(Word, When)>,
     pub(crate) use_servers: Vec<(Word, When)>,
@@ -49,7 +49,7 @@ pub(crate) struct Draft {
     pub(crate) monitor: (Option<String>, Vec<Condition>),
     /// `unique-id-format` and `unique-id-header`
     pub(crate) unique_id: (Option<Word>, Option<String>),
-    /// Where its relative paths begin, for files that are read when all proxies are known.
+    /// The base of the proxy's relative paths, for files that are read after all proxies are parsed.
     pub(crate) folder: PathBuf,
     /// `server-state-file-name`
     pub(crate) state_file: Option<String>,
@@ -61,25 +61,26 @@ pub(crate) struct Draft {
     pub(crate) compresses: bool,
     /// `use-fcgi-app`
     pub(crate) application: Option<Word>,
-    /// `option http-restrict-req-hdr-names` was written.
+    /// Whether `option http-restrict-req-hdr-names` is set explicitly.
     pub(crate) names_said: bool,
-    /// It is a proxy that has had no `stats` line yet. `defaults … from` add to the page that they get.
+    /// Whether this is a proxy without its own `stats` line so far. A `defaults … from` section
+    /// extends the inherited page instead.
     pub(crate) inherits_stats: bool,
-    /// A page of statistics begins with `hide-version`.
+    /// Whether `hide-version` is the default of a statistics page.
     pub(crate) hides_version: bool,
     /// `option abortonclose`; `None`: the mode and the version decide.
     pub(crate) abort_on_close: Option<bool>,
-    /// For formats with `acl()`.
+    /// The proxy's ACLs, for formats that use `acl()`.
     pub(crate) acls: sample::Acls,
-    /// What is wrong with groups of users in the rules of `defaults`, and where.
+    /// The errors about unknown user groups in the rules of `defaults`, with their locations.
     pub(crate) unknown_groups: Vec<(Span, String)>,
-    /// Kinds of rules that were there, by bits, as [`PHASES`] has them.
+    /// The rule types seen so far, as bits in the order of [`PHASES`].
     phases: u8,
-    /// The servers without an `id`, and where each stands.
+    /// The servers without an `id`, with their locations.
     unnumbered: HashMap<Name, Span>,
 }
 
-/// Which lines are logged.
+/// The log format that a proxy selects.
 #[derive(Clone, Debug)]
 pub(crate) enum LogFormat {
     Http,
@@ -95,13 +96,13 @@ pub(crate) enum LogFormat {
 const PHASES: &[&str] = &["tcp-request", "http-request", "redirect", "use_backend", "use-server"];
 
 impl Draft {
-    /// A proxy without any line.
+    /// A proxy with default settings.
     pub(crate) fn new() -> Self {
         let proxy = Proxy { own_connections: 5, retries: 3, ..Proxy::default() };
         Self { proxy, server: server::Draft::new(), ..Self::default() }
     }
 
-    /// `option httplog` and its siblings.
+    /// Sets the log format for `option httplog` and related keywords.
     pub(crate) fn log_format(&mut self, format: LogFormat, args: &mut Args<'_>) {
         if self.proxy.kind == Kind::Backend {
             let message = format!(
@@ -113,7 +114,7 @@ impl Draft {
         self.log = Some((format, args.place));
     }
 
-    /// A rule is told if one above it is evaluated after it.
+    /// Records a rule's type, and warns if an earlier line is evaluated after this one.
     fn phase(&mut self, name: &str, args: &mut Args<'_>) {
         let Some(own) = PHASES.iter().position(|phase| *phase == name) else { return };
         let later =
@@ -289,7 +290,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
         BACK & OWN,
         |context, draft, args| push(&mut draft.proxy.stick_rules, stick_table::rule(context, args)),
     ),
-    // ---- choosing a server --------------------------------------------------------------------
+    // ---- server selection ---------------------------------------------------------------------
     key("balance", balancing::ARGUMENTS, BACK, |context, draft: &mut Draft, args| {
         draft.proxy.places.balance = Some(args.place);
         draft.proxy.balance = balancing::balance(context, args)?;
@@ -422,7 +423,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     key("unique-id-header", "<name>", FRONT, |_, draft, args| {
         set(&mut draft.unique_id.1, args.text("a header name").map(|it| it.to_lowercase()))
     }),
-    // ---- answers of our own -------------------------------------------------------------------
+    // ---- error pages --------------------------------------------------------------------------
     key("errorfile", "<status> <file>", ALL, |context, draft, args| {
         let answer = reply::errorfile(context, args)?;
         answer.into_iter().for_each(|answer| reply::put(&mut draft.proxy.errors, answer));
@@ -444,7 +445,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
         reply::put(&mut draft.proxy.errors, reply::http_error(context, args)?);
         Ok(())
     }),
-    // ---- the proxy itself ---------------------------------------------------------------------
+    // ---- general settings ---------------------------------------------------------------------
     field_in("disabled", ALL, ON, |it| &mut it.proxy.disabled),
     field_in("enabled", ALL, OFF, |it| &mut it.proxy.disabled),
     field_in("id", OWN, range(1, i32::MAX as u64), |it| &mut it.proxy.id),
@@ -542,7 +543,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
         push(&mut draft.proxy.bandwidth, bandwidth::filter(context, args, false))
     }),
     key("filter fcgi-app", "<name>", OWN, |context, draft, args| fcgi::used(context, draft, args)),
-    // The first row that fits counts: this one stands behind all other filters.
+    // The first matching row wins, so this one must follow all other filters.
     key("filter", "lua.<name> …", OWN, |context, draft: &mut Draft, args| {
         let word = args.need("the name of a filter")?;
         if word.text.starts_with("lua.") {
@@ -560,7 +561,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     })
     .note("the filters comp-req, opentracing and trace have no effect"),
     key("use-fcgi-app", "<name>", ALL, |context, draft, args| fcgi::used(context, draft, args)),
-    // ---- known, and without effect here -------------------------------------------------------
+    // ---- accepted, but without effect ---------------------------------------------------------
     ignored(&["bind-process"], ALL).because(reason::ONE_PROCESS),
     ignored(&["crt"], ALL).because("use ssl-f-use, or crt on the bind line"),
     ignored(&["filter-sequence"], ALL).because("the order of filters cannot be changed with it"),
@@ -570,7 +571,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
 ];
 
 impl Draft {
-    /// The file that tells the state of its servers.
+    /// The path of the backend's server state file.
     fn state_path(&self, context: &Context<'_>) -> Option<PathBuf> {
         let path = match (&self.proxy.server_state, &self.state_file) {
             (ServerState::None, _) => return None,
@@ -586,7 +587,7 @@ impl Draft {
         server: crate::model::server::Server,
         args: &Args<'_>,
     ) -> Result<(), Fault> {
-        // As in HAProxy, an `id` tells two of one name apart.
+        // As in HAProxy, an `id` distinguishes two servers with the same name.
         if let Some(first) = self.unnumbered.get(&server.name).filter(|_| server.id == 0) {
             let message = format!(
                 "backend '{}', another server named '{}' was already defined, please use distinct names",

@@ -15,18 +15,18 @@ use crate::lexer::{self, Word};
 use crate::overlay::Overlay;
 use crate::{Environment, Loaded, Options, Outline, conditional, render, sections, small_sections};
 
-/// The variable that says how a master reloads.
+/// The variable that selects how a master reloads.
 const RELOAD: &str = "STANDFAST_RELOAD";
 
-/// Levels of `.if`, as in HAProxy, and of ACLs that use each other.
+/// The maximum nesting of `.if`, as in HAProxy, and of ACLs that use each other.
 pub(crate) const MAX_NESTING: usize = 100;
-/// The length of a line in bytes.
+/// The maximum length of a line in bytes.
 const MAX_LINE: usize = 1 << 20;
 
-/// Whether a line begins with `no` or `default`.
+/// Whether a line starts with `no` or `default`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Prefix {
-    /// It does not.
+    /// No prefix.
     #[default]
     None,
     /// `no`
@@ -38,7 +38,7 @@ pub(crate) enum Prefix {
 /// One statement.
 #[derive(Clone, Debug)]
 pub(crate) struct Line {
-    /// Its words, without `no` and `default`; never empty.
+    /// The words, without `no` and `default`; never empty.
     pub(crate) words: Vec<Word>,
     /// `no`, `default`
     pub(crate) prefix: Prefix,
@@ -47,29 +47,29 @@ pub(crate) struct Line {
 /// One section.
 #[derive(Clone, Debug)]
 pub(crate) struct Section {
-    /// `frontend`, its name, and what follows it.
+    /// The section header: the type, the name and any arguments.
     pub(crate) head: Line,
-    /// The lines below.
+    /// The lines of the section's body.
     pub(crate) lines: Vec<Line>,
 }
 
 /// A branch of `.if`.
 pub(crate) struct Branch {
-    /// The lines count. This implies that the enclosing branches are active.
+    /// Whether the current branch is taken. This implies that the enclosing branches are taken.
     active: bool,
-    /// One of its branches has counted, or must not.
+    /// Whether no further branch can be taken: an earlier one was, or an enclosing branch is not.
     decided: bool,
-    /// `.else` was there.
+    /// Whether `.else` has been seen.
     last: bool,
     place: Span,
 }
 
-/// Whether the lines inside these open branches count.
+/// Whether the lines inside these open branches are in effect.
 pub(crate) fn is_active(branches: &[Branch]) -> bool {
     branches.last().is_none_or(|branch| branch.active)
 }
 
-/// What is read so far.
+/// The state of reading.
 struct Reader<'a> {
     sources: SourceMap,
     findings: Findings,
@@ -78,7 +78,7 @@ struct Reader<'a> {
     sections: Vec<Section>,
     /// See [`Outline::uncertain`].
     uncertain: Vec<Span>,
-    /// Masking may have taken a quote away: a line that cannot be read keeps its place in its section.
+    /// Whether secrets are masked. Masking may remove a quote, so a line with a syntax error is kept in its section.
     is_masked: bool,
 }
 
@@ -126,7 +126,7 @@ pub(crate) fn read(paths: &[PathBuf], options: &Options, environment: &dyn Envir
     findings.extend(environment.side_files.finish(&mut sources));
     let mut findings = findings.into_vec();
     render::sort(&mut findings, &sources);
-    // A line of `defaults` may be judged once for each proxy.
+    // A line of `defaults` may be reported once for each proxy.
     findings.dedup_by(|next, last| next.code == Usage::NotActedOn.into() && next == last);
     limit_per_line(&mut findings, &sources);
     let wrong = findings.iter().any(|it| it.class == HaproxyLevel::Alert);
@@ -208,7 +208,7 @@ impl<'a> Reader<'a> {
                 self.findings.push(finding.at(span(file, end - 1, end), ""));
             }
             Err(error) => {
-                // Tools look for the system's words.
+                // Tools match on the system's error text.
                 let reason = match error {
                     ReadError::Missing => "No such file or directory".to_owned(),
                     other => other.to_string(),
@@ -260,7 +260,7 @@ impl<'a> Reader<'a> {
                 continue;
             }
             let section = self.sections[first..].last().map(|it| {
-                // Its name, or its kind where it has none.
+                // The section's name, or its type if it has no name.
                 it.head.words.get(1).unwrap_or(&it.head.words[0]).text.as_str()
             });
             let environment = &self.environment;
@@ -295,7 +295,7 @@ impl<'a> Reader<'a> {
             if let Err(limit) = self.size.add_words(words.len()) {
                 return self.findings.push(limit.finding().at(place, ""));
             }
-            // A variable that is not set may stand for a whole line.
+            // An unset variable may make the whole line empty.
             let Some(word) = words.first().filter(|word| !word.text.is_empty()) else { continue };
             if word.text.starts_with('.') && trimmed.starts_with('.') {
                 let rest: Vec<&str> = words[1..].iter().map(|word| word.text.as_str()).collect();
@@ -312,7 +312,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A line that counts, in the file whose first section is `first`.
+    /// Adds an effective line. `first` is the index of the first section of the current file.
     fn line(&mut self, mut words: Vec<Word>, first: usize) {
         let prefix = match words[0].text.as_str() {
             "no" => Prefix::No,
@@ -369,7 +369,7 @@ fn span(file: FileId, start: usize, end: usize) -> Span {
     Span::new(file, findings::source::offset(start), findings::source::offset(end))
 }
 
-/// A line that begins with `.`: what is to be said about it.
+/// Handles a line that starts with `.`, and returns its finding, if any.
 pub(crate) fn directive(
     keyword: &str,
     rest: &str,

@@ -17,15 +17,15 @@ use crate::{
 /// The keywords of one table.
 #[derive(Clone, Debug)]
 pub struct Group {
-    /// The word that selects it on the command line.
+    /// The name that selects the group on the command line.
     pub name: &'static str,
-    /// What it lists, in one line.
+    /// A one-line description.
     pub description: &'static str,
     /// Sorted by name.
     pub entries: Vec<Entry>,
 }
 
-/// The bits of a row's `places`, with their names.
+/// The bits of a row's `allowed_in`, with their names.
 type Contexts = &'static [(u8, &'static str)];
 
 const PROXIES: Contexts = &[

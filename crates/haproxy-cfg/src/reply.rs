@@ -13,18 +13,18 @@ use crate::lexer::Word;
 use crate::model::action::{Content, Reply};
 use crate::rule::{Answer, with_fields};
 
-/// The words that say what is answered.
+/// The usage text of the arguments that define a response.
 pub(crate) const CONTENT: &str = "[status <code>] [content-type <type>] [errorfile|file|lf-file <file> | \
                                   string|lf-string <text> | errorfiles <section> | default-errorfiles] \
                                   [hdr <name> <format>]…";
 
-/// The statuses that have an answer of ours.
+/// The statuses that the proxy can generate.
 const STATUSES: &[u16] = &[
     200, 400, 401, 403, 404, 405, 407, 408, 410, 413, 414, 421, 422, 425, 429, 431, 500, 501, 502,
     503, 504,
 ];
 
-/// Reads them; `status` is the one without `status`.
+/// Parses the arguments that define a response. `status` is the default status.
 pub(crate) fn words(
     context: &mut Context<'_>,
     args: &mut Args<'_>,
@@ -33,7 +33,7 @@ pub(crate) fn words(
     let place = args.place;
     let mut reply =
         Reply { status, content: Content::Empty, content_type: None, headers: Vec::new() };
-    // With nothing but `deny_status`, the answer is the page of that status; with `status` it is empty.
+    // With only `deny_status`, the response is the error page of that status. With `status`, its body is empty.
     let mut has_page = !matches!(status, 0 | 200);
     let mut pages = None;
     while let Some(text) = args.peek().filter(|text| !matches!(*text, "if" | "unless")) {
@@ -92,7 +92,7 @@ pub(crate) fn words(
         reply.content = found.map_or(Content::Default, |(_, reply)| reply.content);
     }
     if reply.content_type.is_some() {
-        // As in HAProxy: two types would leave it to the client which one counts.
+        // As in HAProxy, `content-type` wins. With two such headers, the client would choose between them.
         reply.headers.retain(|(name, _)| !name.eq_ignore_ascii_case("content-type"));
     }
     if has_page {
@@ -119,7 +119,8 @@ pub(crate) fn words(
     Ok(reply)
 }
 
-/// A file with a whole response; empty: nothing is sent. Its head is text, and its body may be binary.
+/// Loads a file with a complete response; if it is empty, nothing is sent. The head is text, and
+/// the body may be binary.
 fn answer(context: &Context<'_>, word: &Word) -> Result<Arc<[u8]>, Fault> {
     let (raw, nul) = match textfile::decode(&context.binary_file(word, &word.text)?) {
         Ok(text) => (text, None),
@@ -151,7 +152,7 @@ fn file(context: &Context<'_>, args: &mut Args<'_>) -> Result<Arc<[u8]>, Fault> 
     context.binary_file(word, &word.text)
 }
 
-/// A status that answers can be set for. Others are told, and left out.
+/// Parses a status whose error page can be customized. Any other status gives a warning and `None`.
 fn status(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Option<u16>, Fault> {
     if args.peek().is_none() {
         return Err(args.missing("<status_code> and <file> as arguments"));
@@ -180,7 +181,7 @@ pub(crate) fn errorfile(
     if path == format!("/etc/haproxy/errors/{code}.http")
         && context.environment.read(path.as_ref()) == Err(ReadError::Missing)
     {
-        // Debian's file names its pages, which come and go with the package `haproxy`.
+        // Debian's default configuration names these pages, which are removed with the `haproxy` package.
         let message = format!("errorfile : '{path}' does not exist, so the default page is sent");
         context.findings.push(Finding::warning(Usage::Value, message).at(word.place, ""));
         return Ok(None);
@@ -192,7 +193,7 @@ pub(crate) fn errorfile(
     Ok(Some((code, reply(code, Content::Raw(text)))))
 }
 
-/// `errorloc302 <code> <url>` and its siblings.
+/// `errorloc <code> <url>`, `errorloc302` and `errorloc303`
 pub(crate) fn errorloc(
     context: &mut Context<'_>,
     args: &mut Args<'_>,
@@ -220,7 +221,7 @@ fn reply(status: u16, content: Content) -> Reply {
     Reply { status, content, content_type: None, headers: Vec::new() }
 }
 
-/// Puts an answer in the place of an earlier one for the same status.
+/// Adds an error page, replacing an earlier one for the same status.
 pub(crate) fn put(list: &mut Vec<Answer>, answer: Answer) {
     list.retain(|(status, _)| *status != answer.0);
     list.push(answer);

@@ -29,7 +29,7 @@ use crate::spoe;
 use logs::{format_of, log_format_of, logs};
 use servers::{check_ports, servers, state, tracked};
 
-/// The word for a kind, as HAProxy's messages have it.
+/// The name of a proxy type in HAProxy's messages.
 pub(crate) fn kind(kind: Kind) -> &'static str {
     match kind {
         Kind::Frontend => "frontend",
@@ -38,7 +38,7 @@ pub(crate) fn kind(kind: Kind) -> &'static str {
     }
 }
 
-/// As `mode` has it.
+/// The name of a mode, as in the argument of `mode`.
 pub(crate) fn mode(mode: Mode) -> &'static str {
     match mode {
         Mode::Tcp => "tcp",
@@ -47,10 +47,10 @@ pub(crate) fn mode(mode: Mode) -> &'static str {
     }
 }
 
-/// What a backend's name stands for.
+/// The index, mode and location of each backend, by name.
 type Backends = BTreeMap<Arc<str>, (usize, Mode, Span)>;
 
-/// Makes proxies of all drafts.
+/// Resolves all drafts into proxies.
 pub(crate) fn all(drafts: Vec<Box<Draft>>, context: &mut Context<'_>, config: &mut Config) {
     let backends: Backends = drafts
         .iter()
@@ -81,7 +81,7 @@ pub(crate) fn all(drafts: Vec<Box<Draft>>, context: &mut Context<'_>, config: &m
             );
             wrong(context, Consistency::Duplicate, proxy.place, message);
         }
-        // One with an `id` uses up a number too.
+        // A proxy with an explicit `id` also consumes a number.
         next += 1;
         config.proxies.push(Arc::new(draft.proxy));
     }
@@ -92,7 +92,7 @@ pub(crate) fn all(drafts: Vec<Box<Draft>>, context: &mut Context<'_>, config: &m
     state(context, config);
 }
 
-/// How often each `id` is given. 0 stands for none.
+/// Counts the uses of each explicit `id`. 0 means no id.
 fn given_ids(ids: impl Iterator<Item = u32>) -> HashMap<u32, usize> {
     let mut counts = HashMap::new();
     ids.filter(|id| *id > 0).for_each(|id| *counts.entry(id).or_default() += 1);
@@ -107,7 +107,7 @@ fn wrong(context: &mut Context<'_>, code: Consistency, place: Span, message: Str
     context.findings.push(Finding::error(code, message).at(place, ""));
 }
 
-/// Since HAProxy 2.8 a `bind … ssl` without `alpn` offers both versions of HTTP.
+/// Since HAProxy 2.8, a `bind … ssl` without `alpn` offers HTTP/2 and HTTP/1.1.
 fn offer_http2(proxy: &mut Proxy) {
     let open = proxy.binds.iter_mut().filter(|bind| bind.protocol.as_deref() != Some("h1"));
     for tls in open.filter_map(|bind| bind.tls.as_mut()) {
@@ -175,7 +175,7 @@ fn one(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>, config
             let finding = Finding::warning(Consistency::Undefined, message).at(at, "").unnoticed();
             context.findings.push(finding.help("the runtime API can set one"));
         }
-        // Without a key no server has a cookie until `set dynamic-cookie-key` brings one.
+        // Without a key, no server has a cookie until `set dynamic-cookie-key` sets one.
         cookie.dynamic = Some(draft.proxy.cookie_key.clone().unwrap_or_default());
     }
     if draft.proxy.disabled {
@@ -207,7 +207,7 @@ fn one(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>, config
     let switches =
         proxy.content_rules.0.iter().any(|rule| matches!(rule.action, Action::SwitchToHttp(_)));
     if !http && !switches {
-        // Whether a body is waited for is up to the backend.
+        // The backend decides whether the request body is buffered.
         proxy.options.buffer_request = false;
         without_http(proxy, backends, context);
     }
@@ -252,7 +252,7 @@ fn one(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>, config
     }
 }
 
-/// What needs `mode http` in a proxy that has another one.
+/// Reports and drops the settings that need `mode http` in a proxy with another mode.
 fn without_http(proxy: &mut Proxy, backends: &Backends, context: &mut Context<'_>) {
     let (what, name) = (kind(proxy.kind), Arc::clone(&proxy.name));
     let firsts = [
@@ -268,14 +268,14 @@ fn without_http(proxy: &mut Proxy, backends: &Backends, context: &mut Context<'_
     if !has_rules && proxy.stats.is_none() && !has_options {
         return;
     }
-    // Its rules run all the same where the session goes on in an HTTP backend.
+    // The proxy's HTTP rules still run if the session continues in an HTTP backend.
     let goes_on = may_reach_http(proxy, backends);
-    // HAProxy 3.0 does the rest then too, and says nothing.
+    // In that case HAProxy 3.0 also applies the other settings, without a warning.
     if goes_on && context.global.written_for.is_at_least(3, 0) {
         return;
     }
     let forwarded_for = proxy.places.forwarded_for.unwrap_or(proxy.place);
-    // Where no request follows these two change nothing, and need no warning.
+    // Without an HTTP backend these two options change nothing, so they need no warning.
     let original_to = proxy.options.original_to.take().filter(|_| goes_on);
     let was_lenient = std::mem::take(&mut proxy.options.accept_invalid_request) && goes_on;
     let dropped = [
@@ -297,7 +297,7 @@ fn without_http(proxy: &mut Proxy, backends: &Backends, context: &mut Context<'_
     }
     for (keyword, first) in firsts {
         let Some(first) = first else { continue };
-        // The file may be one for HAProxy 3.0, so `zero-warning` must not count those that run.
+        // The file may be for HAProxy 3.0, so `zero-warning` must not count rules that do run.
         let (message, class) = if goes_on {
             let message =
                 format!("'{keyword}' rules of {what} '{name}' run only with backends in HTTP mode");
@@ -312,7 +312,7 @@ fn without_http(proxy: &mut Proxy, backends: &Backends, context: &mut Context<'_
     }
 }
 
-/// Whether one of its backends is in `mode http`, or is named only by the session.
+/// Whether one of the proxy's backends is in `mode http` or is selected by a dynamic name.
 fn may_reach_http(proxy: &Proxy, backends: &Backends) -> bool {
     let http = backends.values().filter(|(_, mode, _)| *mode == Mode::Http);
     let http: Vec<usize> = http.map(|(at, ..)| *at).collect();
@@ -324,7 +324,7 @@ fn may_reach_http(proxy: &Proxy, backends: &Backends) -> bool {
         })
 }
 
-/// `mode udp`: addresses are bound for datagrams, and what needs a connection is told.
+/// `mode udp`: converts the listeners to datagram sockets, and rejects settings that need a connection.
 fn datagrams(proxy: &mut Proxy, context: &mut Context<'_>) {
     let (what, name) = (kind(proxy.kind), Arc::clone(&proxy.name));
     let mut refuse = |place, message: &str| {
@@ -356,7 +356,7 @@ fn datagrams(proxy: &mut Proxy, context: &mut Context<'_>) {
         }
     }
     for server in &mut proxy.servers {
-        // A client that goes on would never leave it.
+        // Otherwise a client that keeps sending would stay on a failed server forever.
         Arc::make_mut(server).shut_when_down = true;
         let unix = matches!(server.address.host, Host::Unix(_) | Host::Abstract(_));
         let traffic = server.tls.as_ref().is_some_and(|tls| tls.traffic);
@@ -364,11 +364,11 @@ fn datagrams(proxy: &mut Proxy, context: &mut Context<'_>) {
             refuse(proxy.place, "unix sockets, 'ssl', 'send-proxy' or 'socks4' on 'server'");
         }
     }
-    // A client says nothing when it leaves.
+    // A UDP client does not signal that it has left.
     proxy.options.abort_on_close = false;
 }
 
-/// HTTP/3 is for `mode http`; `off`: for nobody.
+/// Checks that QUIC listeners are in `mode http`, and removes them if QUIC is `off`.
 fn quic(proxy: &mut Proxy, off: bool, context: &mut Context<'_>) {
     let Some(bind) = proxy.binds.iter().find(|bind| bind.quic.is_some()) else { return };
     if proxy.mode != Mode::Http {
@@ -380,7 +380,7 @@ fn quic(proxy: &mut Proxy, off: bool, context: &mut Context<'_>) {
     }
 }
 
-/// Backends that `auth-request` asks.
+/// Checks that the backends of `auth-request` exist and are in `mode http`.
 fn services(proxy: &Proxy, backends: &Backends, context: &mut Context<'_>) {
     let of_page = proxy.stats.iter().flat_map(|page| &page.rules);
     for rule in proxy.request_rules.iter().chain(of_page) {
@@ -398,7 +398,7 @@ fn services(proxy: &Proxy, backends: &Backends, context: &mut Context<'_>) {
     }
 }
 
-/// Checks that speak TLS by a `connect` line of their own must know whom to trust, as traffic must.
+/// Checks that a health check with `connect ssl` has a CA file, as traffic must.
 fn check_authorities(proxy: &Proxy, context: &mut Context<'_>) {
     for server in &proxy.servers {
         if proxy.checks_of(server).lack_authorities(server, context.verify_servers) {
@@ -414,10 +414,10 @@ fn check_authorities(proxy: &Proxy, context: &mut Context<'_>) {
     }
 }
 
-/// Slots that `capture … id` names.
+/// Checks that the slots of `capture … id` exist.
 fn captures(proxy: &Proxy, context: &mut Context<'_>) {
     if !proxy.kind.is_frontend() {
-        // The slots are those of the frontend.
+        // A backend uses the slots of the frontend.
         return;
     }
     let requests = proxy.request_rules.iter().chain(&proxy.content_rules.0);
@@ -437,7 +437,7 @@ fn captures(proxy: &Proxy, context: &mut Context<'_>) {
     }
 }
 
-/// A rule after one that ends the list whatever comes.
+/// Reports a rule that follows an unconditional final rule.
 fn unreachable(rules: &[Rule], context: &mut Context<'_>) {
     let ends = |rule: &&Rule| {
         rule.condition.is_none()
@@ -461,7 +461,7 @@ fn unreachable(rules: &[Rule], context: &mut Context<'_>) {
     }
 }
 
-/// Reads the files of `filter spoe`, and looks for what rules send there.
+/// Loads the files of `filter spoe`, and checks the filters and groups that rules refer to.
 fn engines(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>) {
     let proxy = &mut draft.proxy;
     for (filter, place) in std::mem::take(&mut draft.filters) {
@@ -471,7 +471,7 @@ fn engines(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>) {
             proxy.engines.push(engine);
         }
     }
-    // Where there are several, their order must be said.
+    // With several filters, each must be declared, to define their order.
     let others = !proxy.engines.is_empty() || !proxy.script_filters.is_empty();
     if others && proxy.compression.is_some() && !draft.compresses {
         let message = format!(
@@ -507,7 +507,7 @@ fn engines(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>) {
 /// `default_backend` and `use_backend`.
 fn switching(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>) {
     let proxy = &mut draft.proxy;
-    // The backends of one that is `disabled` may be gone.
+    // The backends of a `disabled` frontend need not exist.
     if !proxy.kind.is_frontend() || proxy.disabled {
         return;
     }

@@ -13,7 +13,7 @@ use crate::lua_files;
 use crate::model::When;
 use crate::model::action::{Action, Admission, Redirect, RedirectTo, Reply, Rule};
 
-/// Lists of rules, as bits.
+/// The rule sets, as bits.
 pub(crate) mod list {
     /// `http-request`
     pub(crate) const REQUEST: u8 = 1;
@@ -30,26 +30,26 @@ pub(crate) mod list {
     /// `tcp-response content`
     pub(crate) const ANSWER: u8 = 64;
 
-    /// On messages, all.
+    /// All HTTP rule sets.
     pub(crate) const HTTP: u8 = REQUEST | RESPONSE | AFTER;
-    /// On requests and responses of others.
+    /// `http-request` and `http-response`
     pub(crate) const BOTH: u8 = REQUEST | RESPONSE;
-    /// All that begin with `tcp-request`.
+    /// All `tcp-request` rule sets.
     pub(crate) const TCP: u8 = CONNECTION | SESSION | CONTENT;
-    /// Everywhere.
+    /// All rule sets.
     pub(crate) const ALL: u8 = HTTP | TCP | ANSWER;
-    /// Everywhere but for `http-after-response`.
+    /// All rule sets except `http-after-response`.
     pub(crate) const COUNTING: u8 = ALL & !AFTER;
 }
 use list::{AFTER, ANSWER, CONNECTION, RESPONSE, SESSION};
 
 type Result<T = ()> = std::result::Result<T, Fault>;
 
-/// What follows `redirect`.
+/// The usage text of `redirect`.
 pub(crate) const REDIRECT: &str = "location|prefix|scheme <format> [code <status>] [drop-query] \
                                    [append-slash] [ignore-empty] [set-cookie <c>] [clear-cookie <c>]";
 
-/// One rule: an action and its condition. `None`: it is not acted on.
+/// Parses a rule: an action and its condition. `None`: the action has no effect.
 pub(crate) fn rule(
     context: &mut Context<'_>,
     args: &mut Args<'_>,
@@ -102,7 +102,7 @@ pub(crate) fn rule(
     read
 }
 
-/// The arguments of an action, and its condition.
+/// Parses the arguments of an action, and its condition.
 fn complete(context: &mut Context<'_>, args: &mut Args<'_>, row: &Row) -> Result<Option<Rule>> {
     let mut action = None;
     match row.with {
@@ -121,7 +121,7 @@ fn complete(context: &mut Context<'_>, args: &mut Args<'_>, row: &Row) -> Result
     Ok(action.map(|action| Rule { place: args.place, action, condition, needs, takes }))
 }
 
-/// What follows `quic-initial`.
+/// Parses the arguments of `quic-initial`.
 pub(crate) fn admission(
     context: &mut Context<'_>,
     args: &mut Args<'_>,
@@ -136,7 +136,7 @@ pub(crate) fn admission(
     Ok((admission, context.when(args)?))
 }
 
-/// What stands in the parentheses.
+/// The text in the action's parentheses.
 pub(crate) fn inside(args: &Args<'_>) -> Result<Word> {
     args.inside.clone().ok_or_else(|| args.missing("its arguments in parentheses"))
 }
@@ -146,7 +146,7 @@ pub(crate) fn variable(context: &mut Context<'_>, args: &Args<'_>) -> Result<(Na
     conditional_variable(context, args, &inside(args)?, &[])
 }
 
-/// The same from the word in the parentheses, for a variable of one of these scopes.
+/// Parses a variable in one of these scopes, and its conditions, from `word`.
 pub(crate) fn conditional_variable(
     context: &mut Context<'_>,
     args: &Args<'_>,
@@ -161,7 +161,7 @@ pub(crate) fn conditional_variable(
     Ok((context.variable(&word.with_text(name), scopes)?, when))
 }
 
-/// The number at a place in the parentheses; 0 where there is none.
+/// The number at position `at` in the parentheses; 0 if it is absent.
 pub(crate) fn index(args: &Args<'_>, at: usize) -> Result<usize> {
     let word = inside(args)?;
     let list = lexer::arguments(&format!("{})", word.text)).map_or_else(Vec::new, |it| it.0);
@@ -181,7 +181,7 @@ pub(crate) fn hexadecimal(
     most: u32,
 ) -> Result<Expression> {
     let word = args.need("a number, decimal or as 0x…")?;
-    // As in C a zero in front makes it octal.
+    // As in C, a leading zero means octal.
     let number = match word.text.as_bytes() {
         [b'0', b'x' | b'X', ..] => u32::from_str_radix(&word.text[2..], 16),
         [b'0', ..] => u32::from_str_radix(&word.text, 8),
@@ -221,7 +221,8 @@ pub(crate) fn capture(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<
     Ok(Action::Capture { value, slot, length })
 }
 
-/// What follows `redirect`, without the condition. `formats`: the target is one; otherwise `%` is a character.
+/// Parses the arguments of `redirect`, without the condition. With `formats`, the target is a log
+/// format; otherwise `%` is literal.
 pub(crate) fn redirect(
     context: &mut Context<'_>,
     args: &mut Args<'_>,
@@ -293,8 +294,9 @@ pub(crate) fn redirect(
     Ok(Redirect { to, code, drop_query, keep_query, append_slash, ignore_empty, cookie, fields })
 }
 
-/// A location, and the fields that the file has put behind it with `\r\n` or `\n`: for long the only way to give a redirect any.
-/// Those that would say where the answer ends are left out. If a line is no field, all is the location.
+/// Splits a location from the headers that follow it after `\r\n` or `\n`, which was long the only
+/// way to add headers to a redirect. Framing headers are dropped. If any line is not a header, the
+/// whole text is the location.
 pub(crate) fn with_fields(text: &str) -> (&str, Vec<(&str, &str)>) {
     let is_name = |name: &str| {
         !name.is_empty()
@@ -312,9 +314,9 @@ pub(crate) fn with_fields(text: &str) -> (&str, Vec<(&str, &str)>) {
     (place, fields)
 }
 
-/// Where variables of configuration lines may live, without those of health checks.
+/// The variable scopes that are allowed outside health checks.
 pub(crate) const SCOPES: &[Scope] =
     &[Scope::Process, Scope::Session, Scope::Transaction, Scope::Request, Scope::Response];
 
-/// An answer of ours for one status.
+/// A status and the response that the proxy generates for it.
 pub(crate) type Answer = (u16, Reply);

@@ -14,16 +14,16 @@ use crate::model::proxy::ServerState;
 use crate::model::server::Server;
 use crate::model::{Config, Proxy};
 
-/// Addresses in all files that were asked for.
+/// The server addresses of the state files that have been read so far.
 #[derive(Debug, Default)]
 pub(crate) struct SavedAddresses {
-    /// That of the section that is read.
+    /// The state file of the current section.
     pub(crate) file: Option<PathBuf>,
     known: BTreeMap<PathBuf, HashMap<String, IpAddr>>,
 }
 
 impl SavedAddresses {
-    /// That of a server whose name is still `host`.
+    /// The saved address of a server, if its host name is still `host`.
     pub(crate) fn find(
         &mut self,
         environment: &dyn Environment,
@@ -37,8 +37,9 @@ impl SavedAddresses {
     }
 }
 
-/// The text of a state file, and what is wrong with it. A crash may leave NUL bytes at its end. That must neither stop the
-/// next start nor enable servers in maintenance, so the lines before them count.
+/// The text of a state file, and any error. A crash may leave NUL bytes at its end. That must
+/// neither stop the next start nor enable servers in maintenance, so the lines before them are
+/// used.
 pub(crate) fn read_state(
     environment: &dyn Environment,
     file: &Path,
@@ -66,7 +67,7 @@ fn read(environment: &dyn Environment, file: &Path) -> HashMap<String, IpAddr> {
         let fields = columns(line);
         let (Some(backend), Some(server)) = (fields.get(1), fields.get(3)) else { continue };
         let Some(ip) = fields.get(4).and_then(|ip| ip.parse().ok()) else { continue };
-        // The name, and that of a service that led to it.
+        // The columns of the FQDN and of the SRV record that led to it.
         for host in [17, 19].iter().filter_map(|&place| fields.get(place)) {
             addresses.insert(key(backend, server, host), ip);
         }
@@ -74,25 +75,26 @@ fn read(environment: &dyn Environment, file: &Path) -> HashMap<String, IpAddr> {
     addresses
 }
 
-/// Without a last one that a full disk has cut off: its port may have lost digits.
+/// The complete lines. A last line that a full disk has truncated is dropped, because its port may have lost digits.
 fn whole_lines(text: &str) -> impl Iterator<Item = &str> {
     text.split_inclusive('\n').filter(|line| line.ends_with('\n'))
 }
 
-/// Those of a line, without a comment: its words would pass for the columns that only masters add.
+/// The columns of a line. A comment is dropped, because its words would be mistaken for the extra
+/// columns that a master adds.
 fn columns(line: &str) -> Vec<&str> {
     line.split_ascii_whitespace().take_while(|word| !word.starts_with('#')).collect()
 }
 
-/// The lines of a state file by backend and server, cut into columns.
+/// The lines of a state file by backend and server, split into columns.
 #[derive(Debug, Default)]
 pub struct States<'a>(HashMap<[&'a str; 2], Vec<&'a str>>);
 
 impl<'a> States<'a> {
-    /// The version of the file that we know, and HAProxy since 1.6.
+    /// The supported format version, which HAProxy has used since 1.6.
     const VERSION: &'static str = "1";
 
-    /// A text of another version has no lines.
+    /// Parses a state file. A file of another version yields no lines.
     #[must_use]
     pub fn parse(text: &'a str) -> Self {
         let mut states = Self::default();
@@ -100,7 +102,7 @@ impl<'a> States<'a> {
         states
     }
 
-    /// Those that the backends of a configuration load.
+    /// The states that the backends of a configuration load.
     #[must_use]
     pub fn of(config: &'a Config) -> Self {
         let global = config.global.server_state.as_ref().and_then(|(_, text)| text.as_deref());
@@ -144,8 +146,9 @@ impl<'a> States<'a> {
     }
 }
 
-/// Checks and agents ask where the state file says: operators may have moved them (`set server … check-port`). What a
-/// server's line says goes first: the state file cannot tell an operator's value from one that has been edited since.
+/// Restores the check and agent addresses from the state file, because operators may have changed
+/// them (`set server … check-port`). The `server` line takes precedence: the state file cannot
+/// distinguish an operator's value from a configured one that has since been edited.
 pub(crate) fn restore_checks(config: &mut Config) {
     let states = States::of(config);
     let mut moved = Vec::new();
@@ -176,14 +179,15 @@ pub(crate) fn restore_checks(config: &mut Config) {
     }
 }
 
-/// What the next worker has to know of `publish backend` and `unpublish backend`. To [`States`] it is a comment.
+/// The line that passes `publish backend` or `unpublish backend` to the next worker. [`States`] treats it as a comment.
 #[must_use]
 pub fn publication_line(proxy: &Proxy) -> Option<String> {
     let order = if proxy.is_unpublished { "unpublish" } else { "publish" };
     proxy.is_publication_ordered.then(|| format!("#{order} {}\n", proxy.name))
 }
 
-/// Follows each [`publication_line`] of the worker before: the servers of a backend that it passed over may be in maintenance.
+/// Applies each [`publication_line`] of the previous worker. The servers of a backend that it
+/// skipped may be under maintenance.
 pub fn restore_publication(config: &mut Config, states: Option<&str>) {
     for line in states.unwrap_or_default().lines() {
         let Some((order @ ("#publish" | "#unpublish"), name)) = line.split_once(' ') else {
@@ -196,14 +200,15 @@ pub fn restore_publication(config: &mut Config, states: Option<&str>) {
     }
 }
 
-/// Servers speak TLS where an operator had switched it on (`set server … ssl on`). No state file switches it off: a line that
-/// has got `ssl` since would stay in clear text. `states`: what counts in the place of the state files.
+/// Enables TLS for the servers on which an operator had enabled it (`set server … ssl on`). A state
+/// file never disables TLS, because a line that has gained `ssl` since would stay in clear text.
+/// `states`, if given, replaces the state files.
 pub fn restore_tls(config: &mut Config, states: Option<&str>) {
     const COLUMN: usize = 20;
-    /// Only masters have this one. 0: the file of that time had `ssl`.
+    /// A column that only a master writes. 0: `ssl` came from the configuration of that time, not from an operator.
     const ORDERED: usize = 28;
     let states = states.map_or_else(|| States::of(config), States::parse);
-    // As in HAProxy, a line that has lost every word for TLS stays in clear text.
+    // As in HAProxy, a server whose line no longer has any TLS option stays in clear text.
     let is_ready = |it: &Server| {
         let is_off = it.tls.as_ref().is_some_and(|tls| !tls.traffic);
         is_off && (it.had_tls || it.check.tls == Some(true))

@@ -29,12 +29,12 @@ pub(crate) static GLOBAL: &[&[crate::keyword::Keyword<Global>]] =
 pub(crate) static PROXY: &[&[crate::keyword::Keyword<Draft>]] =
     &[proxy::KEYWORDS, option::OPTIONS, crate::check::OPTIONS, stats::KEYWORDS];
 
-/// Lines that others above them need: `init-addr last` of servers the state file, `bind` the certificates, and
-/// all that name something whether the proxy runs.
+/// The keywords that are parsed first, because earlier lines depend on them: `init-addr last` on
+/// the state file, `bind` on the certificates, and every reference on whether the proxy is enabled.
 const READ_FIRST: [&str; 5] =
     ["disabled", "enabled", "load-server-state-from-file", "server-state-file-name", "ssl-f-use"];
 
-/// What has a name, and where.
+/// The type and location of the proxies seen so far, by name.
 type Names = HashMap<Arc<str>, Vec<(Kind, Span)>>;
 
 /// Reads all sections.
@@ -53,7 +53,7 @@ pub(crate) fn configuration(
     let named = || WrittenFor::named(&|name| environment.variable(name));
     config.global.written_for = options.written_for.unwrap_or_else(named);
     environment.rewind();
-    // `default-path` counts for the sections below it, up to the next one.
+    // `default-path` applies to the following sections, until the next `default-path`.
     let mut origins = Vec::with_capacity(sections.len());
     for section in sections {
         if kind(section) == "global" {
@@ -82,7 +82,7 @@ pub(crate) fn configuration(
         tls.authorities_of_scripts =
             tls.authorities_of_scripts.take().or_else(|| crate::tls::system(&context));
     }
-    // For lines that the runtime API brings.
+    // Keep these for lines that the runtime API adds.
     config.global.authority_folder.clone_from(&context.ca_base);
     config.global.trusts_servers = !context.verify_servers;
     config.global.server_no_tickets = context.server_no_tickets;
@@ -95,7 +95,7 @@ pub(crate) fn configuration(
     for (place, section) in entered().enumerate() {
         small(section, &sections[place + 1..], &mut context, &mut config);
     }
-    // Their conditions name users and maps.
+    // The conditions of `fcgi-app` refer to user lists and maps, so these sections come after those.
     for section in entered().filter(|it| kind(it) == "fcgi-app") {
         fcgi::section(section, &mut context);
     }
@@ -129,7 +129,8 @@ pub(crate) fn configuration(
     resolve::all(drafts, &mut context, &mut config);
     acme::finish(&mut context, &mut config);
     config.global.tls.ocsp.issuers.extend(std::mem::take(&mut context.issuers));
-    // What scripts prepare for a start may be in use by the proxy that runs. Without that, not all maps are known.
+    // With `-c`, init functions do not run, because the running proxy may be using what they set
+    // up. Without them, not all maps are known.
     if !options.only_checks || config.global.scripts.is_none() {
         lua_files::initialize(&mut context, &config);
         crate::action::patterns::find_lists(&mut context);
@@ -145,7 +146,7 @@ pub(crate) fn configuration(
     config.named_variables = context.compiler.variables().clone();
     config.administers_network = context.administers_network;
     config.needs = match &config.global.scripts {
-        // They may ask for anything.
+        // Scripts may read any input.
         Some(_) => sample::Needs::all(),
         None => context.compiler.needs(),
     };
@@ -153,12 +154,13 @@ pub(crate) fn configuration(
     config
 }
 
-/// The word that begins a section.
+/// The section's type: the first word of its header.
 fn kind(section: &Section) -> &str {
     &section.head.words[0].text
 }
 
-/// Each line sees the variables as those above it have left them: `env()` and addresses ask for them only now.
+/// Parses a `global` section. Each line sees the variables as the earlier lines left them, because
+/// `env()` and addresses expand them only now.
 fn global_lines(section: &Section, context: &mut Context<'_>, global: &mut Global) {
     let site = SectionInfo { place: place::ANY, section: "global", name: "" };
     for line in &section.lines {
@@ -168,7 +170,8 @@ fn global_lines(section: &Section, context: &mut Context<'_>, global: &mut Globa
     }
 }
 
-/// Of these keywords the first line counts, but to HAProxy 0 is no value: `user haproxy` counts below `user root`.
+/// Whether a keyword for which the first line wins is still 0, which HAProxy treats as unset:
+/// `user haproxy` overrides an earlier `user root`.
 fn is_zero(global: &Global, keyword: &str) -> bool {
     let value = match keyword {
         "user" => global.uid,
@@ -182,7 +185,7 @@ fn is_zero(global: &Global, keyword: &str) -> bool {
     value.unwrap_or(0) == 0
 }
 
-/// Sections that others name must be the only ones of their kind with that name.
+/// Reports sections that others refer to and that have the same type and name.
 fn twice(sections: &[Section], context: &mut Context<'_>) {
     let mut seen = BTreeMap::new();
     for head in sections.iter().map(|section| &section.head.words) {
@@ -207,7 +210,7 @@ fn twice(sections: &[Section], context: &mut Context<'_>) {
     }
 }
 
-/// Sections that others name.
+/// Parses a section that other sections refer to.
 fn small(section: &Section, later: &[Section], context: &mut Context<'_>, config: &mut Config) {
     let head = &section.head.words[0];
     let name = section.head.words.get(1).map_or("", |word| word.text.as_str());
@@ -287,7 +290,8 @@ fn small(section: &Section, later: &[Section], context: &mut Context<'_>, config
     }
 }
 
-/// `defaults` and proxies. The last of `defaults` counts where none is named. A draft has kilobytes: it stays in one place.
+/// Parses a `defaults` or proxy section. Without `from`, a proxy inherits from the last `defaults`.
+/// A draft takes kilobytes, so it is boxed.
 fn one(
     section: &Section,
     later: &[Section],
@@ -320,7 +324,7 @@ fn one(
     let addresses = head.until(&["from"]);
     let has_from = head.flag("from");
     let from = if has_from { head.word() } else { None };
-    // HAProxy lets it pass for a backend.
+    // HAProxy accepts `from` without a name in a backend.
     if has_from && from.is_none() && kind.is_some_and(Kind::is_frontend) {
         let message = "'from' expects the name of a defaults section";
         context.findings.push(Finding::error(Usage::Arguments, message).at(word.place, ""));
@@ -341,7 +345,7 @@ fn one(
             found.map(|found| &mut defaults[found])
         }
     };
-    // A `defaults` section without `from` begins anew.
+    // A `defaults` section without `from` inherits nothing.
     let found = found.filter(|_| kind.is_some() || from.is_some());
     let place_of_head = name.map_or(word.place, |name| word.place.to(name.place));
     let inherited = found.map(|found| {
@@ -382,7 +386,7 @@ fn one(
         draft.proxy.binds.extend(context.keep(bind));
     } else if let Some(first) = addresses.first() {
         let message = format!("'{}' cannot handle unexpected argument '{}'", word.text, first.text);
-        // HAProxy does not look behind the names of backends and defaults.
+        // HAProxy ignores words after the name of a backend or `defaults`.
         context.findings.push(Finding::warning(Usage::Arguments, message).at(first.place, ""));
     }
     let site = SectionInfo { place, section: &word.text, name: text };
@@ -419,7 +423,7 @@ fn one(
     None
 }
 
-/// ACLs and rules belong into named `defaults` only.
+/// Whether a line is an ACL or a rule, which only a named `defaults` section may contain.
 fn rules_need_a_name(line: &Line) -> bool {
     let second = line.words.get(1).map_or("", |word| word.text.as_str());
     match line.words[0].text.as_str() {
@@ -429,7 +433,7 @@ fn rules_need_a_name(line: &Line) -> bool {
     }
 }
 
-/// Characters of names: others would not survive statistics and the runtime API.
+/// Checks the characters of a name. Other characters would break statistics and the runtime API.
 pub(crate) fn allowed(name: &Word, section: &str, context: &mut Context<'_>) {
     let wrong = name.text.chars().find(|it| !(it.is_ascii_alphanumeric() || "-_.:".contains(*it)));
     if let Some(wrong) = wrong {
@@ -440,7 +444,8 @@ pub(crate) fn allowed(name: &Word, section: &str, context: &mut Context<'_>) {
     }
 }
 
-/// A frontend and a backend may have the same name; two of one side may not.
+/// Reports a duplicate proxy name. A frontend and a backend may share a name; two proxies with the
+/// same capability may not.
 fn duplicate(proxy: &Proxy, kind: Option<Kind>, names: &mut Names, context: &mut Context<'_>) {
     let Some(kind) = kind else { return };
     let same = names.entry(Arc::clone(&proxy.name)).or_default();

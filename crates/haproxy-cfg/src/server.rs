@@ -23,7 +23,7 @@ use crate::value::{
     TIMEOUT, UNSIGNED, put, range, set, text, words,
 };
 
-/// A line while it is read, or what `default-server` gave.
+/// A `server` line being parsed, or the settings of `default-server`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Draft {
     server: Server,
@@ -36,9 +36,9 @@ pub(crate) struct Draft {
     auto_sni: Option<bool>,
     /// `check-sni-auto` and `no-check-sni-auto`
     check_auto_sni: Option<bool>,
-    /// `ca-file` was there, perhaps for the system's authorities.
+    /// Whether `ca-file` is set, possibly to the system's CAs.
     authorities: bool,
-    /// The port in `addr`, which counts without `port`.
+    /// The port in `addr`, which applies if `port` is not set.
     address_port: Option<u16>,
     /// `agent-check`
     agent: bool,
@@ -46,17 +46,17 @@ pub(crate) struct Draft {
     agent_address: Option<IpAddr>,
     agent_interval: Option<Duration>,
     agent_send: Option<String>,
-    /// `send-proxy` and `send-proxy-v2`; with both the second counts.
+    /// `send-proxy` and `send-proxy-v2`; if both are set, version 2 wins.
     proxy_versions: [bool; 2],
     /// `proxy-v2-options`
     proxy_options: Vec<String>,
     /// `set-proxy-v2-tlv-fmt`
     proxy_values: Vec<(u8, Format)>,
-    /// `init-addr`; empty: not written.
+    /// `init-addr`; empty if not set.
     first: Vec<First>,
 }
 
-/// One word of `init-addr`.
+/// One method of `init-addr`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum First {
     Last,
@@ -65,11 +65,11 @@ enum First {
     Ip(IpAddr),
 }
 
-/// What `proxy-v2-options` knows.
+/// The valid values of `proxy-v2-options`.
 const PROXY_OPTIONS: [&str; 8] =
     ["ssl", "cert-cn", "ssl-cipher", "cert-sig", "cert-key", "authority", "crc32c", "unique-id"];
 
-/// A word of `send-proxy…` and its `no-…`: each adds or takes away its own parts, and leaves the others.
+/// A `send-proxy…` or `no-send-proxy…` row. Each sets or clears its own version and options, and leaves the others.
 macro_rules! send_proxy {
     ($name:literal, $on:literal, $version:literal, $($more:literal),*) => {
         option($name, "", |_, it: &mut Draft, _| {
@@ -246,7 +246,7 @@ static OPTIONS: &[Keyword<Draft>] = &[
     }),
     field("non-stick", ON, |it| &mut it.server.non_stick),
     field("stick", OFF, |it| &mut it.server.non_stick),
-    // ---- names --------------------------------------------------------------------------------
+    // ---- name resolution ----------------------------------------------------------------------
     field("resolvers", text("<section>", "a 'resolvers' section"), |it| &mut it.server.resolvers),
     field("resolve-prefer", words(&[("ipv4", true), ("ipv6", false)]), |it| {
         &mut it.server.prefer_ipv4
@@ -328,7 +328,7 @@ static OPTIONS: &[Keyword<Draft>] = &[
     field("tls-tickets", OFF, |it| &mut it.no_tickets),
     option("no-renegotiate", "", |_, _, _| Ok(())).note("not needed: TLS is never renegotiated"),
     crate::bind::md5_signature(),
-    // ---- known, and without effect here -------------------------------------------------------
+    // ---- accepted, but without effect ---------------------------------------------------------
     ignored_option("allow-0rtt", "").because(reason::EARLY_DATA),
     ignored_option("cc", "<algorithm>").because(reason::CONGESTION),
     ignored_option("check-pool-conn-name", "<name>")
@@ -347,7 +347,7 @@ static OPTIONS: &[Keyword<Draft>] = &[
 ];
 
 impl Draft {
-    /// What a server is without any option.
+    /// A server with default options.
     pub(crate) fn new() -> Self {
         let server = Server {
             weight: 1,
@@ -374,7 +374,7 @@ impl Draft {
         Ok(())
     }
 
-    /// The address and the options of a line. Returns the version of IP that its name is to have.
+    /// Parses the address and options of a line. Returns the address family that its host name requires (`true`: IPv6).
     fn read(
         &mut self,
         context: &mut Context<'_>,
@@ -425,7 +425,7 @@ impl Draft {
         Ok(family)
     }
 
-    /// Where the state file says that it was, if `init-addr` asks nobody else before who knows it.
+    /// The address in the state file, if no `init-addr` method that could resolve the name precedes `last`.
     fn last(&self, context: &mut Context<'_>, host: &str) -> Option<IpAddr> {
         let place = [&*context.name, &*self.server.name, host];
         let asked = if host.starts_with('_') { self.first() } else { &self.first()[..1] };
@@ -435,7 +435,7 @@ impl Draft {
             .flatten()
     }
 
-    /// All that belongs together is there.
+    /// Combines and validates the options.
     fn finish(mut self, context: &mut Context<'_>, word: &Word) -> Result<Server, Fault> {
         let server = &mut self.server;
         let wrong = |message: &str| Err(bad(word, format!("server {} : {message}", word.text)));
@@ -469,7 +469,7 @@ impl Draft {
         }
         server.check.port = server.check.port.or(self.address_port);
         let used = self.tls.traffic || server.check.tls == Some(true);
-        // Checks may speak TLS where traffic does not.
+        // Checks may use TLS even if traffic does not.
         let has_files = self.authorities || self.tls.certificate.is_some();
         if used || server.had_tls || self.verify.is_some() || has_files {
             if !self.tls.versions.settle(&context.server_versions) && used {
@@ -511,7 +511,7 @@ impl Draft {
         Ok(self.server)
     }
 
-    /// `init-addr`, or what counts without it.
+    /// The methods of `init-addr`, or the default ones.
     fn first(&self) -> &[First] {
         match &self.first[..] {
             [] if self.server.resolvers.is_some() => &[First::Last, First::System, First::None],
@@ -520,7 +520,7 @@ impl Draft {
         }
     }
 
-    /// The address of a name at the start, by `init-addr`.
+    /// Resolves a host name at startup, according to `init-addr`.
     fn address(
         &self,
         context: &mut Context<'_>,
@@ -532,7 +532,7 @@ impl Draft {
         let message = format!("'server {backend}/{server}' : could not resolve address '{name}'");
         let first = self.first();
         let place = [&**backend, &**server, name];
-        // Only DNS servers know what has the records of a service.
+        // Only a `resolvers` section can look up SRV records.
         if name.starts_with('_') {
             if self.server.resolvers.is_some() {
                 return Ok(self.last(context, name));
@@ -601,8 +601,9 @@ pub(crate) fn line(
     draft.finish(context, name)
 }
 
-/// `server <name>` of a `peers` section: on its own node its address stands in the `bind` line, and the others, which may
-/// have the same file, wait for its call. Options may follow.
+/// `server <name> [<option>…]` of a `peers` section, without an address. On that peer's own node
+/// the address is on the `bind` line. The other nodes, which may have the same file, wait for it to
+/// connect.
 pub(crate) fn named(
     defaults: &Draft,
     context: &mut Context<'_>,
@@ -659,7 +660,7 @@ pub(crate) fn template(
     draft.server.place = place.to(prefix.place);
     let family = draft.read(context, args, address)?;
     let model = draft.clone().finish(context, prefix)?;
-    // Where those are that the state file does not know, once it has been asked.
+    // The address of the servers that are not in the state file, once it has been resolved.
     let mut common = match &model.address.host {
         model::Host::Name(host, ip) if draft.last(context, host).is_none() => Some(*ip),
         _ => None,
@@ -667,7 +668,7 @@ pub(crate) fn template(
     let mut made = Vec::new();
     for number in first..=last {
         draft.server.name = Arc::from(format!("{}{number}", prefix.text).as_str());
-        // An `id` is that of the first.
+        // An explicit `id` applies only to the first server.
         let id = if number == first { model.id } else { 0 };
         let mut server = Server { name: Arc::clone(&draft.server.name), id, ..model.clone() };
         if let model::Host::Name(host, ip) = &mut server.address.host {

@@ -39,7 +39,7 @@ impl SideFiles {
     }
 }
 
-/// Some bytes of a side file.
+/// A byte range of a side file.
 pub(crate) fn span(start: usize, length: usize) -> Span {
     Span { start: offset(start), end: offset(start + length), ..Span::NOWHERE }
 }

@@ -20,7 +20,7 @@ use crate::rule::Answer;
 use crate::value::{AMOUNT, CHOICE, COUNT, SIZE, SWITCH, TIME, TIMEOUT, put, range, set};
 use crate::{bind, log, reply, server};
 
-/// Words that begin a section.
+/// The keywords that start a section.
 pub(crate) const KINDS: &[&str] = &[
     "global",
     "defaults",
@@ -61,7 +61,7 @@ pub(crate) const HTTP_CLF_LOG: &str = "%{+Q}o %{-Q}ci - - [%trg] %r %ST %B \"\" 
 pub(crate) const TCP_CLF_LOG: &str = "%{+Q}o %{-Q}ci - - [%T] \"TCP \" 000 %B \"\" \"\" %cp %ms %ft %b %s %Th %Tw %Tc \
                                       %Tt %U %ts-- %ac %fc %bc %sc %rc %sq %bq \"\" \"\" ";
 
-/// What files find in their environment, to build formats of their own on.
+/// The environment variables with the predefined log formats, which files can extend.
 pub(crate) const LOG_FORMATS: &[(&str, &str)] = &[
     ("HAPROXY_HTTP_LOG_FMT", HTTP_LOG),
     ("HAPROXY_HTTPS_LOG_FMT", HTTPS_LOG),
@@ -70,7 +70,7 @@ pub(crate) const LOG_FORMATS: &[(&str, &str)] = &[
     ("HAPROXY_TCP_CLF_LOG_FMT", TCP_CLF_LOG),
 ];
 
-/// Reads the lines of a section by a table.
+/// Parses the lines of a section with a table.
 pub(crate) fn lines<T>(
     table: &'static [&'static [Keyword<T>]],
     section: &Section,
@@ -105,7 +105,7 @@ pub(crate) static RESOLVERS: &[&[Keyword<Resolvers>]] = &[&[
     field("accepted_payload_size", range(512, 65535), |it| &mut it.payload),
 ]];
 
-/// One that is asked by TCP may have the options of other servers.
+/// Parses a `nameserver` line. One that uses TCP may have the options of a `server` line.
 fn name_server(
     context: &mut Context<'_>,
     section: &mut Resolvers,
@@ -132,7 +132,7 @@ fn name_server(
     Ok(())
 }
 
-/// The name servers that the system uses. `None`: nobody may know them.
+/// The name servers in `/etc/resolv.conf`; `None` if it is unreadable.
 fn system_servers(context: &Context<'_>) -> Option<Vec<NameServer>> {
     let text = context.environment.read(std::path::Path::new("/etc/resolv.conf")).ok()?;
     let text = String::from_utf8_lossy(&text);
@@ -145,7 +145,7 @@ fn system_servers(context: &Context<'_>) -> Option<Vec<NameServer>> {
     Some(servers.collect())
 }
 
-/// Without a section `resolvers default` there is one with the system's name servers, if they are known.
+/// Adds a `resolvers default` section with the system's name servers, unless it exists or there are none.
 pub(crate) fn add_default_resolvers(context: &Context<'_>, config: &mut Config) {
     if config.resolvers.iter().any(|it| it.name == "default") {
         return;
@@ -155,7 +155,7 @@ pub(crate) fn add_default_resolvers(context: &Context<'_>, config: &mut Config) 
     }
 }
 
-/// What `resolvers` are without any line.
+/// A `resolvers` section with default settings.
 pub(crate) fn resolvers(name: &str) -> Resolvers {
     let hold = Duration::from_secs(30);
     Resolvers {
@@ -253,7 +253,8 @@ fn ring_server(
     Ok(())
 }
 
-/// Reads the words of a `server` line, of whose options those of TLS count, and perhaps `source`. `whose`: for people.
+/// Parses a `server` line of which only the TLS options and possibly `source` apply. `whose` names
+/// the server in warnings.
 fn plain_server(
     context: &mut Context<'_>,
     args: &mut Args<'_>,
@@ -280,7 +281,7 @@ fn plain_server(
     Ok(server)
 }
 
-/// `log-forward` while it is read.
+/// A `log-forward` section being parsed.
 pub(crate) struct Forward {
     pub(crate) section: LogForward,
     pub(crate) log_global: bool,

@@ -19,7 +19,7 @@ pub(crate) fn source(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<S
     let ip = address.host.ip(context.environment);
     let ip = ip.ok_or_else(|| bad(word, format!("'source' : invalid address: '{}'", word.text)))?;
     let mut source = Source {
-        // As in HAProxy, ports count only together with an address.
+        // As in HAProxy, ports apply only together with an address.
         address: (!ip.is_unspecified()).then_some((ip, port).into()),
         last_port,
         as_client: None,

@@ -29,7 +29,7 @@ pub(crate) struct Filter {
     file: Word,
 }
 
-/// Reads the line.
+/// Parses a `filter spoe` line.
 pub(crate) fn filter(args: &mut Args<'_>) -> Result<Filter, Fault> {
     let (mut engine, mut file) = (None, None);
     loop {
@@ -45,7 +45,7 @@ pub(crate) fn filter(args: &mut Args<'_>) -> Result<Filter, Fault> {
     Ok(Filter { engine, file })
 }
 
-/// `spoe-agent` while it is read.
+/// An `spoe-agent` section being parsed.
 struct Agent {
     engine: Engine,
     messages: Vec<Word>,
@@ -114,7 +114,7 @@ static MESSAGE: &[&[Keyword<Message>]] = &[&[
     }),
     key("args", "[<name>=]<expression> …", ANY, |context, it, args| {
         while let Some(word) = args.word() {
-            // The name ends at the first `=` that no expression can have before it.
+            // The name ends at the first `=`, unless that `=` is inside an expression's parentheses.
             let named = word.text.split_once('=').filter(|(name, _)| !name.contains('('));
             let (name, expression) = named.unwrap_or(("", &word.text));
             let expression = context.expression(&word.with_text(expression))?;
@@ -140,13 +140,13 @@ static GROUP: &[&[Keyword<Vec<Word>>]] = &[&[key("messages", "<name> …", ANY, 
     Ok(())
 })]];
 
-/// A section of the file, and the numbers of its lines.
+/// A section of an SPOE file, with line numbers.
 struct Section {
     head: (usize, Line),
     lines: Vec<(usize, Line)>,
 }
 
-/// Reads the file of a filter. `None`: it cannot be used.
+/// Loads the file of a filter. `None`: the file is unusable.
 pub(crate) fn engine(
     context: &mut Context<'_>,
     filter: &Filter,
@@ -165,10 +165,10 @@ pub(crate) fn engine(
         context.findings.push(Finding::error(Consistency::Undefined, message).at(place, ""));
     };
     let (mut agent, mut messages, mut groups) = (None, Vec::new(), Vec::new());
-    // An expression that names no table or proxy means the one with the filter.
+    // An expression that names no table or proxy refers to the filter's proxy.
     let proxy = context.name.clone();
     for mut section in sections {
-        // All lines of an ACL count, also those below the event.
+        // Parse ACLs first, so that an `event` also sees the `acl` lines below it.
         section.lines.sort_by_key(|(_, line)| line.words[0].text != "acl");
         let (kind, name) = (&section.head.1.words[0].text, section.head.1.words.get(1));
         let name = name.map_or("", |name| &name.text);
@@ -185,7 +185,8 @@ pub(crate) fn engine(
             "spoe-message" => {
                 let mut message = Message { name: name.into(), arguments: Vec::new(), event: None };
                 lines(MESSAGE, context, filter, &section, &mut message);
-                // A request does not pass from a `listen` to its backend: the events of both are one.
+                // In a `listen` section a request does not switch to a backend, so the frontend and
+                // backend events are the same.
                 if let (Kind::Listen, Some((event, _))) = (owner, &mut message.event) {
                     *event = match *event {
                         Event::BackendTcp => Event::FrontendTcp,
@@ -208,7 +209,7 @@ pub(crate) fn engine(
     };
     if context.global.written_for.is_at_least(3, 1) {
         engine.gives_up = true;
-        // Later versions pass over these lines. Each would leave requests unjudged.
+        // HAProxy 3.1 and later ignore these settings. Each would let requests bypass the agent.
         (engine.connection_rate, engine.error_rate) = (None, None);
         // `timeout hello`
         engine.timeouts[0] = None;
@@ -242,7 +243,7 @@ pub(crate) fn engine(
     Some(Arc::new(engine))
 }
 
-/// An agent without any line.
+/// An agent with default settings.
 fn new_agent(filter: &Filter, name: &str) -> Agent {
     let engine = Engine {
         name: filter.engine.as_ref().map_or(name, |engine| &engine.text).into(),
@@ -321,7 +322,7 @@ fn sections(context: &mut Context<'_>, filter: &Filter) -> Result<Vec<Section>, 
     Ok(sections)
 }
 
-/// Reads the lines of a section, and says where they stand if something is wrong.
+/// Parses the lines of a section, and adds the file name and line number to their findings.
 fn lines<T>(
     table: &'static [&'static [Keyword<T>]],
     context: &mut Context<'_>,
@@ -339,7 +340,7 @@ fn lines<T>(
     }
 }
 
-/// A backend that an agent uses must be there, and speak no HTTP. `http`: whether the one of this name does.
+/// Checks that an agent's backend exists and is not in `mode http`. `http` is `None` if the backend does not exist.
 pub(crate) fn check(context: &mut Context<'_>, engine: &Engine, http: Option<bool>, place: Span) {
     let name = &engine.backend;
     let message = match http {

@@ -11,11 +11,11 @@ use crate::proxy::Draft;
 use crate::rule::{self, list};
 use crate::value::{OFF, ON, SECONDS, SIZE, text};
 
-/// What a browser shows when it asks for the password, unless a line names another realm.
+/// The default authentication realm of a statistics page.
 const REALM: &str = "HAProxy Statistics";
 
-/// Any `stats` keyword switches the page on. The first one of a proxy begins a page of its own: nothing of the page
-/// of `defaults` counts for it, neither its address nor its users.
+/// The proxy's statistics page, which any `stats` keyword enables. A proxy's first `stats` line
+/// starts a new page that inherits nothing from `defaults`, not even its URI or users.
 fn stats(draft: &mut Draft) -> &mut Stats {
     let inherited = draft.proxy.stats.take_if(|_| draft.inherits_stats);
     draft.inherits_stats = false;
@@ -40,7 +40,7 @@ fn compression(draft: &mut Draft) -> &mut Compression {
     draft.proxy.compression.get_or_insert_with(Compression::default)
 }
 
-/// Without any, all types would be compressed.
+/// Parses `compression type`. An empty list is an error, because it would compress all types.
 fn types(draft: &mut Draft, args: &mut Args<'_>) -> Result<(), Fault> {
     let types = args.list();
     if types.is_empty() {
@@ -82,7 +82,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
         let (user, password) = word.text.split_once(':').unwrap_or_else(|| {
             let message = "'stats auth' has no colon: this user can log in with an empty password";
             args.warnings.push(Finding::warning(Usage::Value, message).at(word.place, ""));
-            // What follows may be the password: no warning is to show it.
+            // The rest may be the password, so no warning may show it.
             args.rest();
             (&word.text, "")
         });

@@ -13,7 +13,7 @@ use crate::lexer::{self, Word};
 use crate::model::stick::{StickKind, StickRule, StickTable};
 use crate::reader::Prefix;
 
-/// What follows `stick-table`.
+/// The usage text of `stick-table`.
 pub(crate) const ARGUMENTS: &str = "type ip|ipv6|integer|string [len <n>]|binary [len <n>] size <size> \
                                     [expire <time>] [nopurge] [recv-only] [peers <section>] [srvkey addr|name] [store <data>,…]";
 
@@ -29,7 +29,7 @@ pub(crate) fn table(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<St
             "nopurge" => settings.no_purge = true,
             "peers" => peers = Some(args.text("a 'peers' section")?),
             "store" => {
-                // Templates write it also where their list is empty.
+                // Templates write `store` even if the list is empty.
                 let Some(word) = args.word() else { break };
                 for part in split(&word.text) {
                     let store = store(&word.with_text(part), &mut args.warnings)
@@ -76,7 +76,7 @@ pub(crate) fn table(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<St
     Ok(StickTable { settings, peers })
 }
 
-/// A row of counters, and one that is an element of it under another name.
+/// Finds a stored array, and a stored data type that is an alias for one of its elements.
 fn stored_twice(store: &[Store]) -> Option<(Data, Data)> {
     let pairs = [
         (Data::Gpt, Data::Gpt0),
@@ -97,7 +97,7 @@ fn key_type(args: &mut Args<'_>) -> Result<KeyType, Fault> {
         "ip" | "ipv4" => KeyType::Ip,
         "ipv6" => KeyType::Ipv6,
         "integer" => KeyType::Integer,
-        // HAProxy has room for 32 bytes then, of which the last is a zero.
+        // HAProxy's default length is 32 bytes, including the terminating NUL.
         "string" => KeyType::Text(length(31)?),
         "binary" => KeyType::Binary(length(32)?),
         _ => {
@@ -110,7 +110,7 @@ fn key_type(args: &mut Args<'_>) -> Result<KeyType, Fault> {
     })
 }
 
-/// Parts between commas that stand in no parentheses.
+/// Splits at commas that are outside parentheses.
 fn split(text: &str) -> impl Iterator<Item = &str> {
     let mut depth = 0;
     text.split(move |it: char| {

@@ -24,13 +24,13 @@ use crate::reader::Prefix;
 use crate::reference::{Entry, entries};
 use crate::value::{CHOICE, FILE, ON, ON_OFF, PROTOCOLS, put, set};
 
-/// A line that may allow only some versions, ciphers and curves.
+/// A line that can restrict TLS versions, ciphers and curves.
 pub(crate) trait HasVersions {
-    /// What it allows.
+    /// The line's restrictions.
     fn limits(&mut self) -> &mut Versions;
 }
 
-/// The options for that: `bind` and `server` lines have them, and the lines of a `crt-list`.
+/// The version, cipher and curve options that `bind`, `server` and `crt-list` lines share.
 pub(crate) const fn limits<T: HasVersions>() -> [Keyword<T>; 7] {
     [
         option("ciphers", "<list>", |context, it, args| {
@@ -67,7 +67,7 @@ macro_rules! flags {
     };
 }
 
-/// The older way to say it, which a `crt-list` does not have.
+/// The legacy version options, which a `crt-list` does not accept.
 pub(crate) const fn versions<T: HasVersions>() -> [Keyword<T>; 10] {
     flags!(
         "no-sslv3",
@@ -108,7 +108,7 @@ static OPTIONS: &[Keyword<OwnTls>] = &[
     field("ocsp-update", ON_OFF, |it| &mut it.ocsp_update),
 ];
 
-/// Endings of files that lie beside a certificate and are none.
+/// The extensions of a certificate's extra files, which are not certificates themselves.
 const BESIDE: &[&str] = &["key", "ocsp", "issuer", "sctl"];
 
 /// `ssl-min-ver` and `ssl-max-ver`: 10 to 13.
@@ -133,7 +133,7 @@ pub(crate) fn least_version(args: &mut Args<'_>) -> Result<u8, Fault> {
     Ok(least)
 }
 
-/// `no-sslv3`, `no-tlsv10`, `force-tlsv12` and the like; `false` if it is none of them.
+/// Applies `no-sslv3`, `no-tlsv10`, `force-tlsv12` or a similar option. Returns `false` for any other word.
 pub(crate) fn version_flag(versions: &mut Versions, word: &str) -> bool {
     let number = |text: &str| match text {
         "sslv3" => Some(3),
@@ -150,7 +150,7 @@ pub(crate) fn version_flag(versions: &mut Versions, word: &str) -> bool {
         match version {
             12 => versions.without[0] = true,
             13 => versions.without[1] = true,
-            // Nobody speaks the older ones.
+            // Older versions are never enabled.
             _ => {}
         }
     } else {
@@ -159,7 +159,7 @@ pub(crate) fn version_flag(versions: &mut Versions, word: &str) -> bool {
     true
 }
 
-/// The warning where [`Versions::settle`] has passed over a word of a line or of `global`.
+/// The warning for an option of a line or of `global` that [`Versions::settle`] has ignored.
 pub(crate) fn overruled(line: &Word) -> Finding {
     let message = "'no-tlsv12' and 'no-tlsv13' are ignored when combined with 'ssl-min-ver', 'ssl-max-ver' or 'force-tlsv1x'";
     let finding = Finding::warning(Usage::Arguments, message).at(line.place, "");
@@ -172,8 +172,9 @@ pub(crate) fn protocols(args: &mut Args<'_>) -> Result<Vec<Vec<u8>>, Fault> {
     Ok(word.text.split(',').filter(|it| !it.is_empty()).map(|it| it.as_bytes().to_vec()).collect())
 }
 
-/// A path that may be relative to `crt-base` and its siblings. It is the file's name in the runtime API too: as with
-/// HAProxy it has two slashes where the base ends with one. A name in a `crt-store` (`@web/site`) has no base.
+/// Resolves a path against a base such as `crt-base`. The result is also the file's name in the
+/// runtime API, so as in HAProxy, it has two slashes if the base ends with one. A name in a
+/// `crt-store` (`@web/site`) has no base.
 pub fn based(base: Option<&PathBuf>, path: &str) -> PathBuf {
     match base {
         Some(base) if !path.starts_with(['/', '@']) => format!("{}/{path}", base.display()).into(),
@@ -181,7 +182,7 @@ pub fn based(base: Option<&PathBuf>, path: &str) -> PathBuf {
     }
 }
 
-/// Where systems keep the certificates of the authorities that browsers trust.
+/// The locations of the system's CA bundle on common distributions.
 const SYSTEM_AUTHORITIES: [&str; 5] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
@@ -190,20 +191,20 @@ const SYSTEM_AUTHORITIES: [&str; 5] = [
     "/etc/ssl/cert.pem",
 ];
 
-/// Where administrators put more of them, without making that list anew. HAProxy reads only this.
+/// The directory to which administrators add CAs without rebuilding the bundle. HAProxy reads only this directory.
 const SYSTEM_FOLDER: &str = "/etc/ssl/certs";
 
-/// What stands for the authorities that this system trusts.
+/// The file name that means the system's trusted CAs.
 const SYSTEM: &str = "@system-ca";
 
-/// The authorities that this system trusts.
+/// The system's trusted CAs, as PEM.
 pub fn system_authorities(environment: &dyn Environment) -> Option<Vec<u8>> {
-    // `update-ca-certificates` joins whatever files it is given, even binary ones.
+    // `update-ca-certificates` concatenates any files that it is given, even binary ones.
     let read = |path: &Path| {
         let text = textfile::decode(&environment.read(path).ok()?);
         Some(tidy_pem(&text.unwrap_or_else(NulByte::into_bytes)))
     };
-    // A running process keeps them under that name.
+    // A running process stores the CAs under the name `@system-ca`.
     let named = || read(environment.variable("SSL_CERT_FILE")?.as_ref());
     if let Some(all) = read(SYSTEM.as_ref()).or_else(named) {
         return Some(all);
@@ -218,7 +219,8 @@ pub fn system_authorities(environment: &dyn Environment) -> Option<Vec<u8>> {
         let pem = String::from_utf8_lossy(&pem);
         let Some(first) = first_certificate(&pem) else { continue };
         let Some(der) = bare(first).pop().filter(|der| seen.insert(der.clone())) else { continue };
-        // Of two copies the first counts. So one with trust marks, which may reject it, goes before the bundle.
+        // The first copy of a certificate wins. So one with trust settings, which may reject it,
+        // must precede the bundle.
         if first.starts_with("-----BEGIN TRUSTED ") {
             marked.extend([first, "\n"]);
         } else if !in_bundle.contains(&der) {
@@ -234,7 +236,7 @@ pub(crate) fn system(context: &Context<'_>) -> Option<PemFile> {
     Some(PemFile { path: SYSTEM.into(), pem: pem.into() })
 }
 
-/// `ca-file`, `crl-file`: PEM. Lines that name the same one share it.
+/// Loads a `ca-file` or `crl-file`. Lines that name the same file share its content.
 pub(crate) fn authorities(
     context: &mut Context<'_>,
     args: &mut Args<'_>,
@@ -269,7 +271,7 @@ fn read_authorities(context: &mut Context<'_>, word: &Word, path: &Path) -> Resu
     Ok(PemFile { path: path.to_string_lossy().into(), pem: pem.into() })
 }
 
-/// Warns once if the files by which a line verifies have no root. HAProxy says nothing, and every handshake fails.
+/// Warns once if a line's CA files contain no root CA. HAProxy gives no warning, and every handshake fails.
 pub(crate) fn seek_root(context: &mut Context<'_>, line: &Word, files: &[Option<&PemFile>]) {
     let paths: Vec<&str> = files.iter().flatten().map(|it| &*it.path).collect();
     let paths = paths.join("' and '");
@@ -283,18 +285,18 @@ pub(crate) fn seek_root(context: &mut Context<'_>, line: &Word, files: &[Option<
     }
 }
 
-/// Such an entry of a folder of authorities counts: c_rehash takes it.
+/// Whether an entry of a CA directory is loaded. The rule is that of c_rehash.
 fn is_list(entry: &Path) -> bool {
     let ending = entry.extension().unwrap_or_default();
     !is_hidden(entry) && ["pem", "crt", "cer", "crl"].iter().any(|it| ending == *it)
 }
 
-/// Such an entry of a folder does not count.
+/// Whether a directory entry is hidden, and therefore skipped.
 fn is_hidden(entry: &Path) -> bool {
     entry.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."))
 }
 
-/// `ca-sign-file`: a certificate with its key, which may lie beside it.
+/// `ca-sign-file`: a certificate with its key, which may be in a separate file.
 pub(crate) fn issuer(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<PemFile, Fault> {
     let word = args.need("a file path")?;
     let path = based(context.ca_base.as_ref(), &word.text);
@@ -303,7 +305,7 @@ pub(crate) fn issuer(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<P
     Ok(PemFile { path: found.path.to_string_lossy().into(), pem: found.pem })
 }
 
-/// `crt`: a file, or a folder of them.
+/// `crt`: a file, or a directory of files.
 pub(crate) fn certificates(
     context: &mut Context<'_>,
     word: &Word,
@@ -336,7 +338,7 @@ pub(crate) fn certificates(
     Ok(found)
 }
 
-/// Why clients would refuse a certificate with this response.
+/// The reason why clients would reject the certificate with this OCSP response, if any.
 fn unfit(context: &Context<'_>, pem: &[u8], response: &[u8]) -> Option<&'static str> {
     let Some(response) = ocsp::Response::parse(response) else { return Some("cannot be read") };
     let own = x509::from_pem(pem)?;
@@ -360,7 +362,7 @@ fn all_certificates(
             stored =
                 acme::leave(context, word, (name.clone(), &file), wish, |_| Ok(stored.clone()))?;
         }
-        // A line that names the file has it by that name in the runtime API, and with the response beside it.
+        // A line that names the file gets that name in the runtime API, and the OCSP response next to the file.
         if let [Certificate { managed: None, path: name, .. }] = &mut stored[..]
             && name.to_string_lossy().starts_with('@')
             && !word.text.starts_with('@')
@@ -384,7 +386,7 @@ fn all_certificates(
     let mut list = Vec::new();
     let folder = list_name(&path);
     for name in entries.iter().filter_map(|entry| entry.file_name()) {
-        // Its name in the runtime API has one slash here, however many the line has.
+        // The name in the runtime API has a single slash here, however many the line has.
         let entry = PathBuf::from(format!("{folder}/{}", name.display()));
         if !is_certificate(context, &entry) {
             continue;
@@ -407,23 +409,23 @@ fn all_certificates(
     Ok(list)
 }
 
-/// Such an entry of a folder of certificates counts.
+/// Whether an entry of a certificate directory is loaded.
 fn is_certificate(context: &Context<'_>, entry: &Path) -> bool {
     let ending = entry.extension().unwrap_or_default().to_string_lossy();
     let has_one = || context.environment.text(entry).is_ok_and(|it| x509::from_pem(&it).is_some());
     !is_hidden(entry)
         && !BESIDE.contains(&ending.as_ref())
         && context.environment.folder(entry).is_none()
-        // Parameters of Diffie-Hellman may lie there alone.
+        // A `.dh` file may contain only Diffie-Hellman parameters.
         && (ending != "dh" || has_one())
 }
 
-/// What the runtime API calls a folder, to which it adds certificates as it does to a `crt-list`.
+/// A directory's name in the runtime API, which can add certificates to it as to a `crt-list`.
 pub(crate) fn list_name(folder: &Path) -> Arc<str> {
     folder.to_string_lossy().trim_end_matches('/').into()
 }
 
-/// One file, with its key in it, in `key` or beside it.
+/// Loads one certificate file. The key is in that file, in `key`, or in a file next to it.
 pub(crate) fn certificate(
     context: &mut Context<'_>,
     word: &Word,
@@ -453,7 +455,7 @@ pub(crate) fn certificate(
     let mut pem = match context.environment.read(path) {
         Ok(bytes) => x509::pem::read(&bytes).map_err(|cause| unloadable(word, path, &cause))?,
         Err(error) => {
-            // One name for certificates of several kinds of keys.
+            // Try a bundle: certificates with several key types under one name.
             let mut bundle = Vec::new();
             for path in [".rsa", ".ecdsa", ".dsa"].map(with) {
                 if context.extras.bundles && context.environment.read(&path).is_ok() {
@@ -496,13 +498,13 @@ pub(crate) fn certificate(
     Ok(vec![made(path.to_owned(), context.extras.complete(pem))])
 }
 
-/// Begins with HAProxy's words, which tools look for.
+/// The error for an unusable certificate file. It starts with HAProxy's text, which tools match on.
 fn unloadable(word: &Word, path: &Path, cause: &Unusable) -> Fault {
     let (file, cause) = (path.display(), cause.describe(path));
     bad(word, format!("unable to load SSL certificate from PEM file '{file}' : {cause}"))
 }
 
-/// The key of a certificate whose own file has none: from `key`, from beside it, or from `key-base`.
+/// Loads the key of a certificate whose file has none: from `key`, from a file next to it, or from `key-base`.
 fn separate_key(
     context: &Context<'_>,
     word: &Word,
@@ -531,7 +533,7 @@ fn separate_key(
     Err(fault)
 }
 
-/// What is wrong with the dates of a certificate. HAProxy says nothing of them.
+/// The warning for a certificate that is expired or not valid yet. HAProxy has no such warning.
 fn aged(context: &Context<'_>, word: &Word, path: &Path, pem: &[u8]) -> Option<Finding> {
     let der = x509::from_pem(pem)?;
     let certificate = x509::Certificate::parse(&der)?;
@@ -550,7 +552,7 @@ fn aged(context: &Context<'_>, word: &Word, path: &Path, pem: &[u8]) -> Option<F
     Some(finding)
 }
 
-/// `crt-list`: on each line a file, options in brackets, and the names that it is for.
+/// Loads a `crt-list`. Each line has a file, options in brackets, and SNI filters.
 pub(crate) fn list(context: &mut Context<'_>, word: &Word) -> Result<Vec<Certificate>, Fault> {
     let text = context.environment.lines(word.text.as_ref());
     let text =
@@ -563,7 +565,8 @@ pub(crate) fn list(context: &mut Context<'_>, word: &Word) -> Result<Vec<Certifi
             continue;
         }
         let told = |what: &str| format!("'crt-list' : parsing [{}:{number}]: {what}", word.text);
-        // As in HAProxy: a name behind it would lose its certificate, and the line's `verify`.
+        // As in HAProxy, `#` starts no comment here. Otherwise an SNI filter after it would lose
+        // its certificate and the line's `verify`.
         if line.contains(" #") {
             let message = told(
                 "'#' does not start a comment here: it and the rest of the line are read as SNI filters",
@@ -580,7 +583,7 @@ pub(crate) fn list(context: &mut Context<'_>, word: &Word) -> Result<Vec<Certifi
             }
             None => line.split_once(' ').map_or((&*line, "", ""), |(path, rest)| (path, "", rest)),
         };
-        // Options that were taken for names would let in clients without a certificate.
+        // Options that were mistaken for SNI filters would admit clients without a certificate.
         if path.is_empty() || rest.contains(['[', ']']) {
             return Err(bad(
                 word,
@@ -604,7 +607,8 @@ pub(crate) fn list(context: &mut Context<'_>, word: &Word) -> Result<Vec<Certifi
     Ok(list)
 }
 
-/// `ssl-f-use crt <file> [<option>…]`: a line of the list that all `bind … ssl` lines of its frontend have.
+/// `ssl-f-use crt <file> [<option>…]`: adds a line to the implicit `crt-list` of all `bind … ssl`
+/// lines of the frontend.
 pub(crate) fn of_frontend(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<(), Fault> {
     let (mut file, mut options) = (None, Vec::new());
     while let Some(word) = args.word() {
@@ -618,7 +622,7 @@ pub(crate) fn of_frontend(context: &mut Context<'_>, args: &mut Args<'_>) -> Res
     let last = context.certificates.first().and_then(|it| it.listed.as_ref());
     let line = last.map_or(1, |last| last.line + 1);
     let found = listed(context, (&list, line), file, &options, &[])?;
-    // As in HAProxy 3.2 the last line has the default certificate.
+    // As in HAProxy 3.2, the last line provides the default certificate.
     context.certificates.splice(..0, found);
     Ok(())
 }

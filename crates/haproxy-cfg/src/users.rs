@@ -13,7 +13,7 @@ use crate::reader::Section;
 use crate::reference::{Entry, entries};
 use crate::small_sections;
 
-/// What is read of a list.
+/// A `userlist` section being parsed.
 #[derive(Default)]
 struct Draft {
     list: UserList,
@@ -25,7 +25,7 @@ struct Draft {
 }
 
 impl Draft {
-    /// Tells that a line does not count.
+    /// Warns that a duplicate user or group is ignored.
     fn duplicate(&self, kind: &str, name: &str, args: &mut Args<'_>) {
         let list = &self.list.name;
         let message = format!("ignoring duplicated {kind} '{name}' in userlist '{list}'");
@@ -47,7 +47,7 @@ static KEYWORDS: &[&[Keyword<Draft>]] = &[&[
     }),
 ]];
 
-/// Names between commas. Templates write the keyword also where there are none.
+/// Parses comma-separated names. Templates write the keyword even if the list is empty.
 fn parts(args: &mut Args<'_>) -> Vec<String> {
     let names = args.word().map_or("", |word| word.text.as_str());
     names.split(',').filter(|part| !part.is_empty()).map(str::to_owned).collect()
@@ -59,11 +59,12 @@ fn user(context: &mut Context<'_>, it: &mut Draft, args: &mut Args<'_>) -> Resul
     while let Some(word) = args.word() {
         match word.text.as_str() {
             "password" => {
-                // An empty one lets nobody in.
+                // An empty hash matches no password.
                 let empty = word.with_text("");
                 let hash = args.word().unwrap_or(&empty);
                 if let Some(objection) = Password::objection(&hash.text) {
-                    // HAProxy says nothing of it, so `zero-warning` must not count it: `!` locks an account.
+                    // HAProxy has no such warning, so `zero-warning` must not count it. `!` is a
+                    // deliberate way to lock an account.
                     let finding = Finding::warning(Usage::Value, objection)
                         .class(HaproxyLevel::Notice)
                         .at(hash.place, "");
@@ -95,7 +96,7 @@ fn user(context: &mut Context<'_>, it: &mut Draft, args: &mut Args<'_>) -> Resul
     Ok(())
 }
 
-/// HAProxy says nothing of it, so `zero-warning` must not count it.
+/// The warning for an empty password. HAProxy has no such warning, so `zero-warning` must not count it.
 pub(crate) fn empty_password(word: &Word) -> Finding {
     Finding::warning(
         Usage::Value,
@@ -105,7 +106,8 @@ pub(crate) fn empty_password(word: &Word) -> Finding {
     .at(word.place, "")
 }
 
-/// Reads a section, and those of the same name that follow it before any other list: HAProxy ignores only their heads.
+/// Parses a section, and the sections with the same name that follow it before any other
+/// `userlist`. HAProxy ignores only their headers.
 pub(crate) fn list(section: &Section, later: &[Section], context: &mut Context<'_>) -> UserList {
     let name = section.head.words.get(1).map_or("", |word| word.text.as_str());
     let list = UserList { name: name.to_owned(), ..UserList::default() };

@@ -15,11 +15,11 @@ use crate::lexer::Word;
 use crate::model::bind::PemFile;
 use crate::{address, tls};
 
-/// What the argument of a keyword may be.
+/// The syntax and range of a keyword's argument.
 #[derive(Clone, Copy)]
 pub(crate) struct Value {
     kind: Kind,
-    /// 0 stands for no value at all.
+    /// Whether 0 means unset.
     zero_is_none: bool,
 }
 
@@ -35,7 +35,7 @@ enum Kind {
     Time,
     Delay,
     Seconds,
-    /// Its form, and what is missing if it is not there.
+    /// The usage text, and the description for the error if the argument is missing.
     Text(&'static str, &'static str),
     Own(&'static str),
 }
@@ -52,48 +52,48 @@ pub(crate) const ON_OFF: Value = words(&[("on", true), ("off", false)]);
 pub(crate) const NUMBER: Value = Value::new(Kind::Number(i64::MIN, u64::MAX));
 /// At least 1.
 pub(crate) const COUNT: Value = Value::new(Kind::Number(1, u64::MAX));
-/// How much of something there may be: a negative number is like 0.
+/// A limit; a negative number means 0.
 pub(crate) const AMOUNT: Value = Value::new(Kind::Amount);
-/// An amount that has no sign in HAProxy: a negative number is the largest one. An empty word is 0.
+/// A limit that is unsigned in HAProxy: a negative number means the maximum, and an empty word means 0.
 pub(crate) const UNSIGNED: Value = Value::new(Kind::Unsigned);
-/// An amount; 0: without limit.
+/// Like [`AMOUNT`], but 0 means no limit.
 pub(crate) const LIMIT: Value = AMOUNT.or_none();
 /// Bytes, as in `16k`.
 pub(crate) const SIZE: Value = Value::new(Kind::Size);
-/// A time; a plain number is one of milliseconds.
+/// A time whose default unit is milliseconds.
 pub(crate) const TIME: Value = Value::new(Kind::Time);
-/// A time that 0 switches off.
+/// A time for which 0 means disabled.
 pub(crate) const TIMEOUT: Value = TIME.or_none();
 /// A time other than 0.
 pub(crate) const DELAY: Value = Value::new(Kind::Delay);
-/// A time; a plain number is one of seconds.
+/// A time whose default unit is seconds.
 pub(crate) const SECONDS: Value = Value::new(Kind::Seconds);
 /// A name.
 pub(crate) const NAME: Value = text("<name>", "a name");
 /// The path of a file.
 pub(crate) const FILE: Value = Value::new(Kind::Own("<file>"));
-/// The path of a folder.
+/// The path of a directory.
 pub(crate) const FOLDER: Value = Value::new(Kind::Own("<folder>"));
-/// An address, with a port where the field has one.
+/// An address, with a port if the field's type has one.
 pub(crate) const ADDRESS: Value = Value::new(Kind::Own("<address>"));
 /// A sample expression.
 pub(crate) const EXPRESSION: Value = Value::new(Kind::Own("<expression>"));
 /// Names of protocols for ALPN.
 pub(crate) const PROTOCOLS: Value = Value::new(Kind::Own("<protocols>"));
-/// One of the words that the type of the field knows.
+/// One of the words in the [`Choice`] of the field's type.
 pub(crate) const CHOICE: Value = Value::new(Kind::Own("<choice>"));
 
-/// Text: its form for people, and what is missing where there is none.
+/// A text argument, with its usage text and the description for the error if it is missing.
 pub(crate) const fn text(form: &'static str, what: &'static str) -> Value {
     Value::new(Kind::Text(form, what))
 }
 
-/// A number from `least` to `most`.
+/// A number from `min` to `max`.
 pub(crate) const fn range(least: i64, most: u64) -> Value {
     Value::new(Kind::Number(least, most))
 }
 
-/// One of these words, which stand for yes and no.
+/// One of these words, each of which means `true` or `false`.
 pub(crate) const fn words(words: &'static [(&'static str, bool)]) -> Value {
     Value::new(Kind::Words(words))
 }
@@ -103,18 +103,18 @@ impl Value {
         Self { kind, zero_is_none: false }
     }
 
-    /// 0 stands for no value.
+    /// Makes 0 mean unset.
     pub(crate) const fn or_none(mut self) -> Self {
         self.zero_is_none = true;
         self
     }
 
-    /// `no` may stand before its keyword.
+    /// Whether `no` may precede the keyword.
     pub(crate) const fn is_switch(self) -> bool {
         matches!(self.kind, Kind::Switch)
     }
 
-    /// How it is written, for people.
+    /// The usage text.
     pub(crate) fn form(self) -> String {
         match self.kind {
             Kind::Flag(_) | Kind::Switch => String::new(),
@@ -130,7 +130,7 @@ impl Value {
 
 /// A field of the model that a plain keyword sets.
 pub(crate) trait Field {
-    /// Reads the value. A wrong one leaves the field as it was.
+    /// Parses and stores the value. An invalid value leaves the field unchanged.
     fn set(
         &mut self,
         context: &mut Context<'_>,
@@ -138,11 +138,11 @@ pub(crate) trait Field {
         value: Value,
     ) -> Result<(), Fault>;
 
-    /// How the value is written, for people.
+    /// The usage text of the value.
     fn form(&self, value: Value) -> String;
 }
 
-/// A type of values that plain keywords have.
+/// A type that a simple keyword's argument can be parsed into.
 pub(crate) trait Read: Sized {
     fn read(context: &mut Context<'_>, args: &mut Args<'_>, value: Value) -> Result<Self, Fault>;
 
@@ -188,7 +188,7 @@ impl<T: Read> Field for Option<T> {
     }
 }
 
-/// An enumeration whose values have words in the file.
+/// An enum whose variants are selected by words in the file.
 pub(crate) trait Choice: Copy + 'static {
     const WORDS: &'static [(&'static str, Self)];
 }
@@ -260,7 +260,7 @@ impl Read for Duration {
     }
 }
 
-/// What is missing where a text is.
+/// The description of a missing text argument, for the error.
 fn missing(value: Value) -> &'static str {
     if let Kind::Text(_, what) = value.kind { what } else { "an argument" }
 }
@@ -271,7 +271,7 @@ impl Read for String {
     }
 }
 
-/// Text that is understood later, with its place.
+/// Text that is interpreted later, with its location.
 impl Read for Word {
     fn read(_: &mut Context<'_>, args: &mut Args<'_>, value: Value) -> Result<Self, Fault> {
         args.need(missing(value)).cloned()
@@ -293,7 +293,7 @@ impl Read for SocketAddr {
 impl Read for IpAddr {
     fn read(context: &mut Context<'_>, args: &mut Args<'_>, _: Value) -> Result<Self, Fault> {
         let word = args.need("an address")?;
-        // The last group of an IPv6 address is no port.
+        // Try a bare address first, so that the last group of an IPv6 address is not read as a port.
         if let Ok(ip) = word.text.parse() {
             return Ok(ip);
         }
@@ -309,7 +309,7 @@ impl Read for Expression {
     }
 }
 
-/// Certificates of authorities, or what they have revoked.
+/// A CA file or a CRL file.
 impl Read for PemFile {
     fn read(context: &mut Context<'_>, args: &mut Args<'_>, _: Value) -> Result<Self, Fault> {
         tls::authorities(context, args)
@@ -323,19 +323,19 @@ impl Read for Vec<Vec<u8>> {
     }
 }
 
-/// Puts a value that was read into an optional field.
+/// Stores a parsed value in an optional field.
 pub(crate) fn set<T>(field: &mut Option<T>, value: Result<T, Fault>) -> Result<(), Fault> {
     *field = Some(value?);
     Ok(())
 }
 
-/// Puts a value into a field.
+/// Stores a value in a field.
 pub(crate) fn put<T>(field: &mut T, value: T) -> Result<(), Fault> {
     *field = value;
     Ok(())
 }
 
-/// Adds a value that was read to a list.
+/// Appends a parsed value to a list.
 pub(crate) fn push<T>(list: &mut Vec<T>, value: Result<T, Fault>) -> Result<(), Fault> {
     list.push(value?);
     Ok(())

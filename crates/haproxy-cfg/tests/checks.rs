@@ -30,7 +30,7 @@ fn sent(option: &str) -> Vec<Vec<u8>> {
     sent.collect()
 }
 
-/// What the expectation at a place makes of an answer: status, code, info. `None`: more is needed.
+/// The status, code and info that a check's expectation at `index` gives for a response. `None`: more input is needed.
 fn judge(
     (option, place): (&str, usize),
     input: &[u8],
@@ -98,7 +98,7 @@ fn packet(number: u8, payload: &[u8]) -> Vec<u8> {
     [&[length, 0, 0, number], payload].concat()
 }
 
-/// What each answer comes to: status, code, info. `None`: more is needed.
+/// Each case has the expected status, code and info. `None`: more input is needed.
 #[test]
 fn answers_mean_what_haproxy_makes_of_them() {
     let greeting = packet(0, b"\x0a5.7.1\x00and so on");
@@ -113,7 +113,7 @@ fn answers_mean_what_haproxy_makes_of_them() {
         (SMTP_GREETING, b"hello\r\n", Some((Status::L7Response, 0, "hello"))),
         (SMTP_GREETING, b"554 no\r\n", Some((Status::L7Status, 554, "no"))),
         (SMTP_HELLO, b"250-hi\r\n", None),
-        // As many lines as have room: the stack must not grow with them.
+        // As many lines as fit in a buffer: the stack must not grow with them.
         (SMTP_HELLO, &b"250-\n".repeat(13_000), None),
         (SMTP_HELLO, b"250-hi\r\n250 SIZE\r\n", Some((Status::L7Ok, 250, "SIZE"))),
         (SMTP_HELLO, b"500 no\r\n", Some((Status::L7Status, 500, "no"))),

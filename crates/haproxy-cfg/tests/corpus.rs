@@ -15,7 +15,7 @@ mod fuzzed;
 #[path = "../../../fuzz/src/over_seeds.rs"]
 mod over_seeds;
 
-/// A machine on which every file, host and user exists, as on the one that the verdicts were taken on.
+/// A host on which every file, host name and user exists, like the one on which HAProxy's verdicts were recorded.
 struct Machine(Memory);
 
 const PEM: &str = "-----BEGIN CERTIFICATE-----\n-----END CERTIFICATE-----\n\
@@ -50,7 +50,7 @@ impl Environment for Machine {
         Some(1)
     }
     fn addresses(&self, host: &str) -> Vec<IpAddr> {
-        // What was to be replaced by a name is none.
+        // A placeholder such as `<host>` does not resolve.
         if host.contains('<') { Vec::new() } else { vec![IpAddr::from([198, 51, 100, 1])] }
     }
     fn host_name(&self) -> String {
@@ -58,7 +58,7 @@ impl Environment for Machine {
     }
 }
 
-/// Files that we judge otherwise, and why. The reasons stand in docs/differences-haproxy.md.
+/// The files whose verdict differs from HAProxy's, and why. docs/differences-haproxy.md explains the reasons.
 const DIFFERENT: &[(&str, u8, &str)] = &[
     ("068.cfg", 0, "the cipher list PROFILE=SYSTEM"),
     ("069.cfg", 0, "the cipher list PROFILE=SYSTEM"),
@@ -81,11 +81,11 @@ fn verdicts_agree_or_differ_for_a_reason() {
         let machine = Machine(Memory::new().with(file, text));
         let loaded = load(&[PathBuf::from(file)], &Options::default(), &machine);
         let own = loaded.verdict().exit_code();
-        // The last column that HAProxy was asked for: with all files and hosts, and a last newline.
+        // Use HAProxy's last recorded verdict: the one with all files and hosts present, and a final newline.
         let theirs =
             [ended, neutral, raw].into_iter().find_map(|it| it.parse::<u8>().ok()).unwrap();
         let expected = DIFFERENT.iter().find(|(name, ..)| *name == file).map_or(theirs, |it| it.1);
-        // Removed words that have a successor work here.
+        // Removed keywords that have a replacement still work in Standfast.
         let works = class == "removed-directive-only" && own == 0;
         if own != expected && !works {
             let said = loaded.findings.iter().filter(|it| it.class == HaproxyLevel::Alert);
@@ -99,7 +99,7 @@ fn verdicts_agree_or_differ_for_a_reason() {
     assert!(wrong.is_empty(), "{} verdicts differ:\n{}", wrong.len(), wrong.join("\n"));
 }
 
-/// What the fuzz target `haproxy_cfg` does.
+/// Runs the fuzz target `haproxy_cfg` over its seeds.
 #[test]
 fn any_text_is_judged() {
     over_seeds::over_seeds("haproxy_cfg", 8, fuzzed::run);

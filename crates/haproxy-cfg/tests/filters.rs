@@ -46,7 +46,7 @@ fn caches_that_cannot_be_are_refused() {
         assert!(loaded.lines(1).contains(said), "{said}: {}", loaded.lines(1));
         assert_eq!(loaded.verdict(), Verdict::Wrong);
     }
-    // HAProxy takes the digits, and says nothing.
+    // HAProxy reads the leading digits without a warning.
     let loaded = read("", "cache c\n total-max-size 1\n max-age 5m", "");
     assert!(loaded.lines(1).contains("'5m' is read as 5"), "{}", loaded.lines(1));
     assert_eq!(loaded.verdict(), Verdict::Good);

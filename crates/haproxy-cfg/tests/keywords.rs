@@ -22,7 +22,7 @@ fn registered(line: &str) -> Option<(String, &'static str)> {
     let words: Vec<&str> = line.split_whitespace().collect();
     let plain = |word: &str| word.trim_end_matches('*').to_owned();
     Some(match words[..] {
-        // Part of `source`; of a server in a `ring`.
+        // `usesrc` is part of `source`, and `log-proto` belongs to a server in a `ring`.
         ["server", _, _, "usesrc" | "log-proto", ..] => return None,
         ["bind", _, "ssl", word, ..] | ["bind", _, word, ..] => (plain(word), "bind"),
         ["server", _, _, word, ..] => (plain(word), "server"),
@@ -37,7 +37,7 @@ fn registered(line: &str) -> Option<(String, &'static str)> {
     })
 }
 
-/// HAProxy prints what it knows.
+/// `haproxy -dKall` prints all registered keywords.
 #[test]
 fn what_haproxy_knows_works_or_has_a_reason() {
     let program = std::env::var_os("HAPROXY").unwrap_or("/usr/sbin/haproxy".into());

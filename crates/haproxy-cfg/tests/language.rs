@@ -33,7 +33,7 @@ fn read_as_it_is(text: &str) -> Loaded {
     load(&[PathBuf::from("a.cfg")], &Options::default(), &world)
 }
 
-/// The proxy that these lines make. They must have no error.
+/// The proxy that these lines define. They must be valid.
 fn listen(lines: &str) -> Arc<Proxy> {
     let loaded = read(&format!("listen a\n mode http\n bind :80\n {lines}"));
     let config = loaded.config.as_ref().unwrap_or_else(|| panic!("{}", loaded.lines(1)));
@@ -115,7 +115,7 @@ fn a_file_of_a_tutorial_becomes_a_model() {
     let ports = web.binds[0].endpoints.iter().map(port);
     assert_eq!(ports.collect::<Vec<_>>(), [80, 8080, 8081, 8082]);
     assert_eq!((web.mode, web.retries, web.default_backend), (Mode::Http, 2, Some(1)));
-    // Without `from`, the last defaults count.
+    // Without `from`, the last `defaults` section applies.
     assert_eq!((api.retries, api.id, api.servers.len()), (5, 2, 2));
     assert_eq!(api.servers[0].check.interval, Duration::from_secs(3));
     assert_eq!((api.servers[1].weight, api.servers[1].id, api.servers[1].backup), (5, 2, true));
@@ -173,7 +173,7 @@ fn nothing_to_listen_on_is_a_verdict_of_its_own() {
     );
 }
 
-/// HAProxy does not look behind a number.
+/// A `balance` line disables `dispatch`, even if it is inherited.
 #[test]
 fn balance_goes_before_dispatch_also_from_defaults() {
     let dispatches = |defaults: &str| {
@@ -310,7 +310,7 @@ fn removed_words_work_or_say_their_present_form() {
     assert!(old.contains("Use 'http-request replace-path'"), "{old}");
 }
 
-/// The runtime API numbers them: each is there once.
+/// The runtime API numbers the lists, so each must appear once.
 #[test]
 fn lists_of_patterns_are_those_of_the_file() {
     let loaded = read(
@@ -319,7 +319,7 @@ fn lists_of_patterns_are_those_of_the_file() {
     assert_eq!(loaded.config.unwrap().lists.len(), 2);
 }
 
-/// Every beginning of a file full of odd things is read to its end.
+/// Loading terminates for every prefix of a file full of unusual syntax.
 #[test]
 fn cut_files_neither_crash_nor_hang() {
     let text = "global\n log stdout format raw local0\n.if version_atleast(2.6)\n.endif\nuserlist u\n user a password b groups c\n\
@@ -349,7 +349,7 @@ fn an_acl_that_no_rule_names_is_told_here_and_not_by_haproxy() {
     assert_eq!(unused(" http-request deny if a !b"), [""; 0]);
 }
 
-/// The records of a service tell its port, so only an address can lack one.
+/// SRV records supply a port, so only a server with an IP address can lack one.
 #[test]
 fn a_checked_server_needs_a_port_if_it_is_an_address() {
     let lines = |server: &str| {

@@ -7,7 +7,7 @@ use haproxy_cfg::{Memory, Options, load, outages};
 const DEFAULTS: &str =
     "defaults\n mode tcp\n timeout client 1m\n timeout connect 5s\n timeout server 1m\n";
 
-/// Names and messages of what is found.
+/// The names and messages of the outage findings for a text.
 fn found(text: &str) -> Vec<(&'static str, String)> {
     let world = Memory::new()
         .with("a.cfg", format!("{DEFAULTS}{text}"))
@@ -18,7 +18,7 @@ fn found(text: &str) -> Vec<(&'static str, String)> {
     findings.into_iter().map(|it| (it.code.name(), it.message)).collect()
 }
 
-/// Exactly this one is found in the text, and nothing once `from` is `to`.
+/// Asserts that the text has exactly this finding, and none after `from` is replaced with `to`.
 fn one(name: &str, words: &str, text: &str, from: &str, to: &str) {
     let all = found(text);
     assert!(matches!(&all[..], [it] if it.0 == name && it.1.contains(words)), "{all:?}");
@@ -63,7 +63,7 @@ fn servers_that_nobody_checks() {
     let text = "listen a\n bind :80\n server s 198.51.100.1:80 check\n server t 198.51.100.2:80\n";
     one("unchecked-server", "'t'", text, "2:80", "2:80 check");
     one("unchecked-server", "'t'", text, "2:80", "2:80 track a/s");
-    // Alone it gets everybody in any case.
+    // A single server gets all traffic anyway.
     assert_eq!(found("listen a\n bind :80\n server s 198.51.100.1:80\n"), []);
 }
 
@@ -129,7 +129,7 @@ fn an_address_that_the_machine_does_not_get() {
     assert_eq!(outages::absent(&config, |_| true), []);
 }
 
-/// The numbers are those of HAProxy 2.6, but for 256: its 114 would leave no room for a reload.
+/// The numbers are those of HAProxy 2.6, except for 256: HAProxy's 114 would leave no room for a reload.
 #[test]
 fn few_descriptors_are_left_to_connections() {
     assert_eq!([16, 256, 1024, 524_288].map(outages::connections), [1, 98, 480, 262_044]);

@@ -3,7 +3,7 @@
 use findings::Severity;
 use haproxy_cfg::{Finding, Loaded, Memory, Options, Verdict, load};
 
-/// Reads a frontend with these lines, which begin on line 6. `side` is the content of the file `side`.
+/// Reads a frontend with these lines, which start on line 6. `side` is the content of the file `side`.
 fn read(lines: &str, side: impl Into<Vec<u8>>) -> Loaded {
     let text = format!(
         "global\n zero-warning\nfrontend f\n mode http\n bind :80\n {lines}\n timeout client 5s\n\

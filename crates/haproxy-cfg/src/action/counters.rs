@@ -34,12 +34,12 @@ pub(super) static ROWS: &[Row] = &[
     }),
 ];
 
-/// The only argument in the parentheses. Without them it is the first counter.
+/// The sticky counter in the parentheses; 0 without parentheses.
 fn counter(args: &Args<'_>) -> Result<usize, Fault> {
     if args.inside.is_some() { index(args, 0) } else { Ok(0) }
 }
 
-/// Adds to one of the general purpose counters; without `by`: one.
+/// Adds `by`, or else 1, to a general purpose counter.
 fn add(counter: usize, data: Data, index: usize, by: Option<Expression>) -> Result<Action, Fault> {
     edit(move |message| {
         let by = by.as_ref().map_or(Some(1), |by| message.number(by)).unwrap_or(0) as u64;
@@ -53,7 +53,7 @@ fn add(counter: usize, data: Data, index: usize, by: Option<Expression>) -> Resu
 fn set_tag(counter: usize, data: Data, index: usize, value: Expression) -> Result<Action, Fault> {
     edit(move |message| {
         let Some(value) = message.number(&value) else { return Ok(()) };
-        // A tag has 32 bits, also for peers.
+        // A tag has 32 bits, also in the peers protocol.
         let value = u64::from(value as u32);
         let Some(tracked) = message.tracked(counter) else { return Ok(()) };
         tracked.table.set(&tracked.key, data, index as u32, value, message.now());

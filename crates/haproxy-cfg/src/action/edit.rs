@@ -15,50 +15,51 @@ use crate::arguments::Fault;
 
 /// The request or response to which a rule is applied.
 pub trait Message {
-    /// What expressions can look at.
+    /// The inputs of sample expressions.
     fn inputs(&self) -> Inputs<'_>;
-    /// The head of the request, or of the response where there is one.
+    /// The response head if there is one, otherwise the request head.
     fn head(&mut self) -> &mut Head;
-    /// Whether the head may grow by so many bytes. If not, `strict-mode off` leaves it as it is.
+    /// Whether the head has room for `more` bytes. With `strict-mode off`, a lack of room returns
+    /// `false` and the rewrite is skipped.
     ///
     /// # Errors
-    /// It may not, and the request ends for it.
+    /// In strict mode, a lack of room fails the request.
     fn has_room(&mut self, more: usize) -> Result<bool, Refused>;
-    /// Gives the response another status, also in the eyes of later rules and of the log.
+    /// Sets the response status, also for later rules and the log.
     fn set_status(&mut self, status: u16, reason: &[u8]);
     /// `strict-mode`
     fn set_strict(&mut self, strict: bool);
-    /// Gives the client other addresses: where it comes from, and where it leads to.
+    /// Sets the source and destination addresses of the client connection.
     fn set_addresses(&mut self, ends: [Option<SocketAddr>; 2]);
-    /// What rules set for this request.
+    /// The settings that rules have overridden for this request.
     fn overrides(&mut self) -> &mut Overrides;
     /// `set-tos` and `set-mark` for the client's connection.
     fn marks(&mut self) -> &mut (Option<u8>, Option<u32>);
-    /// The entry of a stick table that a sticky counter follows.
+    /// The stick table entry that a sticky counter tracks.
     fn tracked(&self, counter: usize) -> Option<&Tracked>;
-    /// The time, for stick tables.
+    /// The current time, for stick tables.
     fn now(&self) -> Time;
 
-    /// Text from a format.
+    /// Evaluates a format.
     fn text(&self, format: &Format) -> Vec<u8> {
         let mut text = Vec::new();
         format.render(&self.inputs(), &mut text);
         text
     }
 
-    /// A number from an expression.
+    /// Evaluates an expression as an integer.
     fn number(&self, expression: &Expression) -> Option<i64> {
         expression.eval(&self.inputs()).value()?.to_int()
     }
 }
 
-/// The request ends with an answer of this status.
+/// Fails the request with a response of this status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Refused(pub u16);
 
 type Function = dyn Fn(&mut dyn Message) -> Result<(), Refused> + Send + Sync;
 
-/// What such an action does.
+/// The closure of an editing action.
 #[derive(Clone)]
 pub struct Edit(Arc<Function>);
 
@@ -69,23 +70,23 @@ impl fmt::Debug for Edit {
 }
 
 impl Edit {
-    /// Does it.
+    /// Applies the action to a message.
     ///
     /// # Errors
-    /// The request ends for it.
+    /// The action failed, and the request must end with the returned status.
     pub fn apply(&self, message: &mut dyn Message) -> Result<(), Refused> {
         (self.0)(message)
     }
 }
 
-/// An action that does this.
+/// Wraps a closure as an action.
 pub(crate) fn edit(
     apply: impl Fn(&mut dyn Message) -> Result<(), Refused> + Send + Sync + 'static,
 ) -> Result<Action, Fault> {
     Ok(Action::Edit(Edit(Arc::new(apply))))
 }
 
-/// By how much a text is longer than the one before.
+/// The number of bytes by which `new` is longer than `old`, or 0.
 pub(super) fn grown(old: &[u8], new: &[u8]) -> usize {
     new.len().saturating_sub(old.len())
 }

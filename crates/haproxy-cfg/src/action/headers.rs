@@ -12,7 +12,7 @@ use crate::rule::list::{HTTP, REQUEST};
 
 const HEADER: &str = "<name> <format>";
 
-/// What HAProxy keeps of each field beside its text.
+/// The bytes that HAProxy stores per header in addition to its name and value.
 const FIELD: usize = 8;
 
 pub(super) static ROWS: &[Row] = &[
@@ -42,7 +42,8 @@ pub(super) static ROWS: &[Row] = &[
                 Ok(())
             });
         }
-        // Names are in lower case by then, which an expression must say itself.
+        // Header names are in lower case by now. A regular expression is case-sensitive, so it must
+        // be in lower case too.
         let names = context.patterns(&method, method != "reg", name)?;
         edit(move |message| {
             let mut searched = Ok(());
@@ -75,7 +76,7 @@ pub(crate) fn add(name: String, format: Format) -> Result<Action, Fault> {
     })
 }
 
-/// Adds a field, if there is room for it.
+/// Adds a header, if there is room for it.
 fn append(message: &mut dyn Message, name: &str, value: &[u8]) -> Result<(), Refused> {
     if message.has_room(name.len() + value.len() + FIELD)? {
         message.head().add(name.as_bytes(), value);
@@ -84,7 +85,7 @@ fn append(message: &mut dyn Message, name: &str, value: &[u8]) -> Result<(), Ref
     Ok(())
 }
 
-/// `replace-header`, which replaces whole values, and `replace-value` for each part between commas.
+/// `replace-header`, which replaces whole values, and `replace-value`, which replaces comma-separated elements.
 fn replace(context: &mut Context<'_>, args: &mut Args<'_>, parts: bool) -> Result<Action, Fault> {
     let what = "exactly 3 arguments <name>, <match-regex> and <replace-format>";
     let name = args.text(what)?.to_lowercase();
@@ -108,10 +109,11 @@ fn replace(context: &mut Context<'_>, args: &mut Args<'_>, parts: bool) -> Resul
     })
 }
 
-/// Gives all fields of that name that match another value; `parts`: each part between commas.
+/// Replaces the matching values of all headers with this name. With `parts`, each comma-separated
+/// element is matched separately.
 ///
 /// # Errors
-/// The regular expression gave up.
+/// The regular expression exceeded its step limit.
 pub fn replace_fields(
     head: &mut Head,
     name: &[u8],
@@ -128,7 +130,7 @@ pub fn replace_fields(
     Ok(())
 }
 
-/// The new value of a field, if it has that name and matches, and by how much it is longer.
+/// The new value of the header at `index` and its growth in bytes, if it has this name and matches.
 fn replaced(
     head: &Head,
     index: usize,
@@ -140,7 +142,7 @@ fn replaced(
     let field = head.fields().nth(index).filter(|(found, _)| found.eq_ignore_ascii_case(name));
     let Some((_, value)) = field else { return Ok(None) };
     let new = if parts {
-        // What is replaced loses the space round it, as in HAProxy.
+        // As in HAProxy, a replaced element loses its surrounding whitespace.
         let parts = list::parts(value).map(|part| {
             Ok(regex.replace_all_of(part.trim_ascii(), with)?.unwrap_or_else(|| part.to_vec()))
         });

@@ -24,7 +24,7 @@ pub(super) static ROWS: &[Row] = &[
             let (key, value) = (message.text(&key), message.text(&value));
             let (key, value) = (hide(&key), hide(&value));
             for list in target.lists() {
-                // What the list's method cannot use is not added.
+                // A key that is invalid for the list's match method is not added.
                 let _ = list.ensure(&key, Some(&value));
             }
             Ok(())
@@ -45,7 +45,7 @@ pub(super) static ROWS: &[Row] = &[
     action!("del-acl", "(<file>) <key>", HTTP, delete),
 ];
 
-/// The file that a rule changes. The rule does not read it: ACLs and maps do, also in later lines.
+/// The file that a rule modifies. The rule does not load it: ACLs and maps do, possibly on later lines.
 pub(crate) struct Target {
     name: Word,
     lists: OnceLock<Vec<Arc<Reference>>>,
@@ -63,7 +63,7 @@ impl Target {
     }
 }
 
-/// Gives the rules their lists, when all are read.
+/// Links the rules to their lists, after all lists are loaded.
 pub(crate) fn find_lists(context: &mut Context<'_>) {
     for target in std::mem::take(&mut context.changed_lists) {
         let Target { name, lists } = &*target;
@@ -71,7 +71,7 @@ pub(crate) fn find_lists(context: &mut Context<'_>) {
         if lists.get_or_init(|| named.cloned().collect()).is_empty() {
             let message =
                 format!("no ACL or map uses the file '{}', so the rule has no effect", name.text);
-            // No warning: HAProxy has none, and `zero-warning` would refuse the file.
+            // Only advice: HAProxy has no such warning, and `zero-warning` would reject the file.
             let finding = Finding::new(Severity::Advice, Consistency::Undefined, message);
             context.findings.push(finding.class(HaproxyLevel::Notice).at(name.place, ""));
         }

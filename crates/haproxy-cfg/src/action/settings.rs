@@ -108,14 +108,14 @@ pub(super) static ROWS: &[Row] = &[
             Ok(())
         })
     }),
-    // A handshake is over before rules run.
+    // The handshake is always complete before rules run.
     action!("wait-for-handshake", "", REQUEST, |_, _| edit(|_| Ok(()))),
 ];
 
-/// Puts a number into its place.
+/// Stores a number in one field of the overrides.
 type Setter = fn(&mut Overrides, i64);
 
-/// Gives the request a number. Where the expression finds none, what earlier rules have set stays.
+/// An action that overrides a numeric setting. If the expression has no value, the earlier setting stays.
 fn set(value: Expression, set: Setter) -> Result<Action, Fault> {
     edit(move |message| {
         if let Some(number) = message.number(&value) {
@@ -125,12 +125,12 @@ fn set(value: Expression, set: Setter) -> Result<Action, Fault> {
     })
 }
 
-/// `None`: the usual limit counts. Maps have 0 for that.
+/// A timeout override. 0, which maps use for "no override", gives `None`, so the configured timeout applies.
 fn milliseconds(number: i64) -> Option<u64> {
     u64::try_from(number).ok().filter(|time| *time > 0)
 }
 
-/// `set-src` and `set-dst`; `end`: 0 where the client comes from, 1 where it leads to.
+/// `set-src` (`end` is 0) and `set-dst` (`end` is 1).
 fn ip(context: &mut Context<'_>, args: &mut Args<'_>, end: usize) -> Result<Action, Fault> {
     let value = context.next_expression(args)?;
     edit(move |message| {
@@ -150,7 +150,7 @@ fn port(context: &mut Context<'_>, args: &mut Args<'_>, end: usize) -> Result<Ac
     edit(move |message| {
         if let Some(port) = message.number(&value) {
             let mut ends = ends(message);
-            // A client of a unix socket has no address, and the rule that gives it one may come later.
+            // A unix socket client has no address, and the rule that sets one may come later.
             let unspecified = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
             ends[end].get_or_insert(unspecified).set_port(port as u16);
             message.set_addresses(ends);

@@ -78,7 +78,7 @@ pub(super) static ROWS: &[Row] = &[
     }),
 ];
 
-/// `set-path` and its siblings
+/// `set-path`, `set-pathq`, `set-query` and `set-uri`
 fn set(context: &mut Context<'_>, args: &mut Args<'_>, part: Part) -> Result<Action, Fault> {
     let format = context.format(args.need("exactly 1 argument <format>")?)?;
     edit(move |message| {
@@ -87,7 +87,7 @@ fn set(context: &mut Context<'_>, args: &mut Args<'_>, part: Part) -> Result<Act
     })
 }
 
-/// `replace-path` and its siblings
+/// `replace-path`, `replace-pathq` and `replace-uri`
 fn replace(context: &mut Context<'_>, args: &mut Args<'_>, part: Part) -> Result<Action, Fault> {
     let what = "exactly 2 arguments <match-regex> and <replace-format>";
     let regex = context.regex(args.need(what)?)?;
@@ -116,12 +116,12 @@ impl Part {
     }
 }
 
-/// The target is `*` or `host:port`, or a URL that ends with its host.
+/// Whether the target is `*`, `host:port`, or a URL that ends with its host.
 fn has_no_path(request: &Head) -> bool {
     request.path_and_query().is_empty()
 }
 
-/// Gives a part of the target a new text.
+/// Replaces a part of the request target.
 fn put(message: &mut dyn Message, part: Part, new: &[u8]) -> Result<(), Refused> {
     let request = message.head();
     let target = match part {

@@ -13,7 +13,7 @@ pub struct Conversation {
     pub protocol: &'static str,
     /// What is sent and expected, in this order.
     pub steps: Vec<Step>,
-    /// The connection ends with FIN instead of a reset: these servers log clients that vanish.
+    /// Close with FIN instead of RST, because these servers log aborted connections.
     pub ends_in_order: bool,
 }
 
@@ -28,7 +28,7 @@ impl Conversation {
 }
 
 impl PartialEq for Conversation {
-    /// The protocol decides all but the bytes that are sent.
+    /// The protocol determines everything except the bytes that are sent.
     fn eq(&self, other: &Self) -> bool {
         let is_same = |steps: (&Step, &Step)| match steps {
             (Step::Send(one), Step::Send(two)) => one == two,
@@ -44,27 +44,27 @@ impl PartialEq for Conversation {
 /// One step of a conversation.
 #[derive(Clone, Debug)]
 pub enum Step {
-    /// Sends this. Everything received before is forgotten.
+    /// Sends these bytes, and discards all input received so far.
     Send(Vec<u8>),
-    /// Sends what this function makes of the seconds since 1970.
+    /// Sends the bytes that this function builds from the Unix time.
     SendAt(fn(u32) -> Vec<u8>),
-    /// Waits for an answer.
+    /// Waits for a response.
     Expect(Answer),
     /// Logs in to the MySQL server whose greeting has been received.
     MysqlLogin(MysqlLogin),
 }
 
-/// What an answer means: `Ok` for the wanted one, whose verdict counts after the last step, `Err` for any other.
-/// `None`: more bytes are needed.
+/// The evaluation of a response: `Ok` if it is the expected one, `Err` otherwise, and `None` if
+/// more bytes are needed. An `Ok` verdict is final only after the last step.
 pub(super) type Judgement = Option<Result<Verdict, Verdict>>;
 
-/// An expected answer.
+/// An expected response.
 #[derive(Clone, Copy)]
 pub struct Answer {
     judge: fn(&[u8], bool) -> Judgement,
-    /// The status of a server that ends the connection without a whole answer.
+    /// The status if the server closes the connection before a complete response.
     pub refused: Status,
-    /// The status of a server that does not answer in time.
+    /// The status if the server does not respond in time.
     pub late: Status,
 }
 
@@ -75,7 +75,7 @@ impl fmt::Debug for Answer {
 }
 
 impl Answer {
-    /// Judges what came since the last step that sent something. Nothing more follows if `ended`.
+    /// Evaluates the input since the last step that sent data. `ended`: the server has closed the connection.
     pub fn judge(&self, input: &[u8], ended: bool) -> Judgement {
         let unfinished = || ended.then(|| Err(Verdict::new(self.refused)));
         (self.judge)(input, ended).or_else(unfinished)
@@ -86,28 +86,28 @@ pub(super) fn send(bytes: &[u8]) -> Step {
     Step::Send(bytes.to_vec())
 }
 
-/// Expects what `judge` accepts.
+/// Expects a response that `evaluate` accepts.
 pub(super) fn expect(judge: fn(&[u8], bool) -> Judgement) -> Step {
     expect_or(Status::L7Response, judge)
 }
 
-/// The same, with the status of a server that ends the connection instead.
+/// Like [`expect`], with the status to report if the server closes the connection instead.
 pub(super) fn expect_or(refused: Status, judge: fn(&[u8], bool) -> Judgement) -> Step {
     let late = if refused == Status::L6Response { Status::L6Timeout } else { Status::L7Timeout };
     Step::Expect(Answer { judge, refused, late })
 }
 
-/// The wanted answer.
+/// The expected response.
 pub(super) fn good(info: impl Into<String>) -> Judgement {
     Some(Ok(Verdict::new(Status::L7Ok).quote(&info.into())))
 }
 
-/// An answer of this protocol that says no.
+/// A valid response that reports a failure.
 pub(super) fn refusal(info: impl Into<String>) -> Judgement {
     Some(Err(Verdict::new(Status::L7Status).quote(&info.into())))
 }
 
-/// Not an answer of this protocol, or one that cannot be used.
+/// A response in another protocol, or an unusable one.
 pub(super) fn invalid(info: impl Into<String>) -> Judgement {
     Some(Err(Verdict::new(Status::L7Response).quote(&info.into())))
 }

@@ -21,13 +21,13 @@ fn answer(input: &[u8], ended: bool) -> Judgement {
             .code((*code).into())
             .info("See RFC: http://tools.ietf.org/html/rfc4511#section-4.1.9"))),
         Some(answer) if answer.len() < 3 => None,
-        // Active Directory writes lengths in five bytes, of which some may be missing yet.
+        // Active Directory encodes lengths in five bytes, some of which may not have arrived yet.
         _ if input[0] == 0x30 && input.len() < 22 && !ended => None,
         _ => invalid("Not LDAPv3 protocol"),
     }
 }
 
-/// The content of an element of BER, as far as it is there.
+/// The content of a BER element, as far as it has been received.
 fn element(input: &[u8], tag: u8) -> Option<&[u8]> {
     match input {
         [found, length, rest @ ..] if *found == tag => match length {

@@ -23,7 +23,7 @@ fn start(user: &str) -> Vec<u8> {
 
 fn answer(input: &[u8], _ended: bool) -> Judgement {
     match input {
-        // After the length and the type of the first field stands its text, the severity.
+        // The severity follows the message length and the type of the first field.
         [b'E', _, _, _, _, _, severity @ ..] if severity.contains(&0) => {
             invalid(first_line(severity))
         }

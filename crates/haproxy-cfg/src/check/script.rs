@@ -87,7 +87,7 @@ fn string(args: &mut Args<'_>) -> Result<Vec<u8>, Fault> {
     Ok(sample::raw::show(args.text("a string")?.as_bytes()).into_owned())
 }
 
-/// Hexadecimal digits.
+/// Decodes hexadecimal digits.
 fn binary(word: &Word) -> Result<Vec<u8>, Fault> {
     let digits: Vec<u8> = word.text.bytes().filter(|it| !it.is_ascii_whitespace()).collect();
     let pairs = digits.chunks(2).map(|pair| {
@@ -101,7 +101,7 @@ fn binary(word: &Word) -> Result<Vec<u8>, Fault> {
     })
 }
 
-/// What both kinds of scripts have.
+/// Parses the steps that `http-check` and `tcp-check` share.
 fn common(
     context: &mut Context<'_>,
     args: &mut Args<'_>,
@@ -112,7 +112,7 @@ fn common(
     let action = match word.text.split_once('(') {
         None if word.text == "comment" => {
             args.need("a comment")?;
-            // HAProxy does not look behind its first word.
+            // HAProxy ignores everything after the comment's first word.
             args.rest();
             return Ok(None);
         }
@@ -238,7 +238,7 @@ fn connect(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Step, Fault
     Ok(Step { action: StepAction::Connect(Box::new(read.0)), comment: read.1 })
 }
 
-/// What may stand before the match of an `expect`, and behind its pattern.
+/// Parses the options of `expect`, which may precede the match or follow the pattern.
 fn options(
     context: &mut Context<'_>,
     args: &mut Args<'_>,

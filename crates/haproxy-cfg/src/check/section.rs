@@ -23,9 +23,9 @@ static STEPS: &[Keyword<Draft>] = &[
     }),
 ];
 
-/// Reads one, and keeps it for the servers.
+/// Parses a section and stores it for `server` lines.
 pub(crate) fn read(section: &Section, context: &mut Context<'_>) {
-    // That it lacks a name has been told.
+    // A missing name has already been reported.
     let Some(name) = section.head.words.get(1) else { return };
     context.begin("healthcheck", &name.text);
     let site = SectionInfo { place: ANY, section: "healthcheck", name: &name.text };
@@ -46,7 +46,7 @@ pub(crate) fn read(section: &Section, context: &mut Context<'_>) {
     context.health_checks.insert(name.text.clone(), Arc::new(checks));
 }
 
-/// The one that the next word names.
+/// The section that the next word names.
 pub(crate) fn named(context: &Context<'_>, args: &mut Args<'_>) -> Result<Arc<Checks>, Fault> {
     let word = args.need("a 'healthcheck' section")?;
     let found = context.health_checks.get(&word.text).cloned();

@@ -23,7 +23,7 @@ pub(super) fn check(args: &mut Args<'_>) -> Result<Conversation, Fault> {
         None => HELLO.to_owned(),
     };
     let steps = [
-        // A greeting of several lines is refused, as ever; the answer to EHLO may have them.
+        // As in HAProxy, a multi-line greeting fails the check. The response to EHLO may have several lines.
         expect(|input, ended| answer(input, ended, false)),
         send(hello.as_bytes()),
         expect_or(Status::L7Status, |input, ended| answer(input, ended, true)),
@@ -33,7 +33,8 @@ pub(super) fn check(args: &mut Args<'_>) -> Result<Conversation, Fault> {
     Ok(Conversation::new("smtp", steps).ending_in_order())
 }
 
-/// HAProxy waits for the time-out when `HELO` is refused and the connection stays; we tell at once, with the code.
+/// Evaluates a reply. If `HELO` is refused and the connection stays open, HAProxy waits for the
+/// timeout; this check fails at once, with the reply code.
 fn answer(mut input: &[u8], ended: bool, several_lines: bool) -> Judgement {
     loop {
         let end = input.iter().position(|byte| *byte == b'\n');

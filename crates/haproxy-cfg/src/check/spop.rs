@@ -3,7 +3,7 @@
 use super::conversation::{Conversation, Judgement, expect, good, invalid, send};
 use crate::arguments::{Args, Fault};
 
-/// A frame whose payload lists names with their values. It says that this is only a check.
+/// A HAPROXY-HELLO frame. Its `healthcheck` item marks the connection as a health check.
 const HELLO: &[u8] = b"\0\0\0\x4e\x01\0\0\0\x01\0\0\
     \x12supported-versions\x08\x032.0\
     \x0emax-frame-size\x03\xfc\xf0\x06\

@@ -21,7 +21,7 @@ fn hello(seconds: u32) -> Vec<u8> {
     hello
 }
 
-/// A record of TLS: a handshake or an alert.
+/// Accepts a TLS handshake or alert record.
 fn record(input: &[u8], _ended: bool) -> Judgement {
     Some(match input.first()? {
         0x15 | 0x16 => Ok(Verdict::new(Status::L6Ok)),

@@ -13,16 +13,16 @@ use sample::pattern::Reference;
 use super::Name;
 use super::section::Resolvers;
 
-/// `acme`: an authority, and how it is asked.
+/// An `acme` section: a CA, and how certificates are ordered from it.
 #[derive(Clone, Debug)]
 pub struct Ca {
     /// The section's name.
     pub name: Name,
     /// `directory`
     pub directory: String,
-    /// `account-key`: where the key is or will be.
+    /// `account-key`: the key file, which may not exist yet.
     pub account_file: PathBuf,
-    /// What is in it; `None`: it does not exist yet.
+    /// The account key as PEM; `None` if the file does not exist yet.
     pub account: Option<Arc<[u8]>>,
     /// `contact`
     pub contact: Option<String>,
@@ -38,42 +38,42 @@ pub struct Ca {
     pub key: KeyKind,
     /// `reuse-key`
     pub reuses_key: bool,
-    /// `map`: gets tokens and the account's thumbprint.
+    /// `map`: receives the challenge tokens and the account thumbprint.
     pub map: Option<Arc<Reference>>,
     /// `profile`
     pub profile: Option<String>,
-    /// `eab-key-id` and its siblings.
+    /// `eab-key-id`, `eab-mac-key` and `eab-mac-alg`
     pub external: Option<ExternalAccount>,
-    /// Who knows the addresses of the authority: the section `default`, or what the system uses.
+    /// The resolvers for the CA's host name: the `default` section, or the system's.
     pub resolvers: Resolvers,
-    /// The address of the authority in `/etc/hosts`.
+    /// The CA's address in `/etc/hosts`.
     pub address: Option<IpAddr>,
 }
 
-/// What must have happened before the authority is told that records for `dns-01` are there.
+/// The conditions to meet before the CA is notified that the `dns-01` records are published.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ready {
-    /// `cli`: somebody says so by `acme challenge_ready`.
+    /// `cli`: an operator has run `acme challenge_ready`.
     pub told: bool,
-    /// `delay`: `dns-delay` is over.
+    /// `delay`: `dns-delay` has elapsed.
     pub delayed: bool,
-    /// `dns`: our name servers have them.
+    /// `dns`: the configured name servers return the records.
     pub seen: bool,
 }
 
-/// A certificate that an authority makes.
+/// A certificate that is issued and renewed through ACME.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Managed {
     /// The certificate's name for the runtime API.
     pub name: PathBuf,
-    /// The file that it is kept in, with its key.
+    /// The file that stores the certificate and its key.
     pub file: PathBuf,
-    /// What that file had when the configuration was read.
+    /// The content of that file when the configuration was loaded.
     pub pem: Arc<[u8]>,
     /// The `acme` section.
     pub authority: Name,
-    /// What it is for.
+    /// The domains and IP addresses to certify.
     pub subjects: Vec<Subject>,
-    /// Where it is named.
+    /// The word of the configuration that names the certificate.
     pub place: Span,
 }

@@ -10,51 +10,51 @@ pub use crate::action::{Action, Edit, Message, Refused, replace_fields};
 /// One rule.
 #[derive(Clone, Debug)]
 pub struct Rule {
-    /// Where it stands.
+    /// The rule's location in the configuration.
     pub place: Span,
-    /// What is done.
+    /// The action to run.
     pub action: Action,
-    /// When; `None`: always.
+    /// The `if` or `unless` condition; `None`: the rule always runs.
     pub condition: Option<Condition>,
-    /// What its expressions and its condition look at.
+    /// The inputs that the rule's expressions and condition read.
     pub needs: sample::Needs,
-    /// The expressions of its action, also those in formats.
+    /// The expressions of the action, including those inside formats.
     pub takes: Vec<Expression>,
 }
 
-/// `quic-initial`: what becomes of the first packet of a client.
+/// A `quic-initial` action: how a client's Initial packet is handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
     /// `accept`
     Accept,
-    /// `dgram-drop`: it gets no answer.
+    /// `dgram-drop`: drop the packet without a response.
     Drop,
-    /// `reject`: the client is told.
+    /// `reject`: refuse the connection and notify the client.
     Reject,
-    /// `send-retry`: the client must prove its address.
+    /// `send-retry`: send a Retry packet to validate the client's address.
     Retry,
 }
 
-/// `auth-request`: a service is asked whether the request may go on.
+/// `auth-request`: a subrequest to a service that authorizes the request.
 #[derive(Clone, Debug)]
 pub struct AuthRequest {
-    /// The backend whose servers are asked.
+    /// The backend that receives the subrequest.
     pub backend: String,
-    /// What they are asked for.
+    /// The path of the subrequest.
     pub path: Format,
     /// `method`
     pub method: String,
-    /// `take`: headers of the answer that the request gets; those that end with `*` stand for all that begin so.
+    /// `take`: headers to copy from the service's response to the request. A trailing `*` matches a prefix.
     pub taken: Vec<String>,
-    /// `give`: likewise, those that the response gets.
+    /// `give`: headers to copy from the service's response to the client's response, matched like those of `take`.
     pub given: Vec<String>,
-    /// `trust-forwarded`: what the request says of its origin is true.
+    /// `trust-forwarded`: trust the request's own forwarding headers.
     pub trusts: bool,
-    /// `continue`: a refused request goes on too, and later rules decide.
+    /// `continue`: a denied request continues too, and later rules decide.
     pub goes_on: bool,
 }
 
-/// Where a value comes from.
+/// The source of a variable's value.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Set {
     /// `set-var`
@@ -63,12 +63,12 @@ pub enum Set {
     Format(Format),
 }
 
-/// An answer of our own.
+/// A response that the proxy generates.
 #[derive(Clone, Debug)]
 pub struct Reply {
-    /// Its status.
+    /// The status code.
     pub status: u16,
-    /// Its body, or the whole answer.
+    /// The body, or the complete response.
     pub content: Content,
     /// `content-type`
     pub content_type: Option<String>,
@@ -76,51 +76,51 @@ pub struct Reply {
     pub headers: Vec<(String, Format)>,
 }
 
-/// What an answer consists of.
+/// The content of a generated response.
 #[derive(Clone, Debug)]
 pub enum Content {
-    /// What `errorfile` and the like say for this status, or the built-in page.
+    /// The page that `errorfile` or a related keyword sets for this status, or else the built-in page.
     Default,
-    /// `errorfile`: the whole answer, head and body, as it was in the file.
+    /// `errorfile`: the complete response, head and body, as in the file.
     Raw(Arc<[u8]>),
     /// `string`, `file`: the body.
     Body(Arc<[u8]>),
     /// `lf-string`, `lf-file`: the body.
     Format(Box<Format>),
-    /// `errorloc`: a redirect to this place (302 or 303 is the status).
+    /// `errorloc`: a redirect to this location, with status 302 or 303.
     Elsewhere(String),
-    /// Nothing.
+    /// No body.
     Empty,
 }
 
 /// `redirect`
 #[derive(Clone, Debug)]
 pub struct Redirect {
-    /// How the place is made.
+    /// How the `Location` header is built.
     pub to: RedirectTo,
     /// `code`
     pub code: u16,
     /// `drop-query`
     pub drop_query: bool,
-    /// `keep-query`: a location gets the query of the request.
+    /// `keep-query`: append the request's query string to the location.
     pub keep_query: bool,
     /// `append-slash`
     pub append_slash: bool,
     /// `ignore-empty`
     pub ignore_empty: bool,
-    /// `set-cookie`, `set-cookie-fmt` (both with `; path=/;`) or `clear-cookie`: the line's value.
+    /// The `Set-Cookie` value of `set-cookie`, `set-cookie-fmt` (both with `; path=/;`) or `clear-cookie`.
     pub cookie: Option<Format>,
-    /// Further fields, which stand behind a location with `\r\n`. Their names are in lower case.
+    /// Extra headers, written after the location and separated by `\r\n`. Their names are in lower case.
     pub fields: Vec<(String, Format)>,
 }
 
-/// How the place of a redirect is made.
+/// How the `Location` header of a redirect is built.
 #[derive(Clone, Debug)]
 pub enum RedirectTo {
-    /// `location`: this.
+    /// `location`: the complete location.
     Location(Format),
-    /// `prefix`: this before the path.
+    /// `prefix`: this prefix, followed by the path.
     Prefix(Format),
-    /// `scheme`: this, the `Host` and the path.
+    /// `scheme`: this scheme, followed by the `Host` header and the path.
     Scheme(Format),
 }

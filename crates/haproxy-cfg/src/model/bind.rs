@@ -16,7 +16,7 @@ use crate::value::Choice;
 /// One `bind` line. Several addresses and port ranges make several [`Endpoint`]s.
 #[derive(Clone, Debug, Default)]
 pub struct Bind {
-    /// Where it stands.
+    /// The line's location in the configuration.
     pub place: Span,
     /// The addresses.
     pub endpoints: Vec<Endpoint>,
@@ -54,24 +54,24 @@ pub struct Bind {
     pub severity: Option<String>,
     /// `expose-fd listeners`
     pub expose_listeners: bool,
-    /// `ssl` and what belongs to it.
+    /// `ssl` and its options.
     pub tls: Option<Box<ServerTls>>,
-    /// `proto`: `h1` or `h2` without asking.
+    /// `proto`: forces `h1` or `h2` without negotiation.
     pub protocol: Option<String>,
-    /// `quic4@` and `quic6@`, whose endpoints take datagrams.
+    /// The options of a `quic4@` or `quic6@` line, whose endpoints receive datagrams.
     pub quic: Option<Quic>,
 }
 
-/// How clients of HTTP/3 are served.
+/// The QUIC options of a listener.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Quic {
-    /// `quic-force-retry`: clients must prove their address.
+    /// `quic-force-retry`: validate each client's address with a Retry packet.
     pub proof: bool,
     /// `quic-cc-algo`
     pub congestion: Congestion,
 }
 
-/// How fast we send to a client of HTTP/3.
+/// The congestion control algorithm of QUIC connections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Congestion {
     /// CUBIC (RFC 9438).
@@ -83,42 +83,42 @@ pub enum Congestion {
     Bbr,
 }
 
-/// The mode, the user and the group of a unix socket, as far as its line names them.
+/// The mode, user and group of a unix socket, each if configured.
 pub type Permissions = (Option<u32>, Option<u32>, Option<u32>);
 
 impl Bind {
-    /// A line without any option, and without an address yet.
+    /// A listener with default options and no address yet.
     pub fn new(place: Span, permissions: Permissions) -> Self {
         Self { place, permissions, ..Self::default() }
     }
 
-    /// A runtime API that allows everything, as a master has: no line of the configuration says it.
+    /// An admin-level runtime API listener that no configuration line declares, such as the master CLI.
     pub fn api(endpoints: Vec<Endpoint>, permissions: Permissions) -> Self {
         Self { endpoints, level: Level::Admin, ..Self::new(Span::NOWHERE, permissions) }
     }
 }
 
-/// The part of the system's network in which a socket is.
+/// The interface and network namespace of a socket.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Network {
-    /// It hears this interface only.
+    /// Receive only on this interface.
     pub interface: Option<String>,
-    /// A network namespace by its name.
+    /// The name of a network namespace.
     pub namespace: Option<String>,
 }
 
-/// Where clients come in.
+/// A listening address.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Endpoint {
     /// An address and a port.
     Ip(std::net::SocketAddr),
     /// `unix@`, a path.
     Unix(PathBuf),
-    /// `abns@`, a name in the abstract space.
+    /// `abns@`, a name in the abstract namespace.
     Abstract(Vec<u8>),
-    /// `fd@`: a listening socket that we were given.
+    /// `fd@`: an inherited listening socket.
     Descriptor(i32),
-    /// `dgram-bind`: datagrams to this address.
+    /// `dgram-bind`: a UDP address.
     Datagram(std::net::SocketAddr),
 }
 
@@ -127,20 +127,20 @@ impl Choice for Congestion {
         &[("cubic", Self::Cubic), ("newreno", Self::NewReno), ("bbr", Self::Bbr)];
 }
 
-/// What somebody may do over a runtime API.
+/// The privilege level of a runtime API client.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
-    /// Look.
+    /// May read.
     User,
-    /// Look at everything, and change what is harmless.
+    /// May read everything and make harmless changes.
     #[default]
     Operator,
-    /// Everything.
+    /// May run every command.
     Admin,
 }
 
 impl Level {
-    /// As HAProxy writes it.
+    /// The level's name in HAProxy.
     pub fn word(self) -> &'static str {
         match self {
             Self::User => "user",
@@ -155,60 +155,62 @@ impl Choice for Level {
         &[("user", Self::User), ("operator", Self::Operator), ("admin", Self::Admin)];
 }
 
-/// TLS towards clients.
+/// The TLS settings of a listener.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServerTls {
-    /// Certificates in the order of `crt` and `crt-list`, read.
-    /// Configurations share them: each order makes another one, which lasts as long as its clients.
+    /// The loaded certificates, in the order of `crt` and `crt-list`. They are shared because each
+    /// runtime command creates another configuration, which lives as long as its clients.
     pub certificates: Vec<Arc<Certificate>>,
-    /// Each `crt-list` and folder, also one that is empty: the runtime API adds to them.
+    /// The name of each `crt-list` and directory, including empty ones, because the runtime API can add to them.
     pub lists: Vec<Arc<str>>,
     /// `strict-sni`
     pub strict_sni: bool,
     /// `alpn`, in order.
     pub alpn: Vec<Vec<u8>>,
-    /// `no-alpn`: HTTP/2 is not offered by itself, whichever version the file was written for.
+    /// `no-alpn`: do not offer HTTP/2 by default, whichever HAProxy version the file was written for.
     pub no_usual_alpn: bool,
     /// `verify`
     pub verify: Verify,
-    /// `ca-file`, read: PEM.
+    /// The content of `ca-file`.
     pub authorities: Option<PemFile>,
-    /// `ca-verify-file`, read: authorities of which clients are not told.
+    /// The content of `ca-verify-file`: CAs whose names are not sent to clients.
     pub unnamed_authorities: Option<PemFile>,
-    /// `no-ca-names`: clients are told of no authority.
+    /// `no-ca-names`: send no CA names to clients.
     pub no_names: bool,
-    /// `generate-certificates`: the authority of `ca-sign-file` with its key, read: PEM.
+    /// `generate-certificates`: the CA certificate and key from `ca-sign-file`.
     pub issuer: Option<PemFile>,
     /// `prefer-client-ciphers`
     pub client_order: bool,
-    /// `crl-file`, read: PEM.
+    /// The content of `crl-file`.
     pub revoked: Option<PemFile>,
-    /// `crt-ignore-err`: OpenSSL's numbers of what may be wrong with a client's certificate; `None`:
-    /// nothing, empty: anything.
+    /// `crt-ignore-err`: OpenSSL verification errors to ignore in a client certificate. `None`: none; empty: all.
     pub ignored_errors: Option<Vec<u32>>,
-    /// `ca-ignore-err`: likewise, with those of its authorities.
+    /// `ca-ignore-err`: like `crt-ignore-err`, for the CA certificates in the client's chain.
     pub ignored_ca_errors: Option<Vec<u32>>,
-    /// `tune.ssl.capture-buffer-size`: so many bytes of what clients offer are kept.
+    /// `tune.ssl.capture-buffer-size`: how many bytes of a ClientHello's offers are kept.
     pub captured: usize,
-    /// `tune.ssl.maxrecord`: so many bytes go into one record; 0: as many as can.
+    /// `tune.ssl.maxrecord`: the maximum record size in bytes; 0: the protocol's maximum.
     pub record: usize,
     /// Versions and ciphers.
     pub versions: Versions,
     /// `no-tls-tickets`
     pub no_tickets: bool,
-    /// `tls-ticket-keys`, read.
+    /// The content of `tls-ticket-keys`.
     pub ticket_keys: Option<TicketKeys>,
 }
 
 impl ServerTls {
-    /// The names of its lists, some of them several times. Those of `ssl-f-use` are never empty.
+    /// The names of the certificate lists, possibly with duplicates. The lists of `ssl-f-use` are never empty.
     pub fn list_names(&self) -> impl Iterator<Item = &str> {
         let filled = self.certificates.iter().filter_map(|it| it.listed.as_ref());
         self.lists.iter().chain(filled.map(|it| &it.list)).map(|name| &**name)
     }
 
-    /// What a connection that stands may lack after a change, to be compared: what it and the lines of its lists ask of the
-    /// certificates of clients, and the rest of a handshake. All fields are named, so that a new one needs a decision.
+    /// The settings that an established connection may no longer satisfy after a change, as two
+    /// comparable values: what the listener and its `crt-list` lines require of client
+    /// certificates, and the other handshake settings.
+    ///
+    /// The pattern lists every field, so that a new field forces a decision here.
     pub fn demands(&self) -> (impl PartialEq, impl PartialEq) {
         let Self {
             certificates,
@@ -222,10 +224,10 @@ impl ServerTls {
             alpn,
             strict_sni,
             captured,
-            // These are in `certificates` and `alpn`.
+            // These are covered by `certificates` and `alpn`.
             lists: _,
             no_usual_alpn: _,
-            // These keep no client out, and no rule rests on them.
+            // These reject no client, and no rule depends on them.
             no_names: _,
             issuer: _,
             client_order: _,
@@ -233,7 +235,7 @@ impl ServerTls {
             no_tickets: _,
             ticket_keys: _,
         } = self;
-        // Thousands of lines may name the same large file.
+        // Thousands of lines may name the same large file, so compare each file once.
         let mut files = BTreeMap::new();
         let (mut asking, mut speaking) = (Vec::new(), Vec::new());
         for it in certificates {
@@ -269,12 +271,12 @@ impl ServerTls {
     }
 }
 
-/// What was read of a `tls-ticket-keys` file.
+/// A loaded `tls-ticket-keys` file.
 #[derive(Clone, PartialEq, Eq)]
 pub struct TicketKeys {
-    /// Its path: its name for the runtime API.
+    /// The path, which identifies the file in the runtime API.
     pub path: Arc<str>,
-    /// Its last three keys, the newest last.
+    /// The file's last three keys, the newest last.
     pub keys: Vec<Vec<u8>>,
 }
 
@@ -284,12 +286,12 @@ impl std::fmt::Debug for TicketKeys {
     }
 }
 
-/// What was read of a `ca-file` or `crl-file`.
+/// A loaded `ca-file` or `crl-file`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PemFile {
-    /// Its path: its name for the runtime API.
+    /// The path, which identifies the file in the runtime API.
     pub path: Arc<str>,
-    /// What is in it.
+    /// The content.
     pub pem: Arc<[u8]>,
 }
 
@@ -301,47 +303,48 @@ impl std::ops::Deref for PemFile {
     }
 }
 
-/// Where a `crt-list` or a folder has a certificate.
+/// A certificate's entry in a `crt-list` or a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
-    /// The list.
+    /// The name of the list or directory.
     pub list: Arc<str>,
-    /// The line, from 1; 0 in a folder.
+    /// The line number, from 1; 0 in a directory.
     pub line: u32,
-    /// What stands in brackets.
+    /// The text inside the brackets.
     pub options: String,
 }
 
 /// One certificate with its chain and key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Certificate {
-    /// The file that it was read from: its name for the runtime API.
+    /// The path as configured, which identifies the certificate in the runtime API.
     pub path: PathBuf,
-    /// That file itself, with the folder of `default-path`.
+    /// The path of the file after `default-path` is applied.
     pub file: PathBuf,
     /// Certificate, chain and key, as PEM.
     pub pem: Arc<[u8]>,
-    /// Options of its line in a `crt-list`.
+    /// The options of the certificate's `crt-list` line.
     pub settings: Option<Arc<OwnTls>>,
-    /// Filters of `crt-list`; empty: the names in the certificate. `!` excludes.
+    /// The SNI filters of `crt-list`; if empty, the names in the certificate apply. `!` excludes a name.
     pub names: Vec<String>,
-    /// It is one of those for clients that ask for no known name: `default-crt`, or since HAProxy 3.0 the filter `*`.
+    /// Served to clients whose SNI matches nothing: `default-crt`, or since HAProxy 3.0 the filter `*`.
     pub is_default: bool,
-    /// Where it is named.
+    /// The word of the configuration that names the certificate.
     pub place: Span,
-    /// What its authority says of it (OCSP), for clients that ask: the file beside it with `.ocsp`.
+    /// The OCSP response to staple, from the `.ocsp` file next to the certificate.
     pub response: Option<Arc<[u8]>>,
-    /// `ocsp-update`: the authority is asked for that; `None`: as `global` says.
+    /// `ocsp-update`: fetch OCSP responses from the CA; `None`: the `global` setting applies.
     pub ocsp_update: Option<bool>,
-    /// Its line, if that is in a `crt-list`.
+    /// The certificate's entry, if it comes from a `crt-list`.
     pub listed: Option<Arc<Listed>>,
-    /// An authority makes it by ACME. As long as there is none, [`Self::pem`] is empty.
+    /// Set if the certificate is issued through ACME. [`Self::pem`] is empty until the first one is issued.
     pub managed: Option<Arc<Managed>>,
 }
 
 impl Certificate {
-    /// From when on it should have been replaced, until its end, in seconds since 1970. That is two weeks at most:
-    /// certbot renews when a third of the lifetime is left, and we do at a sixth at the latest.
+    /// The period in which renewal is overdue, up to the expiry, in Unix time. It lasts at most two
+    /// weeks. certbot renews when a third of the lifetime is left, and Standfast at the latest when
+    /// a sixth is left.
     pub fn overdue(&self, config: &Config) -> Option<Range<i64>> {
         const LONGEST: i64 = 14 * 86_400;
         let der = x509::from_pem(&self.pem)?;
@@ -353,7 +356,7 @@ impl Certificate {
     }
 }
 
-/// What a line of a `crt-list` says for its certificate; the rest is as in the `bind` line.
+/// The per-certificate options of a `crt-list` line. Unset options come from the `bind` line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OwnTls {
     /// `alpn`
@@ -377,7 +380,7 @@ pub struct OwnTls {
 }
 
 impl OwnTls {
-    /// These settings with the others of the `bind` line, without its certificates.
+    /// These options merged over those of the `bind` line, without the line's certificates.
     pub fn over(&self, line: &ServerTls) -> ServerTls {
         let mut versions = self.versions.clone();
         versions.fill(&line.versions);
@@ -403,12 +406,12 @@ impl OwnTls {
 /// `verify`
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Verify {
-    /// The other side's certificate is not looked at.
+    /// The peer's certificate is not verified.
     #[default]
     None,
-    /// It need not have one; if it has, it must be good.
+    /// The peer may omit its certificate, but one that it sends must be valid.
     Optional,
-    /// It must have a good one.
+    /// The peer must send a valid certificate.
     Required,
 }
 
@@ -417,29 +420,29 @@ impl Choice for Verify {
         &[("none", Self::None), ("optional", Self::Optional), ("required", Self::Required)];
 }
 
-/// Versions, ciphers and curves that are allowed; empty lists: what is good today.
+/// The allowed TLS versions, ciphers and curves. An unset list selects secure defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Versions {
     /// `no-tlsv12` and `no-tlsv13`, until [`Self::settle`].
     pub(crate) without: [bool; 2],
-    /// From `ssl-min-ver`, `no-tlsv1x`, `force-tlsv1x`: 10 to 13.
+    /// The minimum version, 10 to 13, from `ssl-min-ver`, `no-tlsv1x` or `force-tlsv1x`.
     pub least: Option<u8>,
-    /// Likewise.
+    /// The maximum version, 10 to 13, from `ssl-max-ver`, `no-tlsv1x` or `force-tlsv1x`.
     pub most: Option<u8>,
-    /// `ciphers`, in OpenSSL's words.
+    /// `ciphers`, in OpenSSL's syntax.
     pub ciphers: Option<String>,
     /// `ciphersuites` of TLS 1.3.
     pub suites: Option<String>,
     /// `curves`, `ecdhe`
     pub curves: Option<String>,
-    /// `sigalgs`: how servers may sign, and clients unless they have a list of their own.
+    /// `sigalgs`: the signature algorithms for servers, and for clients unless `client-sigalgs` is set.
     pub signatures: Option<String>,
     /// `client-sigalgs`
     pub client_signatures: Option<String>,
 }
 
 impl Versions {
-    /// What is not said here is as there.
+    /// Fills the unset options from `others`.
     pub fn fill(&mut self, others: &Self) {
         self.least = self.least.or(others.least);
         self.most = self.most.or(others.most);
@@ -456,8 +459,9 @@ impl Versions {
         }
     }
 
-    /// Takes the rest from those of `global`. As with HAProxy `no-tlsv1x` counts only where neither has a least or a
-    /// highest version; `false`: it was said, and does not count.
+    /// Fills the unset options from `global`. As in HAProxy, `no-tlsv1x` applies only if neither
+    /// sets a minimum or maximum version. Returns `false` if a `no-tlsv1x` was ignored for that
+    /// reason.
     pub fn settle(&mut self, global: &Self) -> bool {
         self.fill(global);
         let own = std::mem::take(&mut self.without);
@@ -470,7 +474,7 @@ impl Versions {
     }
 }
 
-/// The name that the system knows an `abns@` by: HAProxy fills the whole address with zeros, and they count.
+/// The kernel's name of an `abns@` socket. HAProxy pads the address with zeros, which are part of the name.
 pub fn padded(name: &str) -> String {
     format!("{name}{}", "\0".repeat(107_usize.saturating_sub(name.len())))
 }

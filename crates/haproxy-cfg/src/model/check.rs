@@ -10,10 +10,10 @@ use super::bind::Verify;
 use super::server::Server;
 pub use crate::check::{CheckKind, Conversation, ConversationStep, LoginAction, MysqlLogin};
 
-/// What is asked of the servers of a backend.
+/// The health check of a backend's servers.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Checks {
-    /// The kind.
+    /// The check type.
     pub kind: CheckKind,
     /// `http-check disable-on-404`
     pub disable_on_404: bool,
@@ -22,7 +22,7 @@ pub struct Checks {
 }
 
 impl Checks {
-    /// For each `connect`, whether it has a port of its own.
+    /// For each `connect` step, whether it specifies a port.
     pub(crate) fn named_ports(&self) -> impl Iterator<Item = bool> {
         let steps = match &self.kind {
             CheckKind::Http(steps) | CheckKind::Tcp(steps) => &steps[..],
@@ -36,13 +36,14 @@ impl Checks {
         })
     }
 
-    /// They need no port from a `server` line.
+    /// Whether there are `connect` steps and all specify a port, so that the `server` line needs none.
     #[must_use]
     pub fn name_all_ports(&self) -> bool {
         self.named_ports().reduce(|all, is_named| all && is_named) == Some(true)
     }
 
-    /// A `connect` line speaks TLS, and the server's line does not say whom to trust. `verifies`: `ssl-server-verify`.
+    /// Whether a `connect` step uses TLS while the server has no CA file to verify with. `verifies`
+    /// is `ssl-server-verify`.
     #[must_use]
     pub fn lack_authorities(&self, server: &Server, verifies: bool) -> bool {
         let (CheckKind::Http(steps) | CheckKind::Tcp(steps)) = &self.kind else { return false };
@@ -57,7 +58,7 @@ impl Checks {
 /// One line of `http-check` or `tcp-check`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Step {
-    /// What is done.
+    /// The action of the step.
     pub action: StepAction,
     /// `comment`
     pub comment: Option<String>,
@@ -82,14 +83,14 @@ pub enum StepAction {
     UnsetVariable(variables::Name),
 }
 
-/// `connect`: what differs from the server line.
+/// A `connect` step: its overrides of the `server` line.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Connect {
-    /// `default`: as the server line says.
+    /// `default`: use the settings of the `server` line.
     pub default: bool,
     /// `port`: a number or an expression.
     pub port: Option<Expression>,
-    /// `addr`; port 0: that of the server.
+    /// `addr`; port 0 means the server's port.
     pub address: Option<SocketAddr>,
     /// `send-proxy`
     pub send_proxy: bool,
@@ -103,7 +104,7 @@ pub struct Connect {
     pub alpn: Vec<Vec<u8>>,
     /// `proto`: the version of HTTP.
     pub protocol: Option<String>,
-    /// `linger`: ends with FIN instead of RST.
+    /// `linger`: close with FIN instead of RST.
     pub linger: bool,
 }
 
@@ -122,7 +123,7 @@ pub struct HttpRequest {
     pub body: Option<Format>,
 }
 
-/// That of `option httpchk` without arguments.
+/// The request of `option httpchk` without arguments.
 impl Default for HttpRequest {
     fn default() -> Self {
         Self {
@@ -140,7 +141,7 @@ impl Default for HttpRequest {
 pub struct Expect {
     /// `!`
     pub negated: bool,
-    /// What is expected.
+    /// The match and its pattern.
     pub what: Expected,
     /// `min-recv`
     pub least: Option<usize>,
@@ -152,14 +153,14 @@ pub struct Expect {
     pub code: Option<Expression>,
 }
 
-/// What is expected.
+/// The match of an `expect` step.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Expected {
     /// `status`: ranges.
     Status(Vec<(u16, u16)>),
     /// `rstatus`
     StatusRegex(sample::pattern::Regex),
-    /// `string`, `binary`: these bytes are somewhere.
+    /// `string`, `binary`: the response contains these bytes.
     Contains(Vec<u8>),
     /// `string-lf`, `binary-lf` (`true`: hexadecimal)
     ContainsFormat(Format, bool),
@@ -169,19 +170,19 @@ pub enum Expected {
     Header {
         /// Matches the name.
         name: Wanted,
-        /// Matches the value; `None`: it only has to be there.
+        /// Matches the value; `None`: the header only has to be present.
         value: Option<Wanted>,
-        /// `fhdr`: the whole value instead of its parts between commas.
+        /// `fhdr`: match the whole value instead of its comma-separated elements.
         full: bool,
     },
 }
 
-/// A pattern for a part of a header.
+/// A pattern for the name or value of a header.
 #[derive(Clone, Debug)]
 pub enum Wanted {
     /// `name`, `value`
     Fixed(sample::pattern::Patterns),
-    /// `name-lf`, `value-lf`: text that is made at each check, and how it is compared.
+    /// `name-lf`, `value-lf`: the match method, and a format that is evaluated at each check.
     Made(sample::pattern::Method, Format),
 }
 
@@ -204,7 +205,7 @@ impl PartialEq for Wanted {
 pub struct ServerCheck {
     /// `check`
     pub enabled: bool,
-    /// `healthcheck`: what is asked; `None`: what the backend says.
+    /// `healthcheck`: the server's own check; `None`: the backend's check.
     pub section: Option<Arc<Checks>>,
     /// `inter`
     pub interval: Duration,
@@ -220,19 +221,19 @@ pub struct ServerCheck {
     pub port: Option<u16>,
     /// `addr`
     pub address: Option<IpAddr>,
-    /// Those two as the line has them, if an order has changed them.
+    /// The configured `port` and `addr`, if a runtime command has changed them.
     pub moved_from: Option<(Option<u16>, Option<IpAddr>)>,
-    /// `check-ssl`, `no-check-ssl`; `None`: as traffic, unless `port` or `addr` is set.
+    /// `check-ssl`, `no-check-ssl`; `None`: same as traffic, unless `port` or `addr` is set.
     pub tls: Option<bool>,
     /// `check-sni`
     pub sni: Option<String>,
-    /// `check-sni-auto`: the `Host` of a request without a `connect` line stands in for `check-sni`.
+    /// `check-sni-auto`: without `check-sni` and a `connect` step, use the request's `Host` header as SNI.
     pub auto_sni: bool,
     /// `check-alpn`
     pub alpn: Vec<Vec<u8>>,
-    /// `check-proto`; `None`: as traffic.
+    /// `check-proto`; `None`: same as traffic.
     pub protocol: Option<String>,
-    /// `check-send-proxy`; `None`: as traffic, unless `port` or `addr` is set.
+    /// `check-send-proxy`; also set if traffic uses the PROXY protocol, unless `port` or `addr` is set.
     pub send_proxy: bool,
     /// `check-via-socks4`
     pub via_socks4: bool,
@@ -241,8 +242,9 @@ pub struct ServerCheck {
 }
 
 impl ServerCheck {
-    /// The settings that decide the result of a check, without its schedule. All fields are named, so that a new one
-    /// needs a decision.
+    /// The settings that determine the result of a check, without its schedule.
+    ///
+    /// The pattern lists every field, so that a new field forces a decision here.
     pub fn probe(&self) -> impl PartialEq {
         let Self {
             enabled,
@@ -255,7 +257,7 @@ impl ServerCheck {
             protocol,
             send_proxy,
             via_socks4,
-            // `Proxy::checks_of` returns it.
+            // Covered by `Proxy::checks_of`.
             section: _,
             interval: _,
             fast: _,

@@ -7,22 +7,22 @@ use sample::{Condition, Format};
 use super::Name;
 use super::log::Logging;
 
-/// An application.
+/// An `fcgi-app` section.
 #[derive(Clone, Debug, Default)]
 pub struct Application {
-    /// Its name.
+    /// The section's name.
     pub name: Name,
-    /// Where it is declared.
+    /// The location of the section header.
     pub place: Span,
     /// `docroot`
     pub root: String,
-    /// `index`: the script in a path that ends with `/`.
+    /// `index`: the script name to append to a path that ends with `/`.
     pub index: Option<String>,
-    /// `path-info`: the first group is the script, the second one what follows it.
+    /// `path-info`: the first group captures the script name, the second the rest of the path.
     pub path_info: Option<Regex>,
-    /// `set-param`: names as the application sees them. Of several for one name the last counts.
+    /// `set-param`, with names as the application sees them. If a name repeats, the last one wins.
     pub parameters: Vec<(String, Format, Option<Condition>)>,
-    /// `pass-header`: fields that would not be passed on.
+    /// `pass-header`: headers to pass that are withheld by default.
     pub passed: Vec<(String, Option<Condition>)>,
     /// `log-stderr`
     pub logs: Logging,
@@ -32,6 +32,6 @@ pub struct Application {
     pub ask: bool,
     /// `option mpxs-conns`
     pub multiplexes: bool,
-    /// `option max-reqs`: so many requests at the same time.
+    /// `option max-reqs`: the maximum number of concurrent requests.
     pub requests: u32,
 }

@@ -13,42 +13,42 @@ use super::log::Target;
 use crate::WrittenFor;
 use crate::value::Choice;
 
-/// The settings of the process. `None`: not written, the program decides.
+/// The process-wide settings. `None`: not configured, so the default applies.
 #[derive(Clone, Debug, Default)]
 pub struct Global {
     /// `daemon`
     pub daemon: bool,
     /// `master-worker`
     pub master_worker: bool,
-    /// `master-worker no-exit-on-failure`: a `program` that fails stops nothing else.
+    /// `master-worker no-exit-on-failure`: the master keeps running when a `program` fails.
     pub outlives_programs: bool,
-    /// `setenv STANDFAST_RELOAD new-worker`: each reload starts another worker.
+    /// `setenv STANDFAST_RELOAD new-worker`: each reload starts a new worker.
     pub renews_worker: bool,
-    /// `mworker-max-reloads`: an old worker or a session that has outlived more of them is ended.
+    /// `mworker-max-reloads`: an old worker or a session that survives more reloads than this is terminated.
     pub max_reloads: Option<u32>,
-    /// `maxconn`: connections of the process.
+    /// `maxconn`: the maximum number of connections of the process.
     pub maxconn: Option<u32>,
-    /// Where it stands.
+    /// The location of the `maxconn` line.
     pub maxconn_place: Option<Span>,
-    /// `maxcomprate`: kilobytes that are compressed in a second.
+    /// `maxcomprate`: the maximum compression rate in kilobytes per second.
     pub max_compression: Option<u32>,
-    /// `maxcompcpuusage`: percentage of the threads' time from which on new responses are not compressed.
+    /// `maxcompcpuusage`: the percentage of thread time at which new responses are no longer compressed.
     pub max_compression_cpu: Option<u32>,
-    /// `maxzlibmem`: megabytes for responses that are compressed with memory of their own; 0: without limit.
+    /// `maxzlibmem`: the limit in megabytes for per-response compression state; 0: no limit.
     pub max_compression_memory: Option<u32>,
-    /// `maxconnrate`, `maxsessrate`, `maxsslrate`, `maxsslconn`
+    /// `maxconnrate`: new connections per second.
     pub max_connection_rate: Option<u32>,
-    /// New sessions a second.
+    /// `maxsessrate`: new sessions per second.
     pub max_session_rate: Option<u32>,
-    /// New TLS sessions a second.
+    /// `maxsslrate`: new TLS sessions per second.
     pub max_tls_rate: Option<u32>,
-    /// TLS connections at once.
+    /// `maxsslconn`: concurrent TLS connections.
     pub max_tls_connections: Option<u32>,
-    /// `harden.reject-privileged-ports.tcp`: clients whose own port is below 1024 are not served.
+    /// `harden.reject-privileged-ports.tcp`: reject clients whose source port is below 1024.
     pub rejects_privileged_ports: bool,
     /// `nbthread`
     pub threads: Option<u32>,
-    /// `set-dumpable`: a crash may write the memory of the process to a file.
+    /// `set-dumpable`: allow core dumps.
     pub core_dumps: bool,
     /// `insecure-setuid-wanted`
     pub wants_setuid: bool,
@@ -58,7 +58,7 @@ pub struct Global {
     pub uid: Option<u32>,
     /// `group` or `gid`, resolved.
     pub gid: Option<u32>,
-    /// `setcap`: what that user may still do.
+    /// `setcap`: the capabilities to keep after switching users.
     pub capabilities: Vec<Capability>,
     /// `chroot`; see [`is_auto_root`].
     pub chroot: Option<PathBuf>,
@@ -68,7 +68,7 @@ pub struct Global {
     pub logs: Vec<Target>,
     /// `log-tag`
     pub log_tag: Option<String>,
-    /// `log-send-hostname`: with the name that is sent.
+    /// `log-send-hostname`: the host name to send.
     pub log_host: Option<String>,
     /// `node`
     pub node: Option<String>,
@@ -94,11 +94,11 @@ pub struct Global {
     pub api_timeout: Option<Duration>,
     /// `stats maxconn`
     pub api_clients: Option<u32>,
-    /// `server-state-file`, resolved against `server-state-base`, and its text where it could be read.
+    /// `server-state-file`, resolved against `server-state-base`, and its content if it was readable.
     pub server_state: Option<(PathBuf, Option<String>)>,
     /// `hard-stop-after`
     pub hard_stop_after: Option<Duration>,
-    /// `acme.scheduler off`: authorities make certificates only when somebody says so.
+    /// `acme.scheduler off`: certificates are ordered only on an operator's command.
     pub orders_no_certificates: bool,
     /// `grace`
     pub grace: Option<Duration>,
@@ -110,32 +110,32 @@ pub struct Global {
     pub external_check: bool,
     /// `external-check preserve-env`
     pub checks_inherit_environment: bool,
-    /// `noreuseport`: a port that another process listens on is an error at the start.
+    /// `noreuseport`: startup fails if another process listens on the same port.
     pub own_ports: bool,
-    /// `dns-accept-family`: name servers are asked for IPv4 alone (`true`), or for IPv6 alone.
+    /// `dns-accept-family`: query only for IPv4 (`true`) or only for IPv6 (`false`).
     pub only_ipv4: Option<bool>,
-    /// `dns-accept-family auto`; `None`: there is no such line, and the version decides.
+    /// `dns-accept-family auto`; `None`: not configured, so the HAProxy version decides.
     pub ipv6_needs_route: Option<bool>,
-    /// `http-err-codes` and `http-fail-codes`: whether a status counts for `http_err_cnt` and for `http_fail_cnt`, where
-    /// that is not as usual. The last range with the status decides.
+    /// `http-err-codes` and `http-fail-codes`: overrides of whether a status increments
+    /// `http_err_cnt` and `http_fail_cnt`. The last range that contains the status wins.
     pub counted_codes: [Vec<(RangeInclusive<u16>, bool)>; 2],
     /// `setenv STANDFAST_HAPROXY_VERSION`
     pub written_for: WrittenFor,
-    /// `strict-limits`: a limit that cannot be had is an error.
+    /// `strict-limits`: failing to set a resource limit is an error.
     pub strict_limits: bool,
-    /// `quiet`, `zero-warning`
+    /// `quiet`
     pub quiet: bool,
-    /// A warning ends the start.
+    /// `zero-warning`: any warning prevents startup.
     pub zero_warning: bool,
     /// `tune.*`
     pub tune: Tune,
     /// `h1-accept-payload-with-any-method`: `GET`, `HEAD` and `DELETE` may have a body in HTTP/1.0.
     pub any_payload: bool,
-    /// `h1-case-adjust` and its file: names as they are to go out, by their lower case.
+    /// `h1-case-adjust` and `h1-case-adjust-file`: lower-case header names, each with the spelling to send.
     pub header_case: Vec<(String, String)>,
     /// `set-var`, `set-var-fmt`: variables of the process.
     pub variables: Vec<(Name, super::action::Set, Conditions)>,
-    /// `httpclient.resolvers.id`, and where it stands.
+    /// `httpclient.resolvers.id`, with the location of its line.
     pub own_resolvers: Option<(String, Span)>,
     /// `httpclient.resolvers.prefer`
     pub own_ipv4_first: Option<bool>,
@@ -149,28 +149,28 @@ pub struct Global {
     pub lua_booleans: bool,
     /// `lua-load` and `lua-load-per-thread`: the file, its arguments, and whether all threads share its state.
     pub lua_files: Vec<(PathBuf, Vec<String>, bool, Span)>,
-    /// What those files registered; `None`: there are none.
+    /// The loaded scripts and what they registered; `None` without Lua files.
     pub scripts: Option<Arc<lua::Scripts>>,
-    /// `close-spread-time`: clients are sent away within this time, not all at once; [`Duration::MAX`]: they may
-    /// stay.
+    /// `close-spread-time`: spread the closing of client connections over this time.
+    /// [`Duration::MAX`]: do not close them.
     pub close_spread: Option<Duration>,
     /// `cpu-map`
     pub processors: crate::cpus::CpuMap,
     /// `fd-hard-limit`
     pub most_descriptors: Option<u64>,
-    /// `pp2-never-send-local`: health checks pretend to be clients.
+    /// `pp2-never-send-local`: health checks send a PROXY header with addresses, as client traffic does.
     pub checks_as_clients: bool,
-    /// `ssl-default-bind-*` are merged into each `bind` line; what remains is for all.
+    /// The process-wide TLS settings. `ssl-default-bind-*` are merged into each `bind` line instead.
     pub tls: TlsGlobal,
 }
 
-/// Whether this argument of `chroot` names no folder, and asks for an empty one.
+/// Whether this `chroot` argument requests an empty directory instead of naming one.
 pub fn is_auto_root(root: &Path) -> bool {
     root.as_os_str() == "auto"
 }
 
 impl Global {
-    /// `nbthread`, or one for each processor that this thread may use, which takes some system calls to find out.
+    /// `nbthread`, or else the number of CPUs available to this thread. Finding that number takes several system calls.
     pub fn wanted_threads(&self) -> u32 {
         let all = || std::thread::available_parallelism().map_or(1, |all| all.get() as u32);
         self.threads.unwrap_or_else(all).clamp(1, 256)
@@ -180,9 +180,9 @@ impl Global {
 /// Buffers and limits.
 #[derive(Clone, Debug)]
 pub struct Tune {
-    /// `tune.bufsize`: a head and what is inspected must fit.
+    /// `tune.bufsize`: must hold a message head and any inspected content.
     pub buffer: usize,
-    /// `tune.maxrewrite`: kept free for what rules add; at most half of the buffer.
+    /// `tune.maxrewrite`: the space reserved for rewrites; at most half of the buffer.
     pub rewrite: usize,
     /// `tune.http.maxhdr`
     pub header_fields: usize,
@@ -198,11 +198,11 @@ pub struct Tune {
     pub h2_table: u32,
     /// `tune.h2.initial-window-size`
     pub h2_window: Option<u32>,
-    /// What counts in its place towards clients, and towards servers.
+    /// `tune.h2.fe.initial-window-size` and `tune.h2.be.initial-window-size`, which override the common setting.
     pub h2_side_window: [Option<u32>; 2],
-    /// `tune.h2.max-concurrent-streams`; 0: without limit.
+    /// `tune.h2.max-concurrent-streams`; 0: no limit.
     pub h2_streams: u32,
-    /// What counts in its place towards clients, and towards servers.
+    /// `tune.h2.fe.max-concurrent-streams` and `tune.h2.be.max-concurrent-streams`, which override the common setting.
     pub h2_side_streams: [Option<u32>; 2],
     /// `tune.h2.max-frame-size`: no more than `tune.bufsize`.
     pub h2_frame: Option<u32>,
@@ -212,17 +212,17 @@ pub struct Tune {
     pub quic: Quic,
     /// `tune.vars.…-max-size`
     pub variables: sample::variables::Room,
-    /// `tune.rcvbuf.frontend`: for sockets of UDP, which all clients share.
+    /// `tune.rcvbuf.frontend`: for UDP sockets, which all clients share.
     pub datagrams_receive: Option<u32>,
-    /// `tune.rcvbuf.client` and so on.
+    /// `tune.rcvbuf.client`
     pub client_receive: Option<u32>,
-    /// See [`Self::client_receive`].
+    /// `tune.sndbuf.client`
     pub client_send: Option<u32>,
-    /// See [`Self::client_receive`].
+    /// `tune.rcvbuf.server`
     pub server_receive: Option<u32>,
-    /// See [`Self::client_receive`].
+    /// `tune.sndbuf.server`
     pub server_send: Option<u32>,
-    /// `tune.pool-low-fd-ratio` and the like are not acted on; `tune.idle-pool.shared` is.
+    /// `tune.idle-pool.shared`. Related settings such as `tune.pool-low-fd-ratio` have no effect.
     pub shared_idle: bool,
 }
 
@@ -255,27 +255,28 @@ impl Default for Tune {
     }
 }
 
-/// Connections of HTTP/3.
+/// The process-wide QUIC settings.
 #[derive(Clone, Debug)]
 pub struct Quic {
-    /// `no-quic`: nobody listens for them.
+    /// `no-quic`: disable all QUIC listeners.
     pub off: bool,
-    /// `harden.reject-privileged-ports.quic`: who forges such a port aims our answers at a service, as DNS or NTP.
+    /// `harden.reject-privileged-ports.quic`: a spoofed privileged source port would reflect
+    /// responses to a service such as DNS or NTP.
     pub rejects_privileged_ports: bool,
     /// `tune.quic.frontend.max-idle-timeout`
     pub idle: Duration,
-    /// `tune.quic.frontend.max-streams-bidi`: requests at once.
+    /// `tune.quic.frontend.max-streams-bidi`: the maximum number of concurrent requests.
     pub streams: u32,
-    /// `tune.quic.frontend.max-data-size`: bytes that a client may send before we take any; `None`: as many as its
-    /// streams may.
+    /// `tune.quic.frontend.max-data-size`: the connection's receive window in bytes; `None`: the
+    /// sum of its streams' windows.
     pub receive: Option<usize>,
-    /// `tune.quic.frontend.conn-tx-buffers.limit`: buffers of `tune.bufsize` that wait for a client.
+    /// `tune.quic.frontend.conn-tx-buffers.limit`: the send buffers per connection, each of `tune.bufsize` bytes.
     pub buffers: u32,
-    /// `tune.quic.retry-threshold`: with so many handshakes at once clients must prove their address.
+    /// `tune.quic.retry-threshold`: the number of concurrent handshakes at which Retry packets are sent.
     pub retry: u32,
-    /// `tune.quic.disable-udp-gso`: the system gets each datagram alone.
+    /// `tune.quic.disable-udp-gso`: pass datagrams to the kernel one by one.
     pub single: bool,
-    /// `cluster-secret`: what other processes must know to end connections that we have lost.
+    /// `cluster-secret`: lets other processes send stateless resets for connections that this one has lost.
     pub secret: Option<String>,
 }
 
@@ -298,17 +299,17 @@ impl Default for Quic {
 /// TLS settings of the process.
 #[derive(Clone, Debug, Default)]
 pub struct TlsGlobal {
-    /// `tune.ssl.cachesize`: sessions that are kept.
+    /// `tune.ssl.cachesize`: the number of cached sessions.
     pub sessions: Option<u32>,
     /// `tune.ssl.lifetime`
     pub lifetime: Option<Duration>,
-    /// `httpclient.ssl.verify`: scripts ask any server who it is.
+    /// `httpclient.ssl.verify none`: the HTTP client of scripts does not verify server certificates.
     pub trusting_scripts: bool,
-    /// `httpclient.ssl.ca-file`, or the system's authorities: only if there are scripts.
+    /// `httpclient.ssl.ca-file`, or else the system's CAs, which are loaded only if scripts or ACME need them.
     pub authorities_of_scripts: Option<super::bind::PemFile>,
-    /// `tune.ssl.keylog`: expressions may tell secrets of TLS 1.3.
+    /// `tune.ssl.keylog`: sample fetches may expose TLS 1.3 secrets.
     pub key_log: bool,
-    /// `issuers-chain-path` and its siblings, for certificates that come at run time.
+    /// `issuers-chain-path` and related settings, for certificates that are added at run time.
     pub extras: crate::ExtraFiles,
     /// `ocsp-update.…`
     pub ocsp: OcspUpdate,
@@ -317,9 +318,9 @@ pub struct TlsGlobal {
 /// How OCSP responses are renewed.
 #[derive(Clone, Debug, Default)]
 pub struct OcspUpdate {
-    /// `mode`: for certificates whose lines say nothing of it.
+    /// `mode`: the default for certificates without their own `ocsp-update`.
     pub usual: bool,
-    /// `disable`: for none, whatever their lines say.
+    /// `disable`: update no certificate, regardless of its own `ocsp-update`.
     pub disabled: bool,
     /// `mindelay`
     pub least_delay: Option<Duration>,
@@ -327,17 +328,17 @@ pub struct OcspUpdate {
     pub most_delay: Option<Duration>,
     /// `httpproxy`
     pub proxy: Option<std::net::SocketAddr>,
-    /// Certificates of authorities that clients do not get, as PEM: files with `.issuer`, and what
-    /// `ssl-skip-self-issued-ca` leaves out.
+    /// CA certificates that are not sent to clients, as PEM: `.issuer` files, and those that
+    /// `ssl-skip-self-issued-ca` removes.
     pub issuers: Vec<Arc<[u8]>>,
 }
 
-/// A word of `setcap`.
+/// A capability of `setcap`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Capability {
     /// For `usesrc` and `set-mark`.
     NetAdmin,
-    /// For these too, and for `interface`.
+    /// For `usesrc`, `set-mark` and `interface`.
     NetRaw,
     /// For a `source` with ports below 1024.
     NetBindService,

@@ -10,9 +10,9 @@ use super::server::Source;
 /// What a proxy logs and where.
 #[derive(Clone, Debug, Default)]
 pub struct Logging {
-    /// `log` lines; `log global` is spread out.
+    /// `log` lines, with `log global` expanded.
     pub targets: Vec<Target>,
-    /// `log-format`, `option httplog`, `option tcplog`, …; `None`: a line at the accept.
+    /// `log-format`, `option httplog`, `option tcplog`, …; `None`: the default line, logged at accept time.
     pub format: Option<Format>,
     /// `error-log-format`
     pub error_format: Option<Format>,
@@ -25,9 +25,9 @@ pub struct Logging {
 /// One `log` line.
 #[derive(Clone, Debug)]
 pub struct Target {
-    /// Where to.
+    /// The destination.
     pub sink: Sink,
-    /// `len`: the longest line.
+    /// `len`: the maximum line length.
     pub length: usize,
     /// `format`
     pub format: LineFormat,
@@ -35,24 +35,24 @@ pub struct Target {
     pub sample: Option<(Vec<(u32, u32)>, u32)>,
     /// The facility's number.
     pub facility: u8,
-    /// Lines of this level and graver ones (smaller numbers) go out.
+    /// Only messages of this severity or higher (a lower number) are sent.
     pub level: u8,
-    /// Lines are at least as harmless as this (`minlevel`).
+    /// `minlevel`: more severe messages are sent with this level instead.
     pub least_level: u8,
 }
 
-/// Where log lines go.
+/// The destination of log messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Sink {
     /// Datagrams to this address.
     Udp(SocketAddr),
     /// Datagrams to this socket.
     Unix(PathBuf),
-    /// Datagrams to this name in the abstract space.
+    /// Datagrams to this name in the abstract namespace.
     Abstract(Vec<u8>),
-    /// A stream to this address; `true`: with the length before each line. A server may have a `source`.
+    /// A TCP connection to this address, with an optional `source`. `true`: octet-counted framing.
     Tcp(SocketAddr, bool, Option<Box<Source>>),
-    /// A stream to this socket, in the abstract space if it begins with a NUL; `true`: as above.
+    /// A unix stream socket, abstract if the path starts with NUL. `true`: octet-counted framing.
     UnixStream(PathBuf, bool),
     /// `stdout`, `stderr`, `fd@n`
     Descriptor(i32),
@@ -62,7 +62,7 @@ pub enum Sink {
     Backend(String),
 }
 
-/// What stands before the message.
+/// The format of the header that precedes a log message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LineFormat {
     /// No `format`: like `local`, but with the host that `log-send-hostname` sets.
@@ -82,6 +82,6 @@ pub enum LineFormat {
     Timed,
     /// `iso`: the time in ISO form.
     Iso,
-    /// `raw`: nothing.
+    /// `raw`: no header.
     Raw,
 }

@@ -40,23 +40,23 @@ pub use global::Global;
 pub use proxy::Proxy;
 pub use variables::Variables;
 
-/// A name that many hold.
+/// A shared name.
 pub type Name = Arc<str>;
 
-/// Where a proxy stands in [`Config::proxies`].
+/// An index into [`Config::proxies`].
 pub type ProxyIndex = usize;
 
-/// When a line counts, and where it stands.
+/// The condition of a line, and the line's location.
 #[derive(Clone, Debug)]
 pub struct When {
-    /// Where.
+    /// The line's location in the configuration.
     pub place: Span,
-    /// What must hold; `None`: it always counts.
+    /// The `if` or `unless` condition; `None`: the line always applies.
     pub condition: Option<Condition>,
 }
 
 impl When {
-    /// What the condition looks at.
+    /// The inputs that the condition reads.
     fn needs(&self) -> sample::Needs {
         self.condition.as_ref().map_or(sample::Needs::empty(), Condition::needs)
     }
@@ -81,11 +81,12 @@ pub struct Config {
     pub applications: Vec<Arc<fcgi::Application>>,
     /// `acme`
     pub authorities: Vec<Arc<acme::Ca>>,
-    /// `nodes` of `acme`: other nodes with the same address, which may have ordered what we are asked for.
+    /// `nodes` of `acme`: the other nodes that share an address. A challenge that arrives here may
+    /// belong to their order.
     pub nodes: Vec<std::net::SocketAddr>,
-    /// Certificates that they make.
+    /// The certificates that are issued through ACME.
     pub managed: Vec<Arc<acme::Managed>>,
-    /// Other paths by which lines name the files of these, each with the file.
+    /// Maps other paths by which lines name an ACME certificate to that certificate's file.
     pub other_paths: std::collections::BTreeMap<std::path::PathBuf, std::path::PathBuf>,
     /// `ca-file` and `crl-file` of `default-server`.
     pub default_files: server::DefaultFiles,
@@ -99,46 +100,45 @@ pub struct Config {
     pub forwards: Vec<section::LogForward>,
     /// Lists of patterns and maps that conditions and expressions use, for the runtime API.
     pub lists: Vec<Arc<sample::pattern::Reference>>,
-    /// The lines that use them first, as far as they are known.
+    /// The line that first uses each list, where known.
     pub list_places: Vec<findings::source::Span>,
     /// The keys of `jwt_verify`, for scripts.
     pub public_keys: sample::PublicKeys,
-    /// The text, for who tells where a rule stands.
+    /// The source text, for reporting the location of a rule.
     pub sources: findings::source::SourceMap,
-    /// What the program, and `setenv` and its like, have made of the environment.
+    /// The environment, as changed by the program and by `setenv` and related keywords.
     pub environment: Variables,
     /// Whether something needs the capability `CAP_NET_ADMIN` while the proxy runs.
     pub administers_network: bool,
-    /// Variables that expressions name.
+    /// The variables that expressions refer to.
     pub named_variables: HashSet<sample::variables::Name>,
-    /// What all expressions together look at.
+    /// The inputs that any expression reads.
     pub needs: sample::Needs,
-    /// Servers that expressions name, with their backends: they cannot be deleted while the proxy runs.
+    /// The backends and servers that expressions refer to. These servers cannot be deleted at run time.
     pub named_servers: BTreeSet<(Name, Name)>,
 }
 
 impl Config {
-    /// Whether lines that lead to the backend at this place are passed over, but with `force-be-switch`.
+    /// Whether rules that select the backend at this index are skipped, unless `force-be-switch` matches.
     pub fn passes_over(&self, place: ProxyIndex) -> bool {
         self.proxies.get(place).is_some_and(|back| {
             back.is_unpublished || back.disabled && self.global.written_for.is_at_least(3, 4)
         })
     }
 
-    /// Who knows the hosts that the proxy itself connects to: for scripts, OCSP and ACME.
+    /// The resolvers of the built-in HTTP client, which scripts, OCSP and ACME use.
     pub fn resolvers_of_own_requests(&self) -> Option<&section::Resolvers> {
         let name = self.global.own_resolvers.as_ref().map_or("default", |(name, _)| name);
         self.resolvers.iter().find(|it| it.name == name)
     }
 
-    /// Whether an authority makes this certificate by ACME, also if another line says so.
+    /// Whether this certificate is renewed through ACME, even if another line configures that.
     pub fn renews(&self, certificate: &bind::Certificate) -> bool {
         let file = self.other_paths.get(&certificate.file).unwrap_or(&certificate.file);
         certificate.managed.is_some() || self.managed.iter().any(|it| it.file == *file)
     }
 
-    /// Whether there is an address that somebody can reach: a client, who asks the runtime API, another peer, or a
-    /// program that logs.
+    /// Whether anything listens: a frontend, the runtime API, a peers section or a log forwarder.
     pub fn listens(&self) -> bool {
         let proxies = self.proxies.iter().filter(|it| !it.disabled).flat_map(|it| &it.binds);
         let forwards = self.forwards.iter().flat_map(|it| &it.binds);

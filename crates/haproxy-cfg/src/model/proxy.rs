@@ -20,37 +20,37 @@ use crate::value::Choice;
 /// One proxy. A `listen` has both sides.
 #[derive(Clone, Debug, Default)]
 pub struct Proxy {
-    /// `id`, or its number: counted from 1 in the order of the file, from 2 with a `stats socket`.
+    /// `id`, or else a number assigned in file order: from 1, or from 2 if there is a `stats socket`.
     pub id: u32,
-    /// That number stands in the file.
+    /// Whether `id` is set in the file.
     pub id_is_given: bool,
-    /// Its name.
+    /// The proxy's name.
     pub name: Name,
-    /// Which section it was.
+    /// The section type.
     pub kind: Kind,
-    /// Where it begins.
+    /// The location of the section header.
     pub place: Span,
     /// `mode`
     pub mode: Mode,
-    /// `mode log`: its servers get the lines of `log backend@…`.
+    /// `mode log`: the servers receive the messages of `log backend@…`.
     pub takes_logs: bool,
     /// `disabled`
     pub disabled: bool,
-    /// An operator has said `shutdown frontend`.
+    /// An operator has run `shutdown frontend`.
     pub is_shut_down: bool,
-    /// `be-unpublished`, `unpublish backend`: lines that lead to it are passed over.
+    /// `be-unpublished`, `unpublish backend`: rules that select this backend are skipped.
     pub is_unpublished: bool,
-    /// An operator has decided that, and not the file.
+    /// Whether a runtime command, rather than the file, has published or unpublished the backend.
     pub is_publication_ordered: bool,
     /// `description`
     pub description: Option<String>,
     /// `timeout …`
     pub timeouts: Timeouts,
 
-    // ---- the side of clients ------------------------------------------------------------------
+    // ---- frontend settings --------------------------------------------------------------------
     /// `bind` lines.
     pub binds: Vec<Bind>,
-    /// `maxconn`; `None`: as many as the process.
+    /// `maxconn`; `None`: the global limit.
     pub maxconn: Option<u32>,
     /// `backlog`
     pub backlog: Option<u32>,
@@ -62,13 +62,13 @@ pub struct Proxy {
     pub default_backend: Option<ProxyIndex>,
     /// `use_backend` in order.
     pub switching: Vec<Switch>,
-    /// `force-be-switch`: who gets to backends that are not published.
+    /// `force-be-switch`: the conditions under which unpublished backends can be selected.
     pub forced_switches: Vec<When>,
-    /// `capture request header`, `capture response header`: the slot is the place in the list.
+    /// `capture request header`; the index is the slot number.
     pub captured_request: Vec<Capture>,
-    /// See [`Self::captured_request`].
+    /// `capture response header`; the index is the slot number.
     pub captured_response: Vec<Capture>,
-    /// `capture cookie`: the name, whether names only begin with it, and the length.
+    /// `capture cookie`: the name, whether it is a prefix, and the length.
     pub captured_cookie: Option<(String, bool, usize)>,
     /// `unique-id-format` and `unique-id-header`
     pub unique_id: Option<(Arc<Format>, Option<String>)>,
@@ -84,7 +84,7 @@ pub struct Proxy {
     pub content_rules: (Vec<Rule>, Option<Duration>),
     /// `http-request`
     pub request_rules: Vec<Rule>,
-    /// `redirect`: after the rules before.
+    /// `redirect`: evaluated after `http-request`.
     pub redirects: Vec<(Redirect, When)>,
     /// `tcp-response content`, with `tcp-response inspect-delay`.
     pub answer_rules: (Vec<Rule>, Option<Duration>),
@@ -96,7 +96,7 @@ pub struct Proxy {
     /// `filter bwlim-in` and `filter bwlim-out`
     pub bandwidth: Vec<Arc<BandwidthLimit>>,
 
-    // ---- the side of servers ------------------------------------------------------------------
+    // ---- backend settings ---------------------------------------------------------------------
     /// `balance`
     pub balance: Balance,
     /// `hash-type`
@@ -105,19 +105,19 @@ pub struct Proxy {
     pub balance_factor: u32,
     /// `hash-preserve-affinity`
     pub affinity: balance::select::Affinity,
-    /// `server` and `server-template` lines; the latter spread out.
+    /// `server` lines, and expanded `server-template` lines.
     pub servers: Vec<Arc<Server>>,
-    /// `use-server`: the place in `servers`, or a name made at run time.
+    /// `use-server` rules.
     pub use_server: Vec<(ServerChoice, When)>,
     /// `cookie`
     pub cookie: Option<server::Cookie>,
     /// `dynamic-cookie-key`
     pub cookie_key: Option<String>,
-    /// `force-persist` and `ignore-persist`: the first that holds decides (`true`: force).
+    /// `force-persist` (`true`) and `ignore-persist` (`false`); the first match wins.
     pub persistence: Vec<(bool, When)>,
-    /// `persist rdp-cookie`: the cookie that names the address of a server.
+    /// `persist rdp-cookie`: the cookie that contains a server's address.
     pub desktop_cookie: Option<Expression>,
-    /// `max-session-srv-conns`: connections to servers that a client may keep for itself.
+    /// `max-session-srv-conns`: how many idle server connections a client session may keep for itself.
     pub own_connections: usize,
     /// `stick-table`
     pub stick_table: Option<StickTable>,
@@ -141,12 +141,12 @@ pub struct Proxy {
     pub source: Option<server::Source>,
     /// `http-send-name-header`
     pub name_header: Option<String>,
-    /// `dispatch` or `option transparent`: where to without a server.
+    /// `dispatch` or `option transparent`: the destination if there is no server.
     pub dispatch: Option<Dispatch>,
-    /// `load-server-state-from-file`: `None`: not; a path and text for `local`.
+    /// `load-server-state-from-file`
     pub server_state: ServerState,
 
-    // ---- both ---------------------------------------------------------------------------------
+    // ---- common settings ----------------------------------------------------------------------
     /// `log`, `option httplog`, `log-format`, …
     pub logs: log::Logging,
     /// `errorfile`, `errorloc`, `http-error`, `errorfiles` by status.
@@ -163,15 +163,15 @@ pub struct Proxy {
     pub engines: Vec<Arc<Engine>>,
     /// `filter lua.name`
     pub script_filters: Vec<lua::Filter>,
-    /// The caches whose `filter cache` stands before the first of these.
+    /// The caches whose `filter cache` precedes the first Lua filter.
     pub caches_before_scripts: Vec<Name>,
     /// `use-fcgi-app`
     pub application: Option<Arc<Application>>,
-    /// Where lines stand that others may ask for.
+    /// The locations of lines that findings refer to.
     pub places: LineSpans,
 }
 
-/// Where lines of a proxy stand; `None`: they are not there.
+/// The locations of some lines of a proxy; `None`: the line is absent.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LineSpans {
     /// `default_backend`
@@ -182,11 +182,11 @@ pub struct LineSpans {
     pub cookie: Option<Span>,
     /// `option forwardfor`
     pub forwarded_for: Option<Span>,
-    /// `option mysql-check` and its siblings
+    /// `option mysql-check` or another check option.
     pub checks: Option<Span>,
 }
 
-/// Which section a proxy was.
+/// The section type of a proxy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Kind {
     /// `frontend`
@@ -199,18 +199,18 @@ pub enum Kind {
 }
 
 impl Proxy {
-    /// What is asked of one of its servers.
+    /// The health check of one of this proxy's servers.
     pub fn checks_of<'a>(&'a self, server: &'a Server) -> &'a Checks {
         server.check.section.as_deref().unwrap_or(&self.checks)
     }
 
-    /// What is looked at to choose a backend.
+    /// The inputs that backend selection reads.
     pub fn backend_needs(&self) -> Needs {
         let forced = self.forced_switches.iter().fold(Needs::empty(), |all, it| all | it.needs());
         self.switching.iter().fold(forced, |all, switch| all | switch.needs())
     }
 
-    /// What is looked at to choose a server, and to remember it before it has answered.
+    /// The inputs that server selection reads, including the stick rules that run before the response.
     pub fn server_needs(&self) -> Needs {
         let named = self.use_server.iter().map(|(choice, when)| match choice {
             ServerChoice::Known(_) => when.needs(),
@@ -227,7 +227,7 @@ impl Proxy {
             .fold(self.balance.needs, |all, needs| all | needs)
     }
 
-    /// It is of use without `server` lines: it connects elsewhere, or answers by itself.
+    /// Whether the proxy is useful without `server` lines, because it connects elsewhere or responds by itself.
     pub fn works_without_servers(&self) -> bool {
         let answers = |rule: &Rule| {
             rule.condition.is_none()
@@ -245,14 +245,14 @@ impl Proxy {
             || self.request_rules.iter().chain(&self.content_rules.0).any(answers)
     }
 
-    /// It has `compression`, or a rule for a cache.
+    /// Whether the proxy has `compression` or a cache rule.
     pub fn compresses_or_caches(&self) -> bool {
         let caches =
             |rule: &Rule| matches!(rule.action, Action::UseCache(_) | Action::StoreInCache(_));
         self.compression.is_some() || self.rules_on_content().any(caches)
     }
 
-    /// The rules on what filters may look at: messages, and the bytes of connections.
+    /// The rules that run at the stages where filters apply: on HTTP messages and on TCP content.
     pub(crate) fn rules_on_content(&self) -> impl Iterator<Item = &Rule> {
         let of_requests = self.request_rules.iter().chain(&self.response_rules);
         of_requests.chain(&self.content_rules.0).chain(&self.answer_rules.0)
@@ -260,18 +260,18 @@ impl Proxy {
 }
 
 impl Kind {
-    /// It accepts clients.
+    /// Whether the proxy accepts clients.
     pub fn is_frontend(self) -> bool {
         self != Self::Backend
     }
 
-    /// It has servers.
+    /// Whether the proxy can have servers.
     pub fn is_backend(self) -> bool {
         self != Self::Frontend
     }
 }
 
-/// What is spoken.
+/// The `mode` of a proxy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Mode {
     /// A stream of bytes.
@@ -283,32 +283,32 @@ pub enum Mode {
     Udp,
 }
 
-/// Times after which something is given up. `None`: never.
+/// The `timeout` settings. `None`: no timeout.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Timeouts {
     /// `connect`
     pub connect: Option<Duration>,
-    /// `client`: nothing came from or went to the client.
+    /// `client`: inactivity on the client side.
     pub client: Option<Duration>,
     /// `server`
     pub server: Option<Duration>,
-    /// Since HAProxy 2.8, a server owes no answer while the rest of the request is waited for.
+    /// Since HAProxy 2.8, `timeout server` does not run while the proxy waits for the rest of the request.
     pub request_first: bool,
-    /// `http-request`: the whole head of a request; `client` if it is not set.
+    /// `http-request`: for the complete request head; defaults to `client`.
     pub request: Option<Duration>,
-    /// `http-keep-alive`: between requests; `request`, then `client` if it is not set.
+    /// `http-keep-alive`: between requests; defaults to `http-request`, then to `client`.
     pub keep_alive: Option<Duration>,
-    /// `queue`; `connect` if it is not set.
+    /// `queue`; defaults to `connect`.
     pub queue: Option<Duration>,
     /// `check`
     pub check: Option<Duration>,
-    /// `tunnel`: instead of `client` and `server` once neither side is inspected.
+    /// `tunnel`: replaces `client` and `server` once neither direction is inspected.
     pub tunnel: Option<Duration>,
     /// `client-fin`
     pub client_fin: Option<Duration>,
     /// `server-fin`
     pub server_fin: Option<Duration>,
-    /// `tarpit`; if it is not set, `connect` of a backend, or no time at all.
+    /// `tarpit`; defaults to a backend's `connect`, or else to no delay.
     pub tarpit: Option<Duration>,
     /// `client-hs`
     pub handshake: Option<Duration>,
@@ -317,14 +317,14 @@ pub struct Timeouts {
 /// One `use_backend`.
 #[derive(Clone, Debug)]
 pub struct Switch {
-    /// Where to.
+    /// The backend to select.
     pub to: BackendChoice,
-    /// When.
+    /// The condition.
     pub when: When,
 }
 
 impl Switch {
-    /// What condition and name look at.
+    /// The inputs that the condition and the backend name read.
     fn needs(&self) -> Needs {
         let condition = self.when.needs();
         match &self.to {
@@ -334,44 +334,44 @@ impl Switch {
     }
 }
 
-/// A backend that is known now or named by the request.
+/// A backend that is resolved at load time or named per request.
 #[derive(Clone, Debug)]
 pub enum BackendChoice {
-    /// This one.
+    /// A backend that was resolved at load time.
     Known(ProxyIndex),
-    /// The one of this name, or `default_backend` if there is none.
+    /// The backend with this name, or `default_backend` if none exists.
     Named(Format),
 }
 
-/// A server that is known now or named by the request.
+/// A server that is resolved at load time or named per request.
 #[derive(Clone, Debug)]
 pub enum ServerChoice {
-    /// The place in [`Proxy::servers`].
+    /// An index into [`Proxy::servers`].
     Known(usize),
-    /// The one of this name.
+    /// The server with this name.
     Named(Format),
 }
 
-/// A header that is kept for the log.
+/// A header that is captured for the log.
 #[derive(Clone, Debug)]
 pub struct Capture {
-    /// Its name in lower case; empty for a slot of `declare capture`.
+    /// The header name in lower case; empty for a slot of `declare capture`.
     pub header: String,
-    /// At most so many bytes.
+    /// The maximum length in bytes.
     pub length: usize,
 }
 
 /// `http-reuse`
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Reuse {
-    /// Each client has connections of its own.
+    /// Connections are not shared between clients.
     Never,
-    /// A first request goes over a connection of its own.
+    /// A session's first request gets a new connection.
     #[default]
     Safe,
-    /// A first request may go over a connection that was used more than once.
+    /// A session's first request may use a connection that has already been reused.
     Aggressive,
-    /// Any request may go over any connection.
+    /// Any request may use any connection.
     Always,
 }
 
@@ -384,7 +384,7 @@ impl Choice for Reuse {
     ];
 }
 
-/// `retry-on`: what is worth another attempt.
+/// `retry-on`: the failures that trigger a retry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RetryOn {
     /// `conn-failure`
@@ -395,7 +395,7 @@ pub struct RetryOn {
     pub junk: bool,
     /// `response-timeout`
     pub timeout: bool,
-    /// These statuses.
+    /// The response statuses that trigger a retry.
     pub statuses: Vec<u16>,
 }
 
@@ -405,35 +405,35 @@ impl Default for RetryOn {
     }
 }
 
-/// Where to without a server.
+/// The destination of a backend without servers.
 #[derive(Clone, Debug)]
 pub enum Dispatch {
     /// `dispatch address`
     Address(server::Address),
-    /// `option transparent`: the address that the client asked.
+    /// `option transparent`: the client's original destination address.
     Transparent,
 }
 
-/// Where the state of servers is read from at the start.
+/// The source of the server states that are loaded at startup.
 #[derive(Clone, Debug, Default)]
 pub enum ServerState {
-    /// Not at all.
+    /// No state is loaded.
     #[default]
     None,
     /// `server-state-file` of `global`.
     Global,
-    /// A file of its own: its text, if it could be read.
+    /// The backend's own file, with its content if it was readable.
     Local(Option<String>),
 }
 
-/// `option …`: on or off.
+/// The `option …` settings.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// What becomes of connections after a request.
+    /// The HTTP connection mode.
     pub connection: ConnectionMode,
     /// `option forwardfor`
     pub forwarded_for: Option<ForwardedFor>,
-    /// `option originalto`: the header and the net that is left out.
+    /// `option originalto`: the header and the excluded network.
     pub original_to: Option<ForwardedFor>,
     /// `option forwarded`
     pub forwarded: Option<Forwarded>,
@@ -473,17 +473,17 @@ pub struct Options {
     pub abort_on_close: bool,
     /// `option allbackups`
     pub all_backups: bool,
-    /// `option persist`: a cookie holds also for a server that is down.
+    /// `option persist`: honour a persistence cookie even if its server is down.
     pub persist: bool,
-    /// `option checkcache`: cookies that caches would keep do not reach them.
+    /// `option checkcache`: block cacheable responses that set a cookie.
     pub check_cache: bool,
     /// `option prefer-last-server`
     pub prefer_last_server: bool,
     /// `option nolinger`
     pub no_linger: bool,
-    /// `option clitcpka`, `option srvtcpka`; `tcpka` is both.
+    /// `option clitcpka`, or `option tcpka`
     pub keep_alive_client: bool,
-    /// See [`Self::keep_alive_client`].
+    /// `option srvtcpka`, or `option tcpka`
     pub keep_alive_server: bool,
     /// `clitcpka-cnt`, `-idle`, `-intvl`
     pub probes_client: TcpProbes,
@@ -499,22 +499,22 @@ pub struct Options {
     pub independent_streams: bool,
     /// `option idle-close-on-response`
     pub idle_close_on_response: bool,
-    /// `disable-h2-upgrade`: who begins as with HTTP/2 is refused.
+    /// `option disable-h2-upgrade`: reject a client that starts with the HTTP/2 preface.
     pub no_upgrade: bool,
 }
 
-/// How TCP looks after a silent peer; 0: as the system does.
+/// TCP keepalive settings; 0: the system default.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct TcpProbes {
-    /// Probes without an answer before it is given up.
+    /// The number of unanswered probes before the connection is dropped.
     pub count: u32,
-    /// Silence before the first.
+    /// The idle time before the first probe.
     pub idle: Duration,
-    /// Between two.
+    /// The time between probes.
     pub interval: Duration,
 }
 
-/// What becomes of connections after a request.
+/// Which connections are closed after an HTTP transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ConnectionMode {
     /// Both sides stay open.
@@ -526,16 +526,16 @@ pub enum ConnectionMode {
     Close,
 }
 
-/// `option forwarded`: what `Forwarded` tells of a request (RFC 7239).
+/// `option forwarded`: the parameters of the `Forwarded` header (RFC 7239).
 #[derive(Clone, Debug, Default)]
 pub struct Forwarded {
     /// `proto`
     pub scheme: bool,
     /// `host`
     pub host: ForwardedValue,
-    /// `by` and `by_port`: our own address.
+    /// `by` and `by_port`: the proxy's address.
     pub by: (ForwardedValue, ForwardedValue),
-    /// `for` and `for_port`: the client's.
+    /// `for` and `for_port`: the client's address.
     pub client: (ForwardedValue, ForwardedValue),
 }
 
@@ -554,11 +554,11 @@ pub enum ForwardedValue {
 /// `option forwardfor`
 #[derive(Clone, Debug)]
 pub struct ForwardedFor {
-    /// Not for clients of these nets.
+    /// `except`: clients in these networks get no header.
     pub except: Vec<sample::pattern::Net>,
-    /// The header, `x-forwarded-for` unless written.
+    /// The header name, by default `x-forwarded-for`.
     pub header: String,
-    /// Only if the request has none.
+    /// `if-none`: add the header only if the request lacks it.
     pub if_none: bool,
 }
 
@@ -569,13 +569,13 @@ pub struct Stats {
     pub uri: String,
     /// `realm`
     pub realm: String,
-    /// `auth`: users and passwords; empty: everybody.
+    /// `auth`: users and passwords; if empty, no authentication is required.
     pub users: Vec<(String, String)>,
-    /// It has taken the place of a page of `defaults` that had users.
+    /// Whether this page replaced one from `defaults` that required authentication.
     pub hides_users: bool,
     /// `stats http-request`
     pub rules: Vec<Rule>,
-    /// `admin`: the conditions under which orders are taken.
+    /// `admin`: the conditions under which admin commands are accepted.
     pub admin: Vec<Option<Condition>>,
     /// `refresh`
     pub refresh: Option<Duration>,
@@ -598,15 +598,15 @@ pub struct Stats {
 pub struct Compression {
     /// `algo`: in the order of preference.
     pub algorithms: Vec<Algorithm>,
-    /// `type`: empty: every one.
+    /// `type`; if empty, all types are compressed.
     pub types: Vec<String>,
-    /// `offload`: servers are not asked to compress.
+    /// `offload`: prevent servers from compressing.
     pub offload: bool,
-    /// `minsize-res`: responses that say that they have fewer bytes stay as they are.
+    /// `minsize-res`: responses that declare a smaller size are not compressed.
     pub least: Option<u64>,
 }
 
-/// How something is compressed.
+/// A compression algorithm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Algorithm {
     /// `identity`
@@ -617,9 +617,9 @@ pub enum Algorithm {
     Deflate,
     /// `raw-deflate`
     RawDeflate,
-    /// `br`, which HAProxy does not know.
+    /// `br`, which HAProxy does not support.
     Brotli,
-    /// `zstd`, which HAProxy does not know.
+    /// `zstd`, which HAProxy does not support.
     Zstd,
 }
 
@@ -639,7 +639,7 @@ pub struct EmailAlert {
 }
 
 impl EmailAlert {
-    /// Whether it has all that a mail needs.
+    /// Whether all settings that an e-mail requires are present.
     pub(crate) fn is_complete(&self) -> bool {
         [&self.mailers, &self.from, &self.to].iter().all(|it| !it.is_empty())
     }
@@ -648,18 +648,18 @@ impl EmailAlert {
 /// `filter bwlim-in` and `filter bwlim-out`: what `set-bandwidth-limit` applies.
 #[derive(Clone, Debug)]
 pub struct BandwidthLimit {
-    /// Its name.
+    /// The filter's name.
     pub name: Name,
-    /// Where it stands.
+    /// The location of the `filter` line.
     pub place: Span,
-    /// For what comes from clients, not for what they get.
+    /// Whether the filter limits data from the client (`bwlim-in`) rather than to it.
     pub upload: bool,
-    /// So many bytes in each period.
+    /// The number of bytes per period.
     pub limit: u64,
-    /// The period, if each stream has the limit for itself.
+    /// The period of a per-stream limit.
     pub period: Duration,
-    /// All streams with the same key share it, by the rates of this table.
+    /// The key and stick table of a shared limit. Streams with the same key share the table's rate counter.
     pub shared: Option<(Expression, String)>,
-    /// Less is not passed on at once.
+    /// `min-size`: the minimum number of bytes to forward at once.
     pub least: u64,
 }

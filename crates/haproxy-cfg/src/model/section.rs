@@ -12,63 +12,64 @@ use super::server::{ClientTls, Server};
 /// `cache`: responses that are kept in memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cache {
-    /// Its name.
+    /// The section's name.
     pub name: Name,
     /// `total-max-size` in bytes.
     pub size: usize,
     /// `max-object-size` in bytes.
     pub largest: usize,
-    /// `max-age`: no response is kept longer.
+    /// `max-age`: the maximum time that a response is cached.
     pub longest: Duration,
     /// `process-vary`
     pub varies: bool,
-    /// `max-secondary-entries`: responses with `Vary` for one URL.
+    /// `max-secondary-entries`: the maximum number of `Vary` variants per URL.
     pub variants: usize,
-    /// The file is for HAProxy 3, which also keeps what depends on `Origin`, and lets `s-maxage` overrule `max-age=0`.
-    /// One for 2.6 may count on it that such responses go to one client only.
+    /// The file is for HAProxy 3, which also caches responses that vary on `Origin`, and lets
+    /// `s-maxage` override `max-age=0`. A file for 2.6 may rely on such responses reaching only one
+    /// client.
     pub keeps_more: bool,
 }
 
 /// `resolvers`
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Resolvers {
-    /// Its name.
+    /// The section's name.
     pub name: String,
     /// `nameserver` lines and those of `parse-resolv-conf`.
     pub servers: Vec<NameServer>,
     /// `resolve_retries`
     pub retries: u32,
-    /// `timeout resolve`: between two questions for a name.
+    /// `timeout resolve`: the interval between queries for a name.
     pub interval: Duration,
     /// `timeout retry`
     pub timeout: Duration,
-    /// `hold`: how long an answer of each kind keeps what was known before.
+    /// `hold`: how long the previous result is kept after each type of response.
     pub hold: Hold,
     /// `accepted_payload_size`
     pub payload: u16,
     /// See [`super::Global::only_ipv4`].
     pub only_ipv4: Option<bool>,
-    /// IPv6 is asked for only while the machine has a route to the internet for it.
+    /// Query for IPv6 only while the host has an IPv6 route to the internet.
     pub ipv6_needs_route: bool,
 }
 
 /// `nameserver`
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NameServer {
-    /// Its name.
+    /// The name server's id.
     pub name: String,
-    /// Where it is.
+    /// The address and port.
     pub address: SocketAddr,
-    /// It is asked by TCP alone (`tcp@`).
+    /// Whether queries use only TCP (`tcp@`).
     pub by_tcp: bool,
-    /// `ssl` and what belongs to it (RFC 7858). Only with `by_tcp`.
+    /// `ssl` and its options (RFC 7858). Only over TCP.
     pub tls: Option<Arc<ClientTls>>,
-    /// `source`. Only with `by_tcp`.
+    /// `source`. Only over TCP.
     pub source: Option<IpAddr>,
 }
 
 impl NameServer {
-    /// One without options.
+    /// A name server with default options.
     pub(crate) fn new(name: &str, address: SocketAddr) -> Self {
         Self { name: name.to_owned(), address, by_tcp: false, tls: None, source: None }
     }
@@ -91,42 +92,42 @@ pub struct Hold {
     pub other: Duration,
 }
 
-/// `program`: what the master starts beside its worker.
+/// `program`: a process that the master starts in addition to its worker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Program {
-    /// Its name.
+    /// The section's name.
     pub name: String,
     /// `command`, with its arguments.
     pub command: Vec<String>,
-    /// `user` and `group`, if it does not run as the master.
+    /// `user`; `None`: the master's user.
     pub uid: Option<u32>,
-    /// See [`Self::uid`].
+    /// `group`; `None`: the master's group.
     pub gid: Option<u32>,
-    /// `no option start-on-reload`: a reload ends it, and starts no other.
+    /// `no option start-on-reload`: a reload stops the program and does not restart it.
     pub only_once: bool,
-    /// How its environment differs from that of the master.
+    /// The changes to the environment that the program inherits from the master.
     pub environment: super::Variables,
 }
 
 /// `peers`
 #[derive(Clone, Debug, Default)]
 pub struct Peers {
-    /// Its name.
+    /// The section's name.
     pub name: String,
-    /// `disabled`: nothing is shared.
+    /// `disabled`: no table is synchronized.
     pub disabled: bool,
-    /// Where this process listens for others: `bind`, or the address of its own `peer` line.
+    /// The local peer's listeners: `bind`, or the address of its `peer` line.
     pub binds: Vec<Bind>,
-    /// `peer` and `server` lines. This process has an address there if it has no `bind` line.
+    /// `peer` and `server` lines. The local peer has an address here if there is no `bind` line.
     pub peers: Vec<Server>,
-    /// The place of this process among them. `None`: it is not there, and shares nothing.
+    /// The index of the local peer. `None`: it is not listed, so no table is synchronized.
     pub local: Option<usize>,
     /// `table` lines.
     pub tables: Vec<(String, super::stick::StickTable)>,
 }
 
 impl Peers {
-    /// Something is shared with somebody.
+    /// Whether the section synchronizes its tables.
     pub fn is_active(&self) -> bool {
         !self.disabled && self.local.is_some()
     }
@@ -135,7 +136,7 @@ impl Peers {
 /// `mailers`
 #[derive(Clone, Debug, Default)]
 pub struct Mailers {
-    /// Its name.
+    /// The section's name.
     pub name: String,
     /// `mailer` lines.
     pub mailers: Vec<(String, SocketAddr)>,
@@ -143,10 +144,10 @@ pub struct Mailers {
     pub timeout: Duration,
 }
 
-/// `log-forward`: takes the log lines of others and sends them on.
+/// `log-forward`: receives syslog messages and forwards them.
 #[derive(Clone, Debug, Default)]
 pub struct LogForward {
-    /// Its name.
+    /// The section's name.
     pub name: String,
     /// `bind` and `dgram-bind` lines.
     pub binds: Vec<Bind>,
@@ -156,48 +157,48 @@ pub struct LogForward {
     pub connections: u32,
     /// `timeout client`
     pub timeout: Option<Duration>,
-    /// `option dont-parse-log`: a header is a part of the text.
+    /// `option dont-parse-log`: treat the syslog header as part of the message.
     pub unparsed: bool,
-    /// `option assume-rfc6587-ntf`: digits at the beginning of a line are not its length.
+    /// `option assume-rfc6587-ntf`: leading digits are not an octet count.
     pub only_lines: bool,
     /// `option host`
     pub host: SenderAsHost,
 }
 
-/// `option host`: what the address of its sender does to the host that a log line names.
+/// `option host`: how the sender's address affects the host name of a forwarded message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SenderAsHost {
-    /// Nothing.
+    /// Keep the host name.
     #[default]
     Keep,
-    /// It stands in for a missing one.
+    /// Use the address if the host name is missing.
     Fill,
-    /// It takes its place.
+    /// Replace the host name with the address.
     Replace,
-    /// It follows it, behind a comma.
+    /// Append a comma and the address to the host name.
     Append,
 }
 
 /// `ring`
 #[derive(Clone, Debug, Default)]
 pub struct Ring {
-    /// Its name.
+    /// The section's name.
     pub name: String,
     /// `size` in bytes.
     pub size: usize,
-    /// `format`; without one it is `raw`. That of a `log` line does not count.
+    /// `format`, by default `raw`. It overrides the format of a `log` line.
     pub format: Option<LineFormat>,
     /// `maxlen`
     pub length: usize,
-    /// `server` lines, which get all lines as a stream.
+    /// `server` lines. Each receives all messages over a stream connection.
     pub servers: Vec<RingServer>,
 }
 
 /// A `server` of a `ring`.
 #[derive(Clone, Debug)]
 pub struct RingServer {
-    /// Where it is, and whether it has `log-proto octet-count`.
+    /// The address, and whether `log-proto octet-count` is set.
     pub sink: Sink,
-    /// `ssl` and what belongs to it.
+    /// `ssl` and its options.
     pub tls: Option<Box<ClientTls>>,
 }

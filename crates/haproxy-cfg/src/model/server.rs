@@ -18,26 +18,26 @@ use crate::value::Choice;
 /// One server.
 #[derive(Clone, Debug, Default)]
 pub struct Server {
-    /// `id`, or its number in the backend from 1.
+    /// `id`, or else the server's position in the backend, from 1.
     pub id: u32,
-    /// That number stands in the file.
+    /// Whether `id` is set in the file.
     pub id_is_given: bool,
-    /// Its name.
+    /// The server's name.
     pub name: Name,
-    /// Where it stands.
+    /// The line's location in the configuration.
     pub place: Span,
-    /// Where it is.
+    /// The host and port.
     pub address: Address,
-    /// `resolvers`: its name is followed by DNS.
+    /// `resolvers`: the section that keeps resolving the host name at run time.
     pub resolvers: Option<String>,
-    /// `resolve-prefer ipv6` and `init-addr` are resolved into `address` at the start; this is for
-    /// what follows. `true`: IPv4 first.
+    /// `resolve-prefer` for run-time resolution; `true`: IPv4. The startup address from `init-addr`
+    /// is already in `address`.
     pub prefer_ipv4: bool,
-    /// `resolve-net`: addresses in these networks come first.
+    /// `resolve-net`: prefer addresses in these networks.
     pub prefer_nets: Vec<sample::pattern::Net>,
-    /// `resolve-opts allow-dup-ip`: it may have the address of another server.
+    /// `resolve-opts allow-dup-ip`: the server may have the same address as another one.
     pub shares_address: bool,
-    /// `resolve-opts ignore-weight`: what DNS says of its weight does not count.
+    /// `resolve-opts ignore-weight`: ignore the weight in SRV records.
     pub ignores_weight: bool,
     /// `weight`, 0 to 256.
     pub weight: u32,
@@ -47,19 +47,19 @@ pub struct Server {
     pub disabled: bool,
     /// `udp@`, in a backend of `mode log`.
     pub takes_datagrams: bool,
-    /// `log-proto octet-count`: the length stands before each log line.
+    /// `log-proto octet-count`: prefix each log message with its length.
     pub counts_octets: bool,
-    /// It is in no file: `add server` made it.
+    /// Whether `add server` created the server, rather than the file.
     pub added: bool,
-    /// The name of its host is in no file: `set server … fqdn` gave it. This is [`Self::host_in_file`] then.
+    /// The configured host, if `set server … fqdn` has replaced it. [`Self::host_in_file`] then returns this.
     pub renamed_from: Option<String>,
-    /// `cookie`: its value.
+    /// `cookie`: the cookie value.
     pub cookie: Option<String>,
-    /// `maxconn`, `minconn`, `maxqueue`; 0: without limit.
+    /// `maxconn`; 0: no limit.
     pub maxconn: u32,
-    /// See [`Self::maxconn`].
+    /// `minconn`; 0: not set.
     pub minconn: u32,
-    /// See [`Self::maxconn`].
+    /// `maxqueue`; 0: no limit.
     pub maxqueue: u32,
     /// `slowstart`
     pub slow_start: Option<Duration>,
@@ -69,9 +69,9 @@ pub struct Server {
     pub guid: Option<String>,
     /// `init-state`
     pub initial: Initial,
-    /// `check`, `agent-check` and what belongs to them.
+    /// `check`, `agent-check` and their options.
     pub check: super::check::ServerCheck,
-    /// `track`: the backend and the server whose state this one takes.
+    /// `track`: the backend and server whose state this server follows.
     pub track: Option<(Name, Name)>,
     /// `observe`: `Some(false)`: layer 4, `Some(true)`: layer 7.
     pub observe: Option<bool>,
@@ -83,19 +83,19 @@ pub struct Server {
     pub shut_when_down: bool,
     /// `on-marked-up shutdown-backup-sessions`
     pub shut_backups_when_up: bool,
-    /// `ssl` and what belongs to it.
+    /// `ssl` and its options.
     pub tls: Option<Box<ClientTls>>,
-    /// `sni-auto`: what stands in for `sni` in `mode http`.
+    /// `sni-auto`: the default for `sni` in `mode http`.
     pub auto_sni: Option<Expression>,
-    /// `ssl` was written, even if `no-ssl` followed: an operator may switch it on.
+    /// Whether `ssl` appeared, even if `no-ssl` followed. An operator may then enable TLS.
     pub had_tls: bool,
-    /// `no-ssl` was written, which the state of servers shows until an operator says something else.
+    /// Whether `no-ssl` appeared. The server state shows this until an operator overrides it.
     pub no_tls: bool,
-    /// An operator has said whether traffic has TLS, not the file.
+    /// Whether a runtime command, rather than the file, has enabled or disabled TLS for traffic.
     pub is_tls_ordered: bool,
     /// `send-proxy…`
     pub send_proxy: Option<ProxyProtocol>,
-    /// `source` of this server; the backend's counts without one.
+    /// `source`; `None`: the backend's.
     pub source: Option<Source>,
     /// `redir`
     pub redirect: Option<String>,
@@ -103,15 +103,15 @@ pub struct Server {
     pub user_timeout: Option<Duration>,
     /// `tfo`
     pub fast_open: bool,
-    /// `strict-maxconn`: connections that wait count for `maxconn` too.
+    /// `strict-maxconn`: idle connections also count towards `maxconn`.
     pub strict_maxconn: bool,
-    /// `pool-max-conn`; −1: without limit, 0: no connection is kept.
+    /// `pool-max-conn`; −1: no limit, 0: no idle connection is kept.
     pub pool_max: i32,
     /// `pool-purge-delay`
     pub pool_purge: Duration,
     /// `pool-low-conn`
     pub pool_low: u32,
-    /// `max-reuse`; −1: without limit.
+    /// `max-reuse`; −1: no limit.
     pub max_reuse: i32,
     /// `socks4`
     pub socks4: Option<SocketAddr>,
@@ -119,16 +119,16 @@ pub struct Server {
     pub namespace: Option<String>,
     /// `proto`
     pub protocol: Option<String>,
-    /// `pool-conn-name`: a connection serves only requests for which this has the same value.
+    /// `pool-conn-name`: a connection is reused only for requests for which this expression has the same value.
     pub pool_name: Option<Expression>,
-    /// `ws`; `None`: as other requests, but HTTP/1.1 if TLS leaves the choice.
+    /// `ws`; `None`: the protocol of other requests, but HTTP/1.1 if ALPN leaves the choice.
     pub websocket: Option<WebSocket>,
     /// `non-stick`
     pub non_stick: bool,
 }
 
 impl Server {
-    /// What the expressions of its line look at.
+    /// The inputs that the expressions of the `server` line read.
     pub fn needs(&self) -> Needs {
         let sni = self.tls.iter().filter_map(|tls| tls.sni.as_ref());
         let names = sni.chain(&self.auto_sni).chain(&self.pool_name).map(Expression::needs);
@@ -136,22 +136,22 @@ impl Server {
         names.chain(values).fold(Needs::empty(), Needs::union)
     }
 
-    /// Whether checks speak TLS, unless a `connect` line says otherwise. A server that is asked at another address or
-    /// port is not asked in the way of traffic.
+    /// Whether checks use TLS, unless a `connect` step overrides it. A check with its own address
+    /// or port does not inherit the setting of traffic.
     pub fn is_checked_by_tls(&self) -> bool {
         let elsewhere = self.check.port.is_some() || self.check.address.is_some();
         let as_traffic = || !elsewhere && self.tls.as_ref().is_some_and(|tls| tls.traffic);
         self.check.tls.unwrap_or_else(as_traffic)
     }
 
-    /// Before HAProxy 3.2, checks go on with or without TLS as they began, whatever is ordered.
+    /// Before HAProxy 3.2, runtime commands do not change whether checks use TLS.
     fn keep_tls_of_checks(&mut self, version: WrittenFor) {
         if !version.is_at_least(3, 2) {
             self.check.tls = Some(self.is_checked_by_tls());
         }
     }
 
-    /// The name or IP address in its line.
+    /// The host name or IP address on the `server` line.
     #[must_use]
     pub fn host_in_file(&self) -> Option<String> {
         self.renamed_from.clone().or_else(|| match &self.address.host {
@@ -161,7 +161,7 @@ impl Server {
         })
     }
 
-    /// `set server … fqdn`. It stays at `ip` until the new name is answered.
+    /// `set server … fqdn`. The server keeps the address `ip` until the new name resolves.
     pub fn rename(&mut self, name: &str, ip: Option<IpAddr>) {
         self.renamed_from = self.host_in_file();
         self.address.host = Host::Name(name.to_owned(), ip);
@@ -174,7 +174,7 @@ impl Server {
         (self.check.port, self.check.address) = (port, address);
     }
 
-    /// Its settings of TLS, if traffic or `check-ssl` uses them.
+    /// The TLS settings, if traffic or `check-ssl` uses them.
     #[must_use]
     pub fn tls_in_use(&self) -> Option<&ClientTls> {
         let is_checked = self.check.enabled && self.check.tls == Some(true);
@@ -189,7 +189,7 @@ impl Server {
     }
 }
 
-/// What a WebSocket is spoken over.
+/// The HTTP version that carries WebSocket connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WebSocket {
     /// HTTP/1.1
@@ -198,7 +198,7 @@ pub enum WebSocket {
     Http2,
 }
 
-/// Where a server is.
+/// The address of a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Address {
     /// The host.
@@ -212,13 +212,13 @@ pub struct Address {
 pub enum Host {
     /// An address.
     Ip(IpAddr),
-    /// A name, and what it meant at the start; `None`: nothing yet.
+    /// A host name, and its address at startup; `None`: not resolved yet.
     Name(String, Option<IpAddr>),
     /// A unix socket.
     Unix(PathBuf),
-    /// A unix socket in the abstract space.
+    /// A unix socket in the abstract namespace.
     Abstract(Vec<u8>),
-    /// `0.0.0.0`, `*`: the address that the client asked.
+    /// `0.0.0.0`, `*`: the client's original destination address.
     #[default]
     AsAsked,
 }
@@ -226,9 +226,9 @@ pub enum Host {
 /// A port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Port {
-    /// This one.
+    /// A fixed port.
     Fixed(u16),
-    /// The one that the client asked, and so much more or less (`+100`); plain when none is written.
+    /// An offset (`+100`) from the client's original destination port; 0 if no port is configured.
     Offset(i32),
 }
 
@@ -238,19 +238,19 @@ impl Default for Port {
     }
 }
 
-/// What decides where a server stands on the ring of `hash-type consistent`.
+/// The input that determines a server's position on the ring of `hash-type consistent`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum HashKey {
-    /// Its `id`.
+    /// The server's `id`.
     #[default]
     Id,
-    /// All 32 bits of its `id`.
+    /// All 32 bits of the `id`.
     Id32,
-    /// Its `guid`, or without one its `id`.
+    /// The `guid`, or else the `id`.
     Guid,
-    /// Its address: all nodes agree, in whatever order DNS has told them the servers.
+    /// The address. All nodes then agree, in whatever order DNS returned the servers.
     Address,
-    /// Its address and port.
+    /// The address and port.
     AddressAndPort,
 }
 
@@ -290,11 +290,11 @@ pub struct ProxyProtocol {
     pub version: u8,
     /// `proxy-v2-options`, `send-proxy-v2-ssl`, `-ssl-cn`: `ssl`, `cert-cn`, `authority`, `unique-id`, …
     pub options: Vec<String>,
-    /// `set-proxy-v2-tlv-fmt`: further options, with their kinds.
+    /// `set-proxy-v2-tlv-fmt`: additional TLVs, each with its type.
     pub values: Vec<(u8, sample::Format)>,
 }
 
-/// `source`: where connections to servers come from.
+/// `source`: the local address of server connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Source {
     /// The address; port 0: any.
@@ -320,8 +320,8 @@ pub enum UseSource {
     Address(SocketAddr),
 }
 
-/// What was read of the files that `default-server` lines name, by their paths. The runtime API knows them also where
-/// no server has them: a backend may get all of its servers by `add server`.
+/// The content of the files that `default-server` lines name, by path. The runtime API needs them
+/// even if no server uses them, because a backend may get all of its servers from `add server`.
 #[derive(Clone, Debug, Default)]
 pub struct DefaultFiles {
     /// `ca-file`
@@ -330,16 +330,16 @@ pub struct DefaultFiles {
     pub revoked: BTreeMap<Arc<str>, Arc<[u8]>>,
 }
 
-/// TLS towards a server.
+/// The TLS settings of connections to a server.
 #[derive(Clone, Debug, Default)]
 pub struct ClientTls {
-    /// `ssl` itself; without it the rest is for checks only (`check-ssl`).
+    /// `ssl`. Without it, the other settings apply only to checks (`check-ssl`).
     pub traffic: bool,
     /// `verify`
     pub verify: Verify,
-    /// `ca-file`, read: PEM; `None` with `verify required`: the system's.
+    /// The content of `ca-file`; `None` with `verify required`: the system's CAs.
     pub authorities: Option<PemFile>,
-    /// `crl-file`, read.
+    /// The content of `crl-file`.
     pub revoked: Option<PemFile>,
     /// `crt`
     pub certificate: Option<Certificate>,
@@ -358,12 +358,13 @@ pub struct ClientTls {
 }
 
 impl ClientTls {
-    /// Whether one connector serves for both. `sni` does not count for that.
+    /// Whether both can share one TLS connector. `sni` does not affect the connector.
     pub fn is_same(&self, other: &Self) -> bool {
         self.of_connector() == other.of_connector()
     }
 
-    /// All fields are named, so that a new one needs a decision.
+    /// The settings that a connector depends on. The pattern lists every field, so that a new field
+    /// forces a decision here.
     fn of_connector(&self) -> impl PartialEq {
         let Self {
             verify,
@@ -394,11 +395,11 @@ impl Eq for ClientTls {}
 /// `cookie NAME …`
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cookie {
-    /// Its name.
+    /// The cookie's name.
     pub name: String,
-    /// Who sets it.
+    /// How the cookie is set.
     pub mode: CookieMode,
-    /// `indirect`: servers do not see it, and it is set only where it changes.
+    /// `indirect`: remove the cookie from requests, and set it only when it changes.
     pub indirect: bool,
     /// `nocache`
     pub no_cache: bool,
@@ -410,7 +411,7 @@ pub struct Cookie {
     pub http_only: bool,
     /// `secure`
     pub secure: bool,
-    /// `domain`, several.
+    /// `domain`, which may repeat.
     pub domains: Vec<String>,
     /// `maxidle`
     pub max_idle: Option<Duration>,
@@ -418,20 +419,20 @@ pub struct Cookie {
     pub max_life: Option<Duration>,
     /// `dynamic`, with `dynamic-cookie-key`
     pub dynamic: Option<String>,
-    /// `attr`, several.
+    /// `attr`, which may repeat.
     pub attributes: Vec<String>,
 }
 
-/// Who sets the cookie.
+/// How the persistence cookie is set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum CookieMode {
-    /// Nobody yet: it is only read.
+    /// No mode: the proxy only reads the cookie.
     #[default]
     Passive,
-    /// `insert`: we do.
+    /// `insert`: the proxy sets the cookie.
     Insert,
-    /// `rewrite`: the server does, we give it the value.
+    /// `rewrite`: the server sets the cookie, and the proxy replaces its value.
     Rewrite,
-    /// `prefix`: the server does, we put ours before its value.
+    /// `prefix`: the server sets the cookie, and the proxy prefixes its value.
     Prefix,
 }

@@ -7,34 +7,34 @@ use sample::{Condition, Expression, variables};
 use super::Name;
 use super::log::Logging;
 
-/// An agent and what it is told.
+/// An SPOE engine: an agent and the messages that it receives.
 #[derive(Clone, Debug, Default)]
 pub struct Engine {
     /// `engine`, or the agent's name.
     pub name: Name,
     /// The name of the `spoe-agent` section.
     pub agent: Name,
-    /// `use-backend`: its servers are where the agent runs.
+    /// `use-backend`: the backend whose servers run the agent.
     pub backend: Name,
-    /// `option var-prefix`: what stands before the names of the variables that it sets.
+    /// `option var-prefix`: the prefix of the variables that the agent sets.
     pub prefix: String,
     /// `timeout hello`, `timeout idle` and `timeout processing`
     pub timeouts: [Option<Duration>; 3],
-    /// From 3.1 on: agents that are down get no questions, and `retries` ends the wait for one that cannot be reached.
+    /// Since HAProxy 3.1: agents that are down get no requests, and `retries` limits the wait for an unreachable one.
     pub gives_up: bool,
-    /// `max-frame-size`; `None`: as much as a buffer takes.
+    /// `max-frame-size`; `None`: as much as fits in a buffer.
     pub largest_frame: Option<usize>,
-    /// `option send-frag-payload`: what is larger than a frame may go in several.
+    /// `option send-frag-payload`: a payload that exceeds a frame may be fragmented.
     pub fragments: bool,
-    /// `option pipelining`: an agent that can gets several questions at a time.
+    /// `option pipelining`: send several requests at once to an agent that supports it.
     pub pipelines: bool,
-    /// `max-waiting-frames`: so many on each connection.
+    /// `max-waiting-frames`, per connection.
     pub most_waiting: usize,
-    /// `option continue-on-error`: the next events of a request are told although one went wrong.
+    /// `option continue-on-error`: send the later events of a request even after one has failed.
     pub goes_on: bool,
-    /// `option force-set-var`: it may make variables of the process.
+    /// `option force-set-var`: the agent may create variables that are not registered.
     pub trusted: bool,
-    /// `register-var-names`: it may make these anyway. Without the prefix.
+    /// `register-var-names`: variables that the agent may always create, without the prefix.
     pub registered: Vec<String>,
     /// `option set-on-error`
     pub error: Option<variables::Name>,
@@ -42,9 +42,9 @@ pub struct Engine {
     pub time: Option<variables::Name>,
     /// `option set-total-time`
     pub total_time: Option<variables::Name>,
-    /// `maxconnrate`: new connections in a second.
+    /// `maxconnrate`: new connections per second.
     pub connection_rate: Option<u32>,
-    /// `maxerrrate`: errors in a second, after which nobody is asked.
+    /// `maxerrrate`: the errors per second above which no request is sent to the agent.
     pub error_rate: Option<u32>,
     /// `log` lines.
     pub logs: Logging,
@@ -52,22 +52,22 @@ pub struct Engine {
     pub logs_errors_only: bool,
     /// `messages` of the agent.
     pub messages: Vec<Message>,
-    /// `groups`, which rules send: names and messages.
+    /// `groups`, which `send-spoe-group` sends: each name with its messages.
     pub groups: Vec<(Name, Vec<Message>)>,
 }
 
 /// `spoe-message`
 #[derive(Clone, Debug)]
 pub struct Message {
-    /// Its name.
+    /// The section's name.
     pub name: Name,
     /// `args`: names, which may be empty, and values.
     pub arguments: Vec<(String, Expression)>,
-    /// `event`: when it is sent; `None`: only with its group.
+    /// `event`: when the message is sent; `None`: only with its group.
     pub event: Option<(Event, Option<Condition>)>,
 }
 
-/// When messages are sent.
+/// An event that triggers messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
     /// `on-client-session`
@@ -89,7 +89,7 @@ pub enum Event {
 }
 
 impl Event {
-    /// All of them.
+    /// All events.
     pub const ALL: [Self; 8] = [
         Self::ClientSession,
         Self::FrontendTcp,
@@ -101,7 +101,7 @@ impl Event {
         Self::HttpResponse,
     ];
 
-    /// Its name in files and logs.
+    /// The event's name in files and logs.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {

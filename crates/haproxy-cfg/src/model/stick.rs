@@ -7,7 +7,7 @@ use super::When;
 /// `stick-table`
 #[derive(Clone, Debug)]
 pub struct StickTable {
-    /// Its type, size, expiry and stored data.
+    /// The table's type, size, expiry and stored data.
     pub settings: balance::stick::Settings,
     /// `peers`
     pub peers: Option<String>,
@@ -16,17 +16,17 @@ pub struct StickTable {
 /// `stick …`
 #[derive(Clone, Debug)]
 pub struct StickRule {
-    /// Which.
+    /// The rule type.
     pub kind: StickKind,
     /// The key.
     pub key: Expression,
-    /// The table's proxy; `None`: this one.
+    /// The proxy that owns the table; `None`: the rule's own proxy.
     pub table: Option<String>,
-    /// When.
+    /// The condition.
     pub when: When,
 }
 
-/// Which `stick` rule.
+/// The type of a `stick` rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StickKind {
     /// `on`: `match` and `store-request`.

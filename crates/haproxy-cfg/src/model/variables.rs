@@ -3,19 +3,19 @@
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 
-/// What the program has set, and what `setenv` and its siblings have done.
+/// The variables that the program sets, and the changes by `setenv` and related keywords.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Variables {
     /// Set by the program.
     pub(crate) own: BTreeMap<&'static str, String>,
-    /// By the file. `None`: removed.
+    /// Set by the file. `None`: removed.
     changes: BTreeMap<String, Option<String>>,
-    /// The inherited variables that `resetenv` has spared; `None`: all.
+    /// The inherited variables that `resetenv` kept; `None`: all.
     kept: Option<Vec<String>>,
 }
 
 impl Variables {
-    /// The value of one, given the value that the process has `inherited`.
+    /// The value of a variable, given the value that the process has `inherited`.
     pub fn value(&self, name: &str, inherited: impl FnOnce() -> Option<String>) -> Option<String> {
         match (self.changes.get(name), self.own.get(name)) {
             (Some(changed), _) => changed.clone(),
@@ -24,7 +24,7 @@ impl Variables {
         }
     }
 
-    /// All of them, given those that the process has `inherited`.
+    /// All variables, given those that the process has `inherited`.
     pub fn all(
         &self,
         inherited: impl Iterator<Item = (OsString, OsString)>,
@@ -52,7 +52,7 @@ impl Variables {
         self.kept = Some(kept);
     }
 
-    /// Undoes what the file has done.
+    /// Undoes the file's changes.
     pub(crate) fn rewind(&mut self) {
         self.changes.clear();
         self.kept = None;

@@ -14,13 +14,13 @@ use crate::model::{Config, Proxy};
 use crate::proxy::{Draft, LogFormat};
 use crate::small_sections;
 
-/// A format for anything but logs.
+/// Compiles a format that is not a log format.
 pub(super) fn format_of(context: &mut Context<'_>, word: &Word) -> Option<Format> {
     let format = context.format(word);
     context.keep(format)
 }
 
-/// A format for logs.
+/// Compiles a log format.
 pub(super) fn log_format_of(
     context: &mut Context<'_>,
     word: &Word,
@@ -30,7 +30,7 @@ pub(super) fn log_format_of(
     context.keep(format)
 }
 
-/// Its targets and formats.
+/// Resolves a proxy's log targets and formats.
 pub(super) fn logs(draft: &mut Draft, context: &mut Context<'_>, config: &Config) {
     let proxy = &mut draft.proxy;
     let (what, name) = (kind(proxy.kind), Arc::clone(&proxy.name));
@@ -78,15 +78,16 @@ pub(super) fn logs(draft: &mut Draft, context: &mut Context<'_>, config: &Config
     }
 }
 
-/// Connections may last for days: as in HAProxy, a line that need not wait for that is written at once. There the formats
-/// of errors and of ids make it wait too.
+/// Whether a TCP proxy logs as soon as it connects. Connections may last for days, so as in
+/// HAProxy, a line is logged at once if no format needs the end of the session. The error and
+/// unique id formats count too.
 pub(super) fn is_early(proxy: &Proxy) -> bool {
     let (logs, id) = (&proxy.logs, proxy.unique_id.as_ref().map(|(format, _)| &**format));
     let own = [&logs.format, &logs.structured, &logs.error_format].into_iter().flatten();
     proxy.mode == Mode::Tcp && logs.format.is_some() && !own.chain(id).any(Format::waits_for_end)
 }
 
-/// `log backend@…` names backends of `mode log`, and only these have what is for logs.
+/// Checks that `log backend@…` names `mode log` backends, and that only these use log-specific settings.
 pub(super) fn backends(context: &mut Context<'_>, config: &Config) {
     for word in std::mem::take(&mut context.log_backends) {
         if !config.proxies.iter().any(|it| it.takes_logs && *it.name == word.text) {

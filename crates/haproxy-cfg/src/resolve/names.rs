@@ -15,7 +15,7 @@ use crate::model::proxy::Kind;
 use crate::model::stick::StickTable;
 use crate::model::{Config, Proxy};
 
-/// Tells what is named and missing.
+/// Reports references to things that do not exist.
 pub(super) fn check(context: &mut Context<'_>, config: &Config) {
     let has = |name: &str| table_named(config, name).is_some();
     let mut proxies: HashMap<&str, Vec<&Proxy>> = HashMap::new();
@@ -58,7 +58,7 @@ pub(super) fn check(context: &mut Context<'_>, config: &Config) {
                 continue;
             }
             Mention::WeakKey(doubt) => {
-                // HAProxy says nothing of it, so `zero-warning` must not count it.
+                // HAProxy has no such warning, so `zero-warning` must not count it.
                 let finding =
                     Finding::warning(Usage::Value, doubt.clone()).class(HaproxyLevel::Notice);
                 context.findings.push(finding.at(place, ""));
@@ -66,7 +66,7 @@ pub(super) fn check(context: &mut Context<'_>, config: &Config) {
             }
             Mention::Ring(name) => {
                 if config.rings.iter().all(|it| it.name.as_str() != &**name) {
-                    // HAProxy does not start, but its `-c` lets the file pass.
+                    // HAProxy fails to start with an unknown ring, but `haproxy -c` accepts the file.
                     let message = format!(
                         "unknown ring named '{name}': its log lines are only kept in memory"
                     );
@@ -75,7 +75,7 @@ pub(super) fn check(context: &mut Context<'_>, config: &Config) {
                 }
                 continue;
             }
-            // Proxies that are made of its `defaults` have told it.
+            // Already reported for the proxies that inherit from this `defaults`.
             Mention::UnknownGroup(_) => continue,
             Mention::Table(name) => (has(name), format!("table '{name}'")),
             Mention::Proxy(name) => (has_proxy(name, |_| true), format!("proxy '{name}'")),
@@ -156,7 +156,7 @@ pub(super) fn check(context: &mut Context<'_>, config: &Config) {
     }
 }
 
-/// That of a proxy, or `section/table`.
+/// Finds a stick table by its proxy's name, or by `section/table` in a `peers` section.
 fn table_named<'a>(config: &'a Config, name: &str) -> Option<&'a StickTable> {
     let Some((section, name)) = name.split_once('/') else {
         let mut named = config.proxies.iter().filter(|it| *it.name == *name);
@@ -166,7 +166,7 @@ fn table_named<'a>(config: &'a Config, name: &str) -> Option<&'a StickTable> {
     sections.flat_map(|it| &it.tables).find(|it| it.0 == name).map(|it| &it.1)
 }
 
-/// A counter that there is not follows nobody, and the limits that ask it never hold.
+/// Checks that a sticky counter exists. One that is out of range tracks nothing, so limits based on it never match.
 fn check_counter(context: &mut Context<'_>, config: &Config, counter: usize, place: Span) {
     let most = config.global.tune.stick_counters;
     if counter >= most {
@@ -179,7 +179,8 @@ fn check_counter(context: &mut Context<'_>, config: &Config, counter: usize, pla
     }
 }
 
-/// Bytes are no address, so that nobody gets an entry. As a number most are 0, so that all share one.
+/// Warns about a binary key in a table of another type. It is not an address, so an IP table gets
+/// no entries. As an integer it is usually 0, so all clients share one entry.
 fn check_key(
     context: &mut Context<'_>,
     config: &Config,

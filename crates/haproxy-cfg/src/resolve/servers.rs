@@ -17,14 +17,14 @@ use crate::model::{Config, Proxy};
 use crate::proxy::Draft;
 use crate::saved;
 
-/// Checks of servers without a port need one from somewhere else.
+/// Reports servers that have a health check but no port for it.
 pub(super) fn check_ports(proxy: &Proxy, context: &mut Context<'_>) {
     if context.options.checks_name_ports {
         return;
     }
     for server in &proxy.servers {
         let checks = proxy.checks_of(server);
-        // A name may be one of a service, whose records tell the port.
+        // A host name may be a service name, whose SRV records supply the port.
         let lacks = matches!(server.address.host, Host::Ip(_))
             && matches!(server.address.port, Port::Offset(_))
             && server.check.port.is_none()
@@ -47,7 +47,7 @@ pub(super) fn check_ports(proxy: &Proxy, context: &mut Context<'_>) {
     }
 }
 
-/// Numbers of servers, `use-server`.
+/// Assigns server ids, and resolves `use-server` rules.
 pub(super) fn servers(draft: &mut Draft, context: &mut Context<'_>) {
     let proxy = &mut draft.proxy;
     let used = super::given_ids(proxy.servers.iter().map(|it| it.id));
@@ -67,7 +67,7 @@ pub(super) fn servers(draft: &mut Draft, context: &mut Context<'_>) {
             );
             wrong(context, Consistency::Duplicate, server.place, message);
         }
-        // A number of one's own takes the place of one that would have been given.
+        // A server with an explicit `id` also consumes a number.
         next += 1;
     }
     rename_namesakes(proxy, context);
@@ -89,7 +89,8 @@ pub(super) fn servers(draft: &mut Draft, context: &mut Context<'_>) {
     }
 }
 
-/// Reloads, state files and stick tables know a server by its name: of those that share one, only the first keeps it.
+/// Renames all but the first of the servers that share a name. Reloads, state files and stick
+/// tables identify a server by its name.
 fn rename_namesakes(proxy: &mut Proxy, context: &mut Context<'_>) {
     let mut taken: HashSet<_> = proxy.servers.iter().map(|it| Arc::clone(&it.name)).collect();
     let mut seen = HashSet::new();
@@ -109,7 +110,7 @@ fn rename_namesakes(proxy: &mut Proxy, context: &mut Context<'_>) {
     }
 }
 
-/// Why nobody ever knows the state of a server that takes it from others.
+/// The reason why a server's `track` chain never reaches a checked server, if it does not.
 fn lost<'a>(config: &'a Config, server: &'a Server) -> Option<&'static str> {
     let (mut at, mut steps) = (server, 0);
     while let Some((backend, name)) = &at.track {
@@ -124,7 +125,7 @@ fn lost<'a>(config: &'a Config, server: &'a Server) -> Option<&'static str> {
     (!checked).then_some("it does not have any check nor agent enabled")
 }
 
-/// Servers whose state others take.
+/// Checks the targets of `track`, and the prerequisites of external checks.
 pub(super) fn tracked(context: &mut Context<'_>, config: &Config) {
     for proxy in config.proxies.iter().filter(|proxy| !proxy.disabled) {
         for server in &proxy.servers {
@@ -165,7 +166,7 @@ pub(super) fn tracked(context: &mut Context<'_>, config: &Config) {
 }
 
 impl crate::model::Global {
-    /// The keyword that is missing here for `option external-check`.
+    /// The `global` keyword that `option external-check` requires and that is missing.
     pub fn missing_for_external_checks(&self) -> Option<&'static str> {
         let needed =
             [("external-check", self.external_check), ("insecure-fork-wanted", self.lua.may_fork)];
@@ -173,7 +174,7 @@ impl crate::model::Global {
     }
 }
 
-/// Files with the state of servers.
+/// Loads the server state files.
 pub(super) fn state(context: &mut Context<'_>, config: &mut Config) {
     let based = |path: &Path| context.state_path(path);
     let mut warnings = Vec::new();

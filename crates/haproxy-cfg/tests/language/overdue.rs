@@ -36,11 +36,11 @@ fn no_certificate_is_overdue_before_its_usual_renewal() {
         (time.end - time.start) / 3600
     };
     assert_eq!([SIX_DAYS, NINETY_DAYS].map(|pem| hours(pem, "")), [36, 14 * 24]);
-    // We renew these at least 36 and 360 hours before they expire.
+    // ACME renews these certificates at least 36 and 360 hours before they expire.
     assert_eq!(
         [SIX_DAYS, NINETY_DAYS].map(|pem| hours(pem, "acme LE domains a.example")),
         [18, 270]
     );
-    // Also where another line says so.
+    // The same applies if another line configures ACME for the file.
     assert_eq!(hours(NINETY_DAYS, "\n bind :444 ssl crt /a acme LE domains a.example"), 270);
 }

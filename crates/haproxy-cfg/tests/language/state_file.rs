@@ -6,7 +6,7 @@ use haproxy_cfg::model::server::{Host, Server};
 
 use super::*;
 
-/// Name servers may be out of reach when the proxy starts again.
+/// Name servers may be unreachable when the proxy restarts.
 #[test]
 fn servers_begin_where_they_were() {
     let state = "1\n# header\n\
@@ -44,7 +44,7 @@ fn the_state_file_may_be_named_below_the_servers() {
     }
 }
 
-/// Those of the servers of a backend with these lines.
+/// The last octet of each server's address, in a backend with these lines.
 fn last_octets(backend: &str, state: &str) -> Vec<u8> {
     let text = format!("global\n server-state-file state\nbackend b\n{backend}");
     let files = Memory::new().with("a.cfg", text).with("state", state);
@@ -53,7 +53,7 @@ fn last_octets(backend: &str, state: &str) -> Vec<u8> {
     config.proxies[0].servers.iter().map(last_octet).collect()
 }
 
-/// That of the address of a name; 0: it has none.
+/// The last octet of a server's resolved address; 0 if it is unresolved.
 fn last_octet(server: &Arc<Server>) -> u8 {
     match &server.address.host {
         Host::Name(_, Some(IpAddr::V4(ip))) => ip.octets()[3],
