@@ -18,22 +18,23 @@ fn name(line: &Line) -> Option<&str> {
 /// The lines in parsing order: all lines of an ACL directly follow its first one, so that a rule
 /// between them sees the complete ACL. A rule that uses a predefined ACL counts as the first line
 /// of that ACL.
-pub(crate) fn together<'a>(lines: &'a [Line], context: &mut Context<'_>) -> Vec<&'a Line> {
+pub(crate) fn grouped<'a>(lines: &'a [Line], context: &mut Context<'_>) -> Vec<&'a Line> {
     let mut order = Order::default();
     for line in lines {
         if let Some(name) = name(line) {
-            order.left.entry(name).or_default().push(line);
+            order.pending.entry(name).or_default().push(line);
         }
     }
     for line in lines {
         match name(line) {
             Some(name) => {
-                order.put(name, 1, &mut context.findings);
+                order.append(name, 1, &mut context.findings);
             }
             None => {
                 for used in in_condition(line) {
-                    if order.left.contains_key(used) && context.compiler.declare_predefined(used) {
-                        order.put(used, 1, &mut context.findings);
+                    if order.pending.contains_key(used) && context.compiler.declare_predefined(used)
+                    {
+                        order.append(used, 1, &mut context.findings);
                     }
                 }
                 order.lines.push(line);
@@ -58,23 +59,23 @@ fn in_condition(line: &Line) -> impl Iterator<Item = &str> {
 struct Order<'a> {
     lines: Vec<&'a Line>,
     /// The lines of the ACLs that are not in `lines` yet.
-    left: HashMap<&'a str, Vec<&'a Line>>,
+    pending: HashMap<&'a str, Vec<&'a Line>>,
     /// The `acl()` nesting depth of each ACL in `lines`, counting the ACL itself. Evaluation recurses this deep.
     levels: HashMap<&'a str, usize>,
 }
 
 impl<'a> Order<'a> {
     /// Appends the lines of an ACL, after the ACLs that it uses through `acl()`. Returns its nesting depth.
-    fn put(&mut self, name: &'a str, depth: usize, findings: &mut Findings) -> usize {
-        let Some(lines) = self.left.remove(name) else {
+    fn append(&mut self, name: &'a str, depth: usize, findings: &mut Findings) -> usize {
+        let Some(lines) = self.pending.remove(name) else {
             return self.levels.get(name).copied().unwrap_or(0);
         };
         let criteria = lines.iter().filter_map(|it| it.words.get(2)?.text.strip_prefix("acl("));
         let used = criteria.flat_map(names).filter(|_| depth <= MAX_NESTING);
-        let levels = 1 + used.map(|it| self.put(it, depth + 1, findings)).max().unwrap_or(0);
+        let levels = 1 + used.map(|it| self.append(it, depth + 1, findings)).max().unwrap_or(0);
         if levels > MAX_NESTING {
             let limit = Limit::Nesting("'acl()'", MAX_NESTING);
-            findings.push(limit.finding().at(lines[0].words[1].place, ""));
+            findings.push(limit.finding().at(lines[0].words[1].span, ""));
         }
         self.levels.insert(name, levels);
         self.lines.extend(lines);
@@ -102,7 +103,7 @@ pub(crate) fn unused(section: &Section, context: &mut Context<'_>) {
     for line in &section.lines {
         if let Some(unused) = name(line).filter(|name| unused.remove(name)) {
             let message = format!("no rule uses the ACL '{unused}'");
-            let finding = Finding::advice(Consistency::Unused, message).at(line.words[1].place, "");
+            let finding = Finding::advice(Consistency::Unused, message).at(line.words[1].span, "");
             context.findings.push(finding);
         }
     }

@@ -15,7 +15,7 @@ use crate::arguments::{Args, Fault, bad};
 use crate::context::Context;
 use crate::diagnostics::{Consistency, Finding, Usage};
 use crate::global::socket;
-use crate::keyword::{Keyword, Table, field, ignored, key, option, place::ANY};
+use crate::keyword::{Keyword, Table, allowed_in::ANY, field, ignored, key, option};
 use crate::lexer::Word;
 use crate::model::Config;
 use crate::model::acme::{Ca, Managed, Ready};
@@ -132,11 +132,11 @@ static SECTION: Table<Draft> = &[&[
         Ok(())
     }),
     key("eab-mac-key", "<file>", ANY, |context, it, args| {
-        let place = args.place;
+        let span = args.span;
         let text = credential(context, args)?;
         let key = sample::url_base64(text.trim_end_matches('=').as_bytes()).ok_or_else(|| {
             let message = "'eab-mac-key' : the file is not valid base64url";
-            Box::new(Finding::error(Usage::Value, message).at(place, ""))
+            Box::new(Finding::error(Usage::Value, message).at(span, ""))
         })?;
         it.external.1 = Some(key).filter(|key| !key.is_empty());
         Ok(())
@@ -167,31 +167,31 @@ fn account_key(path: &Path, bytes: &[u8]) -> Result<Vec<u8>, String> {
 /// Reads a section.
 pub(crate) fn section(section: &Section, context: &mut Context<'_>, config: &mut Config) {
     let [head, name, ..] = &section.head.words[..] else { return };
-    let place = head.place.to(name.place);
+    let span = head.span.to(name.span);
     let mut draft = Draft::default();
     lines(SECTION, section, context, &mut draft);
-    let mut wrong = |code: crate::Code, message: String| {
-        context.findings.push(Finding::error(code, message).at(place, ""));
+    let mut report_error = |code: crate::Code, message: String| {
+        context.findings.push(Finding::error(code, message).at(span, ""));
     };
     if config.authorities.iter().any(|it| *it.name == *name.text) {
         let message = format!("acme section '{}' already exists", name.text);
-        return wrong(Consistency::Duplicate.into(), message);
+        return report_error(Consistency::Duplicate.into(), message);
     }
     let Some(directory) = draft.directory else {
         let message = format!("No directory defined in ACME section '{}'.", name.text);
-        return wrong(Usage::Arguments.into(), message);
+        return report_error(Usage::Arguments.into(), message);
     };
     let account = draft.account.unwrap_or_else(|| format!("{}.account.key", name.text));
     let account = based(context.crt_base.as_ref(), &account);
     let pem = match context.environment.read(&account) {
         Ok(bytes) => match account_key(&account, &bytes) {
             Ok(pem) => Some(pem.into()),
-            Err(message) => return wrong(Usage::Value.into(), message),
+            Err(message) => return report_error(Usage::Value.into(), message),
         },
         Err(ReadError::Missing) => None,
         Err(error) => {
             let message = format!("account-key '{}' : {error}", account.display());
-            return wrong(Usage::Value.into(), message);
+            return report_error(Usage::Value.into(), message);
         }
     };
     for node in draft.nodes {
@@ -204,11 +204,11 @@ pub(crate) fn section(section: &Section, context: &mut Context<'_>, config: &mut
         true => KeyKind::Rsa(draft.bits.unwrap_or(2048)),
         false => KeyKind::Ecdsa(draft.curve.unwrap_or(Curve::P384)),
     };
-    let is_by_hand = draft.challenge == ChallengeKind::Dns;
-    let ready = Ready { told: is_by_hand, delayed: false, seen: false };
+    let is_manual = draft.challenge == ChallengeKind::Dns;
+    let ready = Ready { told: is_manual, delayed: false, seen: false };
     config.authorities.push(Arc::new(Ca {
         name: name.text.as_str().into(),
-        account_file: context.overlay.whole(&account),
+        account_file: context.overlay.resolve(&account),
         account: pem,
         contact: draft.contact,
         challenge: draft.challenge,
@@ -221,7 +221,7 @@ pub(crate) fn section(section: &Section, context: &mut Context<'_>, config: &mut
         profile: draft.profile,
         external: id.zip(key).map(|(id, key)| ExternalAccount { id, key, mac }),
         resolvers: resolvers("default"),
-        address: listed(context, &directory.text),
+        address: hosts_address(context, &directory.text),
         directory: directory.text,
     }));
 }
@@ -237,7 +237,7 @@ fn host(url: &str) -> &str {
 }
 
 /// The address of a URL's host in `/etc/hosts`. It is looked up now because no file is read after loading.
-fn listed(context: &Context<'_>, url: &str) -> Option<std::net::IpAddr> {
+fn hosts_address(context: &Context<'_>, url: &str) -> Option<std::net::IpAddr> {
     let text = context.environment.read(Path::new("/etc/hosts")).ok()?;
     String::from_utf8_lossy(&text).lines().find_map(|line| {
         let mut words = line.split('#').next()?.split_whitespace();
@@ -256,8 +256,8 @@ pub(crate) fn finish(context: &mut Context<'_>, config: &mut Config) {
     config.other_paths = other_paths(context, &config.managed);
     let resolvers =
         config.resolvers_of_own_requests().cloned().unwrap_or_else(|| resolvers("default"));
-    for authority in &mut config.authorities {
-        Arc::make_mut(authority).resolvers.clone_from(&resolvers);
+    for ca in &mut config.authorities {
+        Arc::make_mut(ca).resolvers.clone_from(&resolvers);
     }
     for managed in &config.managed {
         let message = match config.authorities.iter().find(|it| it.name == managed.authority) {
@@ -265,11 +265,11 @@ pub(crate) fn finish(context: &mut Context<'_>, config: &mut Config) {
                 "acme '{0}' was used on a crt line, but no '{0}' section exists!",
                 managed.authority
             ),
-            Some(authority) if authority.challenge != ChallengeKind::Dns => {
-                let is_wild =
+            Some(ca) if ca.challenge != ChallengeKind::Dns => {
+                let is_wildcard =
                     |it: &&Subject| matches!(it, Subject::Host(name) if name.starts_with("*."));
-                let Some(wild) = managed.subjects.iter().find(is_wild) else { continue };
-                format!("'{wild}' needs 'challenge dns-01' in acme section '{}'", authority.name)
+                let Some(wildcard) = managed.subjects.iter().find(is_wildcard) else { continue };
+                format!("'{wildcard}' needs 'challenge dns-01' in acme section '{}'", ca.name)
             }
             Some(_) => continue,
         };
@@ -301,17 +301,17 @@ pub struct AcmeOptions {
 
 /// A line that can assign a certificate to an `acme` section.
 pub(crate) trait HasAcmeOptions {
-    fn wish(&mut self) -> &mut AcmeOptions;
+    fn acme(&mut self) -> &mut AcmeOptions;
 }
 
 impl HasAcmeOptions for OwnTls {
-    fn wish(&mut self) -> &mut AcmeOptions {
+    fn acme(&mut self) -> &mut AcmeOptions {
         &mut self.wish
     }
 }
 
 impl HasAcmeOptions for AcmeOptions {
-    fn wish(&mut self) -> &mut AcmeOptions {
+    fn acme(&mut self) -> &mut AcmeOptions {
         self
     }
 }
@@ -320,7 +320,7 @@ impl HasAcmeOptions for AcmeOptions {
 pub(crate) const fn acme_options<T: HasAcmeOptions>() -> [Keyword<T>; 3] {
     [
         option("acme", "<name>", |_, it, args| {
-            set(&mut it.wish().authority, args.text("the name of an acme section"))
+            set(&mut it.acme().authority, args.text("the name of an acme section"))
         }),
         option("domains", "<domains>", |_, it, args| {
             let word = args.need("a comma-separated list of domains")?;
@@ -336,7 +336,7 @@ pub(crate) const fn acme_options<T: HasAcmeOptions>() -> [Keyword<T>; 3] {
                         format!("'domains' : '{name}' is not a valid host name"),
                     ));
                 }
-                it.wish().subjects.push(Subject::Host(name.to_ascii_lowercase()));
+                it.acme().subjects.push(Subject::Host(name.to_ascii_lowercase()));
             }
             Ok(())
         }),
@@ -346,7 +346,7 @@ pub(crate) const fn acme_options<T: HasAcmeOptions>() -> [Keyword<T>; 3] {
                 let address = text.trim().parse();
                 let address = address
                     .map_err(|_| bad(word, format!("'ips' : '{text}' is not an IP address")))?;
-                it.wish().subjects.push(Subject::Address(address));
+                it.acme().subjects.push(Subject::Address(address));
             }
             Ok(())
         }),
@@ -354,28 +354,31 @@ pub(crate) const fn acme_options<T: HasAcmeOptions>() -> [Keyword<T>; 3] {
 }
 
 /// Parses the ACME options that follow a file name.
-pub(crate) fn behind(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<AcmeOptions, Fault> {
+pub(crate) fn parse_options(
+    context: &mut Context<'_>,
+    args: &mut Args<'_>,
+) -> Result<AcmeOptions, Fault> {
     static WORDS: Table<AcmeOptions> = &[&acme_options()];
-    let mut wish = AcmeOptions::default();
+    let mut acme = AcmeOptions::default();
     let mut words = Vec::new();
     while matches!(args.peek(), Some("acme" | "domains" | "ips")) {
         words.push(args.need("a word")?.clone());
         words.extend(args.word().cloned());
     }
-    let mut own = Args::new(&args.keyword, args.place, &words, args.prefix);
-    crate::keyword::options(WORDS, "'crt'", context, &mut wish, &mut own)?;
-    Ok(wish)
+    let mut own = Args::new(&args.keyword, args.span, &words, args.prefix);
+    crate::keyword::options(WORDS, "'crt'", context, &mut acme, &mut own)?;
+    Ok(acme)
 }
 
 /// A placeholder for a certificate that is not issued yet.
-fn empty(name: PathBuf, file: PathBuf, place: Span) -> Certificate {
+fn placeholder(name: PathBuf, file: PathBuf, span: Span) -> Certificate {
     Certificate {
         path: name,
         file,
         pem: Arc::from([]),
         settings: None,
         names: Vec::new(),
-        place,
+        place: span,
         response: None,
         ocsp_update: None,
         listed: None,
@@ -386,20 +389,20 @@ fn empty(name: PathBuf, file: PathBuf, place: Span) -> Certificate {
 
 /// Loads a certificate, and registers it for ACME if its options request that. `read` loads the
 /// file; it is not called for an ACME certificate whose file is missing or empty.
-pub(crate) fn leave(
+pub(crate) fn load_or_manage(
     context: &mut Context<'_>,
     word: &Word,
     (name, file): (PathBuf, &Path),
-    wish: &AcmeOptions,
+    acme: &AcmeOptions,
     read: impl FnOnce(&mut Context<'_>) -> Result<Vec<Certificate>, Fault>,
 ) -> Result<Vec<Certificate>, Fault> {
-    let Some(authority) = &wish.authority else {
-        if wish.subjects.is_empty() {
+    let Some(ca) = &acme.authority else {
+        if acme.subjects.is_empty() {
             return read(context);
         }
         return Err(bad(word, "'domains' and 'ips' need 'acme' with the name of a section"));
     };
-    if wish.subjects.is_empty() {
+    if acme.subjects.is_empty() {
         let message =
             format!("no 'domains' or 'ips' for the ACME certificate '{}'", file.display());
         return Err(bad(word, message));
@@ -407,11 +410,11 @@ pub(crate) fn leave(
     let text = context.environment.text(file);
     let managed = Managed {
         name: name.clone(),
-        file: context.overlay.whole(file),
+        file: context.overlay.resolve(file),
         pem: text.as_deref().unwrap_or_default().into(),
-        authority: authority.as_str().into(),
-        subjects: wish.subjects.clone(),
-        place: word.place,
+        authority: ca.as_str().into(),
+        subjects: acme.subjects.clone(),
+        place: word.span,
     };
     let known = context.managed.iter().find(|it| it.file == managed.file).cloned();
     let managed = match known {
@@ -429,13 +432,16 @@ pub(crate) fn leave(
             managed
         }
     };
-    let is_there = match text {
+    let exists = match text {
         Ok(pem) => !pem.trim_ascii().is_empty(),
         Err(ReadError::Missing) => false,
         Err(_) => true,
     };
-    let mut found =
-        if is_there { read(context)? } else { vec![empty(name, managed.file.clone(), word.place)] };
+    let mut found = if exists {
+        read(context)?
+    } else {
+        vec![placeholder(name, managed.file.clone(), word.span)]
+    };
     for certificate in &mut found {
         certificate.managed = Some(Arc::clone(&managed));
     }

@@ -25,7 +25,7 @@ use crate::model::action::{AuthRequest, Redirect, Reply, Set};
 use crate::model::proxy::BandwidthLimit;
 use crate::reply::{self, CONTENT};
 use crate::rule::list::{
-    self, ALL, ANSWER, BOTH, CONNECTION, COUNTING, HTTP, REQUEST, RESPONSE, TCP,
+    self, ALL, ALL_EXCEPT_AFTER, BOTH, CONNECTION, HTTP, REQUEST, RESPONSE, TCP, TCP_RESPONSE,
 };
 use crate::rule::{REDIRECT, capture, index, inside, redirect, time, variable};
 use crate::{bandwidth, cache, lua_files};
@@ -151,8 +151,8 @@ type Read = fn(&mut Context<'_>, &mut Args<'_>) -> Result<Action, Fault>;
 
 /// Builds a row from the name, the usage text, the rule sets that allow the action, and its parser.
 macro_rules! action {
-    ($name:literal, $arguments:expr, $places:expr, $read:expr) => {
-        crate::keyword::key($name, $arguments, $places, |context, action, args| {
+    ($name:literal, $arguments:expr, $allowed_in:expr, $read:expr) => {
+        crate::keyword::key($name, $arguments, $allowed_in, |context, action, args| {
             let read: crate::action::Read = $read;
             *action = Some(read(context, args)?);
             Ok(())
@@ -163,7 +163,7 @@ use action;
 
 /// One row for each action, grouped by topic.
 pub(crate) static ACTIONS: Table<Option<Action>> = &[
-    ANSWERS,
+    FINAL,
     headers::ROWS,
     start_line::ROWS,
     VARIABLES,
@@ -175,15 +175,15 @@ pub(crate) static ACTIONS: Table<Option<Action>> = &[
 ];
 
 /// Actions that respond, close the connection or stop rule evaluation.
-static ANSWERS: &[Row] = &[
+static FINAL: &[Row] = &[
     action!("allow", "", HTTP, |_, _| Ok(Action::Allow)),
-    action!("accept", "", TCP | ANSWER, |_, _| Ok(Action::Allow)),
-    action!("reject", "", REQUEST | TCP | ANSWER, |_, _| Ok(Action::Reject)),
-    action!("silent-drop", "[rst-ttl <ttl>]", COUNTING, |_, args| {
+    action!("accept", "", TCP | TCP_RESPONSE, |_, _| Ok(Action::Allow)),
+    action!("reject", "", REQUEST | TCP | TCP_RESPONSE, |_, _| Ok(Action::Reject)),
+    action!("silent-drop", "[rst-ttl <ttl>]", ALL_EXCEPT_AFTER, |_, args| {
         let rst_ttl = args.flag("rst-ttl").then(|| args.number(1..=255)).transpose()?;
         Ok(Action::SilentDrop { rst_ttl })
     }),
-    action!("close", "", ANSWER, |_, _| Ok(Action::Close)),
+    action!("close", "", TCP_RESPONSE, |_, _| Ok(Action::Close)),
     action!("deny", CONTENT, BOTH, |context, args| {
         let status = if context.list == RESPONSE { 502 } else { 403 };
         Ok(Action::Deny(Box::new(reply::words(context, args, status)?)))
@@ -219,17 +219,22 @@ static VARIABLES: &[Row] = &[
         Ok(Action::UnsetVariable(variable(context, args)?.0))
     }),
     action!("capture", "<expression> len <length> | id <slot>", HTTP | list::CONTENT, capture),
-    action!("track-sc", "<expression> [table <table>]", COUNTING & !ANSWER, |context, args| {
-        let counter = index(args, 0)?;
-        let key = context.next_expression(args)?;
-        let mut table = args.flag("table").then(|| context.table(args)).transpose()?;
-        // While a frontend's response rules run, the current proxy is the backend, so name the table explicitly.
-        if table.is_none() && context.list == RESPONSE && context.section != "defaults" {
-            context.tables.push(inside(args)?.with_text(&*context.name));
-            table = Some(context.name.clone());
+    action!(
+        "track-sc",
+        "<expression> [table <table>]",
+        ALL_EXCEPT_AFTER & !TCP_RESPONSE,
+        |context, args| {
+            let counter = index(args, 0)?;
+            let key = context.next_expression(args)?;
+            let mut table = args.flag("table").then(|| context.table(args)).transpose()?;
+            // While a frontend's response rules run, the current proxy is the backend, so name the table explicitly.
+            if table.is_none() && context.list == RESPONSE && context.section != "defaults" {
+                context.tables.push(inside(args)?.with_text(&*context.name));
+                table = Some(context.name.clone());
+            }
+            Ok(Action::Track { counter, key, table })
         }
-        Ok(Action::Track { counter, key, table })
-    })
+    )
     .note("append the counter's number to the name, as in track-sc0"),
 ];
 
@@ -254,12 +259,12 @@ static SERVICES: &[Row] = &[
         time(context, args).map(Action::Pause)
     }),
     action!("wait-for-body", "time <time> [at-least <size>]", BOTH, |_, args| {
-        let (mut time, mut least) = (None, None);
+        let (mut time, mut min) = (None, None);
         loop {
             if args.flag("time") {
                 time = Some(args.time()?);
             } else if args.flag("at-least") {
-                least = Some(args.size()? as u64);
+                min = Some(args.size()? as u64);
             } else {
                 break;
             }
@@ -267,7 +272,7 @@ static SERVICES: &[Row] = &[
         let time = time.ok_or_else(|| args.missing("time <time>"))?;
         // For both arguments, 0 means no limit.
         let time = Some(time).filter(|time| !time.is_zero());
-        Ok(Action::WaitForBody(time, least.filter(|least| *least > 0)))
+        Ok(Action::WaitForBody(time, min.filter(|min| *min > 0)))
     }),
     action!("use-service", "<service>", REQUEST | list::CONTENT, |context, args| {
         let word = args.need("a service name")?;
@@ -305,8 +310,8 @@ static SERVICES: &[Row] = &[
             let what = "2 arguments: <backend> <path>";
             let backend = args.text(what)?;
             let path = context.format(args.need(what)?)?;
-            let (mut method, mut taken, mut given) = ("GET".to_owned(), Vec::new(), Vec::new());
-            let (mut trusts, mut goes_on) = (false, false);
+            let (mut method, mut request_headers, mut response_headers) = ("GET".to_owned(), Vec::new(), Vec::new());
+            let (mut trust_forwarded, mut continue_on_deny) = (false, false);
             loop {
                 if args.flag("method") {
                     let word = args.need("a method")?;
@@ -315,19 +320,19 @@ static SERVICES: &[Row] = &[
                         return Err(bad(word, format!("'{method}' is not a valid method")));
                     }
                 } else if args.flag("take") {
-                    taken.extend(header_names(args)?);
+                    request_headers.extend(header_names(args)?);
                 } else if args.flag("give") {
-                    given.extend(header_names(args)?);
+                    response_headers.extend(header_names(args)?);
                 } else if args.flag("trust-forwarded") {
-                    trusts = true;
+                    trust_forwarded = true;
                 } else if args.flag("continue") {
-                    goes_on = true;
+                    continue_on_deny = true;
                 } else {
                     break;
                 }
             }
-            let asked = AuthRequest { backend, path, method, taken, given, trusts, goes_on };
-            Ok(Action::AskService(Box::new(asked)))
+            let request = AuthRequest { backend, path, method, taken: request_headers, given: response_headers, trusts: trust_forwarded, goes_on: continue_on_deny };
+            Ok(Action::AskService(Box::new(request)))
         }
     )
     .note("exists only in Standfast"),
@@ -340,10 +345,10 @@ static SERVICES: &[Row] = &[
     action!(
         "set-bandwidth-limit",
         "<filter> [limit <size or expression>] [period <time or expression>]",
-        BOTH | list::CONTENT | ANSWER,
+        BOTH | list::CONTENT | TCP_RESPONSE,
         |context, args| bandwidth::action(context, args)
     ),
-    action!("send-spoe-group", "<engine> <group>", BOTH | list::CONTENT | ANSWER, |_, args| {
+    action!("send-spoe-group", "<engine> <group>", BOTH | list::CONTENT | TCP_RESPONSE, |_, args| {
         let what = "2 arguments: <engine-name> <group-name>";
         Ok(Action::SendGroup(args.text(what)?, args.text(what)?))
     }),

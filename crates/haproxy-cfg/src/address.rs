@@ -234,7 +234,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_form() {
+    fn every_address_form_is_parsed() {
         let found = |text: &str| parse_plain(text).map(|it| (it.host, it.port));
         let ip = |text: &str| Host::Ip(text.parse().unwrap());
         for (text, host, port) in [

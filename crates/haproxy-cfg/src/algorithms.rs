@@ -97,7 +97,7 @@ impl List {
         let word = args.need("a list of algorithms")?;
         let text = word.text.as_str();
         for level in words(text).filter_map(|it| it.strip_prefix("@SECLEVEL=")?.parse().ok()) {
-            security_level(level, &format!("@SECLEVEL={level}"), word.place, warnings)?;
+            security_level(level, &format!("@SECLEVEL={level}"), word.span, warnings)?;
         }
         let missing = match self {
             Self::Ciphers => ciphers(text).1,
@@ -108,7 +108,7 @@ impl List {
             }
         };
         if !missing.is_empty() {
-            let mut warning = no_effect(&format!("a part of {}", args.keyword), word.place)
+            let mut warning = no_effect(&format!("a part of {}", args.keyword), word.span)
                 .help(format!("the TLS library does not support '{}'", missing.join(":")));
             if self == Self::Ciphers && ciphers(text).0.is_empty() {
                 warning =
@@ -124,18 +124,18 @@ impl List {
 pub(crate) fn security_level(
     level: u8,
     what: &str,
-    place: Span,
+    span: Span,
     warnings: &mut impl Extend<Finding>,
 ) -> Result<(), Fault> {
     let why = format!("the security level is always {SECURITY_LEVEL}");
     if level > SECURITY_LEVEL {
-        return Err(unenforced(what, place, &why));
+        return Err(unenforced(what, span, &why));
     }
-    warnings.extend((level < SECURITY_LEVEL).then(|| no_effect(what, place).help(why)));
+    warnings.extend((level < SECURITY_LEVEL).then(|| no_effect(what, span).help(why)));
     Ok(())
 }
 
-fn is_called(suite: &(CipherSuite, &str, &str), word: &str) -> bool {
+fn has_name(suite: &(CipherSuite, &str, &str), word: &str) -> bool {
     suite.1 == word
         || suite.0.as_str() == Some(word)
         || ALL.contains(&word)
@@ -165,7 +165,7 @@ fn choose<'a>(text: &'a str, loose: &[&str]) -> (Vec<CipherSuite>, Vec<&'a str>)
         let name = word.trim_start_matches(['!', '-', '+']);
         let fits = |suite: &&(CipherSuite, &str, &str)| {
             let is_near = |part| name == word && loose.contains(&part) && suite.1.contains(part);
-            name.split('+').all(|part| is_called(suite, part) || is_near(part))
+            name.split('+').all(|part| has_name(suite, part) || is_near(part))
         };
         let found: Vec<_> = SUITES.iter().filter(fits).map(|(suite, ..)| *suite).collect();
         match word.as_bytes().first() {
@@ -228,11 +228,11 @@ pub fn scheme_words(text: &str) -> impl Iterator<Item = &str> {
 /// The signature scheme that a word of `sigalgs` names.
 pub fn find_scheme(names: &[(Scheme, &str)], word: &str) -> Option<Scheme> {
     // OpenSSL accepts the key type and the hash in either order.
-    let turned = word.split_once('+').map(|(hash, key)| format!("{key}+{hash}"));
-    let spellings = [word, turned.as_deref().unwrap_or(word)];
+    let swapped = word.split_once('+').map(|(hash, key)| format!("{key}+{hash}"));
+    let spellings = [word, swapped.as_deref().unwrap_or(word)];
     let is_word = |name: &str| spellings.iter().any(|it| it.eq_ignore_ascii_case(name));
-    let is_called = |names: &str| names.split(' ').any(is_word);
-    names.iter().find(|(_, names)| is_called(names)).map(|(scheme, _)| *scheme)
+    let has_name = |names: &str| names.split(' ').any(is_word);
+    names.iter().find(|(_, names)| has_name(names)).map(|(scheme, _)| *scheme)
 }
 
 #[cfg(test)]
@@ -240,7 +240,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn openssls_words_choose_suites_in_their_order() {
+    fn openssl_names_select_suites_in_order() {
         let chosen = |text| {
             let (suites, missing) = ciphers(text);
             let name = |suite| SUITES.iter().find(|it| it.0 == suite).map_or("", |it| it.1);

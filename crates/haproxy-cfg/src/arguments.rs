@@ -13,14 +13,14 @@ use crate::reader::Prefix;
 pub(crate) type Fault = Box<Finding>;
 
 /// The maximum time: 2³¹−1 milliseconds.
-const LONGEST: u64 = 2_147_483_647;
+const MAX_TIME: u64 = 2_147_483_647;
 
 /// The arguments of a keyword.
 pub(crate) struct Args<'l> {
     /// The keyword, for messages.
     pub(crate) keyword: String,
     /// The location of the keyword.
-    pub(crate) place: Span,
+    pub(crate) span: Span,
     /// `no`, `default`
     pub(crate) prefix: Prefix,
     /// Findings that do not invalidate the line.
@@ -32,15 +32,15 @@ pub(crate) struct Args<'l> {
 }
 
 impl<'l> Args<'l> {
-    pub(crate) fn new(keyword: &str, place: Span, words: &'l [Word], prefix: Prefix) -> Self {
+    pub(crate) fn new(keyword: &str, span: Span, words: &'l [Word], prefix: Prefix) -> Self {
         let (keyword, warnings) = (keyword.to_owned(), Vec::new());
-        Self { keyword, place, prefix, warnings, inside: None, words, at: 0 }
+        Self { keyword, span, prefix, warnings, inside: None, words, at: 0 }
     }
 
     /// Assigns the remaining arguments to another keyword on the same line.
-    pub(crate) fn begin(&mut self, keyword: &str, place: Span) {
+    pub(crate) fn start_keyword(&mut self, keyword: &str, span: Span) {
         keyword.clone_into(&mut self.keyword);
-        self.place = place;
+        self.span = span;
     }
 
     /// Whether the keyword has neither a `no` nor a `default` prefix.
@@ -101,12 +101,12 @@ impl<'l> Args<'l> {
         let message = "the rest of the line after an empty argument is ignored";
         // HAProxy 2.6 has no such warning, so `zero-warning` must not count it.
         let finding = Finding::warning(Usage::Arguments, message).class(HaproxyLevel::Notice);
-        self.warnings.push(finding.at(word.place, "").help("check for an unset variable"));
+        self.warnings.push(finding.at(word.span, "").help("check for an unset variable"));
         None
     }
 
     /// Whether [`Self::word_of_list`] would return another word. That word is not consumed.
-    pub(crate) fn goes_on(&mut self) -> bool {
+    pub(crate) fn has_more(&mut self) -> bool {
         match self.peek() {
             Some("") => self.word_of_list().is_some(),
             next => next.is_some(),
@@ -193,17 +193,17 @@ impl<'l> Args<'l> {
     }
 
     /// Parses a limit. As in HAProxy, a negative number means 0, and a number above `max` means `max`.
-    pub(crate) fn amount(&mut self, most: u64) -> Result<u64, Fault> {
-        self.amount_or(0, most)
+    pub(crate) fn amount(&mut self, max: u64) -> Result<u64, Fault> {
+        self.amount_or(0, max)
     }
 
     /// Like [`Self::amount`], but a negative number means `negative`.
-    pub(crate) fn amount_or(&mut self, negative: u64, most: u64) -> Result<u64, Fault> {
+    pub(crate) fn amount_or(&mut self, negative: u64, max: u64) -> Result<u64, Fault> {
         let at = self.at;
         let written = self.number(i128::MIN..=i128::MAX)?;
         let amount = match written {
             ..0 => negative,
-            _ => u64::try_from(written).unwrap_or(most).min(most),
+            _ => u64::try_from(written).unwrap_or(max).min(max),
         };
         if i128::from(amount) != written {
             self.read_as(&self.words[at], amount, "the value is out of range for this keyword");
@@ -218,8 +218,8 @@ impl<'l> Args<'l> {
         if self.peek().is_some_and(|text| !text.is_empty()) {
             return false;
         }
-        let place = self.word().map_or(self.place, |word| word.place);
-        self.read_as(&Word::made("", place), value, "check for an unset variable");
+        let span = self.word().map_or(self.span, |word| word.span);
+        self.read_as(&Word::synthetic("", span), value, "check for an unset variable");
         true
     }
 
@@ -227,7 +227,7 @@ impl<'l> Args<'l> {
     fn read_as(&mut self, word: &Word, value: impl std::fmt::Display, why: &'static str) {
         let message = format!("'{}' : '{}' is read as {value}", self.keyword, word.text);
         let finding = Finding::warning(Usage::Value, message).class(HaproxyLevel::Notice);
-        self.warnings.push(finding.at(word.place, "").help(why));
+        self.warnings.push(finding.at(word.span, "").help(why));
     }
 
     /// Parses one of the `known` numbers.
@@ -276,7 +276,7 @@ impl<'l> Args<'l> {
                  ms=milliseconds,s=seconds,m=minutes,h=hours,d=days) are supported",
                 word.text
             );
-            self.warnings.push(Finding::warning(Usage::Value, message).at(word.place, ""));
+            self.warnings.push(Finding::warning(Usage::Value, message).at(word.span, ""));
         }
         Ok(time)
     }
@@ -306,7 +306,7 @@ impl<'l> Args<'l> {
         let Some(word) = self.words.get(self.at) else { return Ok(()) };
         let text = &word.text;
         let message = format!("'{}' cannot handle unexpected argument '{text}'", self.keyword);
-        let finding = Finding::error(Usage::Arguments, message).at(word.place, "");
+        let finding = Finding::error(Usage::Arguments, message).at(word.span, "");
         Err(Box::new(match form().as_str() {
             "" => finding.help("it takes no argument"),
             form if form.starts_with('(') => finding.help(format!("usage: {}{form}", self.keyword)),
@@ -317,24 +317,24 @@ impl<'l> Args<'l> {
     /// The error for a missing argument.
     pub(crate) fn missing(&self, what: &str) -> Fault {
         let message = format!("'{}' expects {what}", self.keyword);
-        Box::new(Finding::error(Usage::Arguments, message).at(self.place, ""))
+        Box::new(Finding::error(Usage::Arguments, message).at(self.span, ""))
     }
 }
 
 /// The warning for everything that is accepted and has no effect. `what` is logged: it holds no free text of the file.
-pub(crate) fn no_effect(what: &str, place: Span) -> Finding {
-    Finding::warning(Usage::NotActedOn, format!("'{what}' has no effect here")).at(place, "")
+pub(crate) fn no_effect(what: &str, span: Span) -> Finding {
+    Finding::warning(Usage::NotActedOn, format!("'{what}' has no effect here")).at(span, "")
 }
 
 /// The error for a restriction of access, or a security level, that would have no effect.
-pub(crate) fn unenforced(what: &str, place: Span, why: &str) -> Fault {
+pub(crate) fn unenforced(what: &str, span: Span, why: &str) -> Fault {
     let message = format!("'{what}' cannot be enforced: {why}");
-    Box::new(Finding::error(Usage::Unenforced, message).at(place, ""))
+    Box::new(Finding::error(Usage::Unenforced, message).at(span, ""))
 }
 
 /// The error for an invalid value.
 pub(crate) fn bad(word: &Word, message: impl Into<String>) -> Fault {
-    Box::new(Finding::error(Usage::Value, message).at(word.place, ""))
+    Box::new(Finding::error(Usage::Value, message).at(word.span, ""))
 }
 
 /// Parses a time, and returns it with the remaining text. The error is the invalid character, or `None` on overflow.
@@ -362,7 +362,7 @@ fn time(text: &str, default: u64) -> Result<(Duration, &str), Option<char>> {
     // As in HAProxy, round up to the keyword's unit: `500us` is not 0.
     let micros = micros.checked_next_multiple_of(default).ok_or(None)?;
     // The maximum counts the keyword's unit, so keywords in seconds allow longer times.
-    if micros / default > LONGEST { Err(None) } else { Ok((Duration::from_micros(micros), rest)) }
+    if micros / default > MAX_TIME { Err(None) } else { Ok((Duration::from_micros(micros), rest)) }
 }
 
 /// Parses a size. `k`, `m` and `g` are powers of 1024.

@@ -32,7 +32,7 @@ pub struct Balance {
 
 impl Balance {
     /// The default algorithm, which depends on the HAProxy version.
-    pub(crate) fn usual(context: &Context<'_>) -> Self {
+    pub(crate) fn default_for(context: &Context<'_>) -> Self {
         match context.global.written_for.is_at_least(3, 3) {
             true => Self { name: "random", ..Algorithm::Random(2).into() },
             false => Self::default(),
@@ -149,8 +149,8 @@ static ALGORITHMS: &[Row] = &[
     ("hdr", Parentheses::Required, |_, args, name| {
         let (name, domain_only) = (name.text.to_lowercase(), args.flag("use_domain_only"));
         hashed(move |inputs, hash| {
-            let field = inputs.request?.get(name.as_bytes())?;
-            let value = http::list::values(field).next().filter(|it| !it.is_empty())?;
+            let header = inputs.request?.get(name.as_bytes())?;
+            let value = http::list::values(header).next().filter(|it| !it.is_empty())?;
             Some(hash.hash(if domain_only { domain(value) } else { value }))
         })
     }),
@@ -178,7 +178,7 @@ static ALGORITHMS: &[Row] = &[
 /// `uri [len <n>] [depth <n>] [whole] [path-only]`
 fn uri(_: &mut Context<'_>, args: &mut Args<'_>, _: &Word) -> Result<Balance, Fault> {
     let (mut length, mut depth, mut whole, mut path_only) = (usize::MAX, u32::MAX, false, false);
-    while args.goes_on() {
+    while args.has_more() {
         match args.choice(&[("len", 0), ("depth", 1), ("whole", 2), ("path-only", 3)])? {
             0 => length = args.number(1..=u32::MAX)? as usize,
             1 => depth = args.number(1..=u32::MAX)?,
@@ -208,7 +208,7 @@ fn domain(host: &[u8]) -> &[u8] {
 
 /// `balance …`
 pub(crate) fn balance(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Balance, Fault> {
-    let Some(word) = args.word_of_list() else { return Ok(Balance::usual(context)) };
+    let Some(word) = args.word_of_list() else { return Ok(Balance::default_for(context)) };
     let (name, inside) = match word.text.split_once('(') {
         Some((name, inside)) => (name, Some(inside.trim_end_matches(')'))),
         None => (word.text.as_str(), None),
@@ -222,7 +222,7 @@ pub(crate) fn balance(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<
     let Some((name, _, read)) = row else {
         // `log-hash` exists in HAProxy 3.
         if name == "log-hash" {
-            context.not_acted_on(&format!("balance {name}"), word.place);
+            context.warn_no_effect(&format!("balance {name}"), word.span);
             args.rest();
             return Ok(Balance::default());
         }
@@ -239,7 +239,7 @@ pub(crate) fn hash_type(args: &mut Args<'_>) -> Result<HashType, Fault> {
     let consistent =
         args.choice(&[("map-based", false), ("consistent", true), ("avalanche", false)])?;
     let mut hash = HashType { consistent, function: Function::default(), avalanche: consistent };
-    if args.goes_on() && args.peek() != Some("avalanche") {
+    if args.has_more() && args.peek() != Some("avalanche") {
         hash.function = args.choice(&[
             ("sdbm", Function::Sdbm),
             ("djb2", Function::Djb2),
@@ -286,7 +286,7 @@ pub(crate) fn cookie(
     options(COOKIE_OPTIONS, "'cookie'", context, &mut cookie, args)?;
     if cookie.mode != CookieMode::Insert && (cookie.max_idle.is_some() || cookie.max_life.is_some())
     {
-        context.not_acted_on("cookie maxidle or maxlife without insert", args.place);
+        context.warn_no_effect("cookie maxidle or maxlife without insert", args.span);
     }
     Ok(cookie)
 }
@@ -294,7 +294,7 @@ pub(crate) fn cookie(
 /// `retry-on …`
 pub(crate) fn retry_on(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<RetryOn, Fault> {
     // An empty list would silently mean `none`, for example because of an unset variable.
-    if !args.goes_on() {
+    if !args.has_more() {
         return Err(args.missing("at least one event, or `none`"));
     }
     let mut retry =
@@ -306,7 +306,7 @@ pub(crate) fn retry_on(context: &mut Context<'_>, args: &mut Args<'_>) -> Result
             "empty-response" => retry.empty = true,
             "junk-response" => retry.junk = true,
             "response-timeout" => retry.timeout = true,
-            "0rtt-rejected" => context.not_acted_on("retry-on 0rtt-rejected", word.place),
+            "0rtt-rejected" => context.warn_no_effect("retry-on 0rtt-rejected", word.span),
             "all-retryable-errors" => {
                 retry = RetryOn { connect: true, empty: true, junk: true, timeout: true, ..retry };
                 retry.statuses.extend([500, 502, 503, 504]);

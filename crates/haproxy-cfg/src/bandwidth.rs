@@ -27,7 +27,7 @@ pub(crate) fn filter(
     upload: bool,
 ) -> Result<Arc<BandwidthLimit>, Fault> {
     let name = Arc::from(args.text("a name")?);
-    let (mut limit, mut period, mut key, mut table, mut least) = (None, None, None, None, 0);
+    let (mut limit, mut period, mut key, mut table, mut min) = (None, None, None, None, 0);
     context.list = if upload { list::REQUEST } else { list::RESPONSE };
     while let Some(word) = args.word() {
         match word.text.as_str() {
@@ -35,7 +35,7 @@ pub(crate) fn filter(
             "default-period" => period = Some(args.time()?),
             "key" => key = Some(context.expression(args.need("an expression")?)?),
             "table" => table = Some(context.table(args)?),
-            "min-size" => least = args.size()? as u64,
+            "min-size" => min = args.size()? as u64,
             _ => {
                 let known =
                     ["default-limit", "default-period", "limit", "key", "table", "min-size"];
@@ -50,7 +50,15 @@ pub(crate) fn filter(
     }
     let table = table.unwrap_or_else(|| context.name.clone());
     let (period, shared) = (period.unwrap_or(Duration::ZERO), key.map(|key| (key, table)));
-    Ok(Arc::new(BandwidthLimit { name, place: args.place, upload, limit, period, shared, least }))
+    Ok(Arc::new(BandwidthLimit {
+        name,
+        place: args.span,
+        upload,
+        limit,
+        period,
+        shared,
+        least: min,
+    }))
 }
 
 /// `set-bandwidth-limit <filter> [limit <size or expression>] [period <time or expression>]`
@@ -81,9 +89,9 @@ fn bytes(context: &mut Context<'_>, word: &Word) -> Result<Expression, Fault> {
 }
 
 /// Links rules to the filters of their own proxy. A frontend and its backend may use the same filter name.
-pub(crate) fn tie(proxy: &mut Proxy) {
-    let of_http = proxy.request_rules.iter_mut().chain(&mut proxy.response_rules);
-    for rule in of_http.chain(&mut proxy.content_rules.0).chain(&mut proxy.answer_rules.0) {
+pub(crate) fn link_filters(proxy: &mut Proxy) {
+    let http_rules = proxy.request_rules.iter_mut().chain(&mut proxy.response_rules);
+    for rule in http_rules.chain(&mut proxy.content_rules.0).chain(&mut proxy.answer_rules.0) {
         if let Action::LimitBandwidth { name, filter, .. } = &mut rule.action {
             *filter = proxy.bandwidth.iter().find(|it| it.name == *name).cloned();
         }
@@ -92,14 +100,14 @@ pub(crate) fn tie(proxy: &mut Proxy) {
 
 /// Checks that the filters of rules exist, and that the tables of shared limits store a byte rate.
 pub(crate) fn check(context: &mut Context<'_>, config: &Config) {
-    let mut wrong = |place, message: String| {
-        context.findings.push(Finding::error(Consistency::Undefined, message).at(place, ""));
+    let mut report_error = |span, message: String| {
+        context.findings.push(Finding::error(Consistency::Undefined, message).at(span, ""));
     };
     for proxy in &config.proxies {
         for rule in proxy.rules_on_content() {
             if let Action::LimitBandwidth { name, filter: None, .. } = &rule.action {
                 let message = format!("unable to find a bandwidth limitation filter '{name}'");
-                wrong(rule.place, message);
+                report_error(rule.place, message);
             }
         }
         for limit in &proxy.bandwidth {
@@ -119,7 +127,7 @@ pub(crate) fn check(context: &mut Context<'_>, config: &Config) {
                     limit.name,
                     data.word()
                 );
-                wrong(limit.place, message);
+                report_error(limit.place, message);
             }
         }
     }

@@ -93,10 +93,10 @@ static OPTIONS: &[Keyword<Draft>] = &[
     option("quic-cc-algo", "cubic|newreno|bbr[(<window>)]", |context, it: &mut Draft, args| {
         let mut word = args.need("an algorithm")?.clone();
         if let Some((name, _)) = word.text.split_once('(') {
-            context.not_acted_on("the window of quic-cc-algo", word.place);
+            context.warn_no_effect("the window of quic-cc-algo", word.span);
             word = word.with_text(name);
         }
-        let mut name = Args::new(&args.keyword, args.place, slice::from_ref(&word), args.prefix);
+        let mut name = Args::new(&args.keyword, args.span, slice::from_ref(&word), args.prefix);
         put(&mut it.quic.congestion, name.choice(Congestion::WORDS)?)
     })
     .note("the window argument has no effect"),
@@ -104,18 +104,18 @@ static OPTIONS: &[Keyword<Draft>] = &[
     field("ssl", ON, |it| &mut it.ssl),
     option("crt", "<file or directory> [acme <name> domains <domains>]", |context, it, args| {
         let word = args.need("a certificate file")?;
-        let wish = acme::behind(context, args)?;
+        let acme = acme::parse_options(context, args)?;
         it.tls
             .certificates
-            .extend(tls::certificates(context, word, &[], &wish)?.into_iter().map(Arc::new));
+            .extend(tls::certificates(context, word, &[], &acme)?.into_iter().map(Arc::new));
         let path = tls::based(context.crt_base.as_ref(), &word.text);
         it.tls.lists.extend(context.environment.folder(&path).map(|_| tls::list_name(&path)));
         Ok(())
     }),
     option("default-crt", "<file>", |context, it, args| {
         let word = args.need("a certificate file")?;
-        let wish = acme::behind(context, args)?;
-        let found = tls::certificates(context, word, &[], &wish)?.into_iter();
+        let acme = acme::parse_options(context, args)?;
+        let found = tls::certificates(context, word, &[], &acme)?.into_iter();
         it.tls
             .certificates
             .extend(found.map(|it| Arc::new(Certificate { is_default: true, ..it })));
@@ -158,7 +158,7 @@ static OPTIONS: &[Keyword<Draft>] = &[
     }),
     field("ca-verify-file", FILE, |it| &mut it.tls.unnamed_authorities),
     field("no-ca-names", ON, |it| &mut it.tls.no_names),
-    option("generate-certificates", "", |_, it, args| put(&mut it.generates, Some(args.place))),
+    option("generate-certificates", "", |_, it, args| put(&mut it.generates, Some(args.span))),
     option("ca-sign-file", "<file>", |context, it, args| {
         set(&mut it.tls.issuer, tls::issuer(context, args))
     }),
@@ -190,7 +190,7 @@ static OPTIONS: &[Keyword<Draft>] = &[
 /// `tcp-md5sig` of `bind` and `server` lines.
 pub(crate) const fn md5_signature<T>() -> Keyword<T> {
     const REASON: &str = "TCP segments are neither signed nor verified";
-    option("tcp-md5sig", "<key>", |_, _, args| Err(unenforced("tcp-md5sig", args.place, REASON)))
+    option("tcp-md5sig", "<key>", |_, _, args| Err(unenforced("tcp-md5sig", args.span, REASON)))
         .with_support(Support::Refused(REASON))
 }
 
@@ -217,7 +217,7 @@ fn ignored_errors(known: &mut Option<Vec<u32>>, args: &mut Args<'_>) -> Result<(
 pub(crate) fn protocol(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<String, Fault> {
     let name = args.text("a protocol")?;
     if !matches!(name.as_str(), "h1" | "h2" | "fcgi" | "none") {
-        context.not_acted_on("proto other than h1, h2 and fcgi", args.place);
+        context.warn_no_effect("proto other than h1, h2 and fcgi", args.span);
     }
     Ok(name)
 }
@@ -229,9 +229,9 @@ pub(crate) fn mode(args: &mut Args<'_>) -> Result<u32, Fault> {
         .map_err(|_| bad(word, "'mode' : expected an octal mode such as 600 or 660"))
 }
 
-fn draft(context: &Context<'_>, place: Span) -> Draft {
+fn draft(context: &Context<'_>, span: Span) -> Draft {
     Draft {
-        bind: Bind::new(place, context.unix.permissions),
+        bind: Bind::new(span, context.unix.permissions),
         ssl: false,
         curve: None,
         generates: None,
@@ -249,9 +249,9 @@ fn draft(context: &Context<'_>, place: Span) -> Draft {
 
 /// `bind <address>[,…] [<option>…]`
 pub(crate) fn line(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Bind, Fault> {
-    let (keyword, place) = (args.keyword.clone(), args.place);
+    let (keyword, span) = (args.keyword.clone(), args.span);
     let word = args.need("{<path>|[addr1]:port1[-end1]}{,[addr]:port[-end]}... as arguments")?;
-    let mut draft = draft(context, place.to(word.place));
+    let mut draft = draft(context, span.to(word.span));
     // Templates often leave a comma after the last address.
     for part in word.text.split_terminator(',') {
         endpoints(context, word, part, &keyword, &mut draft.bind.endpoints)?;
@@ -287,34 +287,34 @@ pub(crate) fn line(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Bin
         if tls.certificates.is_empty() {
             let message = format!("no SSL certificate specified for {what} (use 'crt')");
             if !tls.strict_sni || generates.is_some() {
-                return Err(Box::new(Finding::error(Usage::Arguments, message).at(word.place, "")));
+                return Err(Box::new(Finding::error(Usage::Arguments, message).at(word.span, "")));
             }
             // With `strict-sni` no default certificate is needed, and the runtime API may add the first one.
-            context.findings.push(Finding::warning(Usage::Arguments, message).at(word.place, ""));
+            context.findings.push(Finding::warning(Usage::Arguments, message).at(word.span, ""));
         }
-        let knows_authorities = tls.authorities.is_some() || tls.unnamed_authorities.is_some();
-        if tls.verify != Verify::None && !knows_authorities {
+        let has_ca_file = tls.authorities.is_some() || tls.unnamed_authorities.is_some();
+        if tls.verify != Verify::None && !has_ca_file {
             let message = format!("{what} : 'verify' is enabled but no CA file specified");
-            return Err(Box::new(Finding::error(Usage::Arguments, message).at(word.place, "")));
+            return Err(Box::new(Finding::error(Usage::Arguments, message).at(word.span, "")));
         }
         if tls.verify != Verify::None {
             let files = [tls.authorities.as_ref(), tls.unnamed_authorities.as_ref()];
-            tls::seek_root(context, word, &files);
+            tls::check_root_ca(context, word, &files);
         }
         match generates {
-            Some(place) if tls.issuer.is_none() => {
+            Some(span) if tls.issuer.is_none() => {
                 let message = format!(
                     "Proxy '{}': cannot enable certificate generation, no CA certificate File configured",
                     context.name
                 );
-                let fault = Finding::error(Usage::Arguments, message).at(place, "");
+                let fault = Finding::error(Usage::Arguments, message).at(span, "");
                 return Err(Box::new(fault.help("specify the CA with 'ca-sign-file'")));
             }
             Some(_) => {}
             None => tls.issuer = None,
         }
         if !tls.versions.settle(&context.bind_tls.versions) {
-            context.findings.push(tls::overruled(word));
+            context.findings.push(tls::ignored_version_flag(word));
         }
         context.findings.append(&mut context.default_tls_warnings[0]);
         tls.versions.curves = tls.versions.curves.take().or(curve);
@@ -324,12 +324,12 @@ pub(crate) fn line(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Bin
         }
         bind.tls = Some(Box::new(tls));
     } else if tls.verify == Verify::Required {
-        return Err(unenforced("verify required", word.place, "the line has no 'ssl'"));
+        return Err(unenforced("verify required", word.span, "the line has no 'ssl'"));
     } else if tls.verify == Verify::Optional {
-        context.not_acted_on("verify optional without ssl", word.place);
+        context.warn_no_effect("verify optional without ssl", word.span);
     } else if !tls.certificates.is_empty() {
         let message = format!("{what} : certificates are ignored without 'ssl'");
-        context.findings.push(Finding::warning(Usage::Arguments, message).at(word.place, ""));
+        context.findings.push(Finding::warning(Usage::Arguments, message).at(word.span, ""));
     }
     Ok(bind)
 }
@@ -337,7 +337,7 @@ pub(crate) fn line(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Bin
 /// `stats socket <address>[,…] [<option>…]`
 pub(crate) fn api(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Bind, Fault> {
     let word = args.need("an address or a path to a UNIX socket")?;
-    let mut draft = draft(context, args.place.to(word.place));
+    let mut draft = draft(context, args.span.to(word.span));
     // `unix-bind` sets the permissions of frontend sockets only, and must not open up this one.
     draft.bind.permissions = (None, None, None);
     for part in word.text.split_terminator(',') {
@@ -360,11 +360,11 @@ pub(crate) fn api(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Bind
         ("accept-proxy", draft.bind.accept_proxy),
         ("crt", !draft.tls.certificates.is_empty()),
     ];
-    for (what, _) in others.iter().filter(|(_, is_asked)| *is_asked) {
-        context.not_acted_on(&format!("{what} of a stats socket"), args.place);
+    for (what, _) in others.iter().filter(|(_, is_set)| *is_set) {
+        context.warn_no_effect(&format!("{what} of a stats socket"), args.span);
     }
     if !has_file && draft.bind.permissions != (None, None, None) {
-        context.not_acted_on("mode, user or group of a socket without a file", args.place);
+        context.warn_no_effect("mode, user or group of a socket without a file", args.span);
     }
     Ok(draft.bind)
 }
@@ -380,20 +380,20 @@ fn endpoints(
     let wrong = |message: String| bad(word, format!("'{keyword}' : {message}"));
     let address = address::parse(text, context.environment).map_err(wrong)?;
     if address.is_multipath {
-        context.not_acted_on("mptcp@", word.place);
+        context.warn_no_effect("mptcp@", word.span);
     }
     let is_quic = keyword == "bind"
         && address.foreign.as_deref().is_some_and(|protocol| protocol.starts_with("quic"));
-    let takes_datagrams = keyword == "dgram-bind";
-    if takes_datagrams && matches!(address.host, Host::Unix(_) | Host::Abstract(_)) {
-        context.not_acted_on("dgram-bind to a unix socket", word.place);
+    let is_dgram_bind = keyword == "dgram-bind";
+    if is_dgram_bind && matches!(address.host, Host::Unix(_) | Host::Abstract(_)) {
+        context.warn_no_effect("dgram-bind to a unix socket", word.span);
         return Ok(());
     }
     if let Some(protocol) = &address.foreign
         && !is_quic
-        && !(takes_datagrams && protocol.starts_with("udp"))
+        && !(is_dgram_bind && protocol.starts_with("udp"))
     {
-        context.not_acted_on(&format!("{keyword} {protocol}@"), word.place);
+        context.warn_no_effect(&format!("{keyword} {protocol}@"), word.span);
         return Ok(());
     }
     match (&address.host, address.port) {

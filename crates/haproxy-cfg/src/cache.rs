@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::arguments::{Args, Fault, bad};
 use crate::context::Context;
 use crate::diagnostics::{Consistency, Finding, HaproxyLevel, Usage};
-use crate::keyword::{Table, field, key, place::ANY};
+use crate::keyword::{Table, allowed_in::ANY, field, key};
 use crate::lexer::Word;
 use crate::model::section::Cache;
 use crate::reader::Section;
@@ -31,7 +31,7 @@ static KEYWORDS: Table<Cache> = &[&[
                 "'max-age' takes a number of seconds: '{}' is read as {seconds}",
                 word.text
             );
-            args.warnings.push(Finding::warning(Usage::Value, message).at(word.place, ""));
+            args.warnings.push(Finding::warning(Usage::Value, message).at(word.span, ""));
         }
         put(&mut it.longest, Duration::from_secs(seconds.into()))
     }),
@@ -40,7 +40,7 @@ static KEYWORDS: Table<Cache> = &[&[
         if !it.varies && !args.flag("off") {
             let message =
                 "'process-vary' expects \"on\" or \"off\" (enable or disable vary processing)";
-            args.warnings.push(Finding::warning(Usage::Value, message).at(args.place, ""));
+            args.warnings.push(Finding::warning(Usage::Value, message).at(args.span, ""));
             args.rest();
         }
         Ok(())
@@ -66,7 +66,7 @@ pub(crate) fn section(section: &Section, context: &mut Context<'_>) {
     let before = errors(context);
     lines(KEYWORDS, section, context, &mut cache);
     let whole = cache.size << 20;
-    let place = head.place.to(name.place);
+    let span = head.span.to(name.span);
     let wrong = if context.caches.iter().any(|it| *it.name == *name.text) {
         Some((Consistency::Duplicate.into(), format!("Duplicate cache name '{}'.", name.text)))
     } else if whole == 0 && errors(context) == before {
@@ -82,7 +82,7 @@ pub(crate) fn section(section: &Section, context: &mut Context<'_>) {
     };
     if let Some((code, message)) = wrong {
         let code: crate::Code = code;
-        context.findings.push(Finding::error(code, message).at(place, ""));
+        context.findings.push(Finding::error(code, message).at(span, ""));
     }
     cache.size = whole;
     if cache.largest == 0 {

@@ -17,7 +17,7 @@ pub struct ExtraFiles {
     /// `issuer`: load CA certificates that are not sent to clients.
     pub(crate) issuers: bool,
     /// `ssl-load-extra-del-ext`: the key of `a.crt` is `a.key`, not `a.crt.key`.
-    pub(crate) cuts_ending: bool,
+    pub(crate) strips_extension: bool,
     /// `ssl-skip-self-issued-ca`
     pub(crate) skips_roots: bool,
     /// `issuers-chain-path`: PEM files.
@@ -26,13 +26,13 @@ pub struct ExtraFiles {
 
 impl Default for ExtraFiles {
     fn default() -> Self {
-        let (cuts_ending, skips_roots, chains) = (false, false, Vec::new());
+        let (strips_extension, skips_roots, chains) = (false, false, Vec::new());
         Self {
             bundles: true,
             keys: true,
             responses: true,
             issuers: true,
-            cuts_ending,
+            strips_extension,
             skips_roots,
             chains,
         }
@@ -57,13 +57,13 @@ fn certificates(pem: &str) -> Vec<(&str, Vec<u8>)> {
 
 impl ExtraFiles {
     /// The path of a certificate's extra file with this extension, such as `key`.
-    pub(crate) fn beside(&self, path: &Path, ending: &str) -> PathBuf {
-        if self.cuts_ending && path.extension().is_some_and(|it| it == "crt") {
-            return path.with_extension(ending);
+    pub(crate) fn extra_file(&self, path: &Path, extension: &str) -> PathBuf {
+        if self.strips_extension && path.extension().is_some_and(|it| it == "crt") {
+            return path.with_extension(extension);
         }
         let mut longer = path.as_os_str().to_owned();
         longer.push(".");
-        longer.push(ending);
+        longer.push(extension);
         longer.into()
     }
 
@@ -116,10 +116,10 @@ impl ExtraFiles {
 
 /// Whether the first certificate of `chain` is the issuer of `der`.
 fn issued(chain: &[u8], der: &[u8]) -> bool {
-    let authority = x509::from_pem(chain);
-    let authority = authority.as_deref().and_then(Certificate::parse);
+    let ca = x509::from_pem(chain);
+    let ca = ca.as_deref().and_then(Certificate::parse);
     let own = Certificate::parse(der);
-    own.zip(authority).is_some_and(|(own, authority)| own.names_issuer(&authority))
+    own.zip(ca).is_some_and(|(own, ca)| own.names_issuer(&ca))
 }
 
 #[cfg(test)]
@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     /// A certificate with a dummy key. Only its subject and issuer matter.
-    fn made(subject: u8, issuer: u8) -> String {
+    fn certificate(subject: u8, issuer: u8) -> String {
         let name =
             |letter: u8| vec![0x30, 12, 0x31, 10, 0x30, 8, 6, 3, 0x55, 4, 3, 0x0c, 1, letter];
         let key = [0x30, 9, 0x30, 4, 6, 2, 0x2a, 3, 3, 1, 0];
@@ -143,9 +143,10 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_alone_gets_the_chain_of_its_authority() {
-        let (leaf, middle, root) = (made(b'a', b'm'), made(b'm', b'r'), made(b'r', b'r'));
-        let other = made(b'x', b'r');
+    fn a_lone_certificate_gets_the_chain_of_its_issuer() {
+        let (leaf, middle, root) =
+            (certificate(b'a', b'm'), certificate(b'm', b'r'), certificate(b'r', b'r'));
+        let other = certificate(b'x', b'r');
         let mut extras = ExtraFiles::default();
         let complete = |extras: &ExtraFiles, pem: &str| {
             let text = String::from_utf8(extras.complete(pem.into())).unwrap();

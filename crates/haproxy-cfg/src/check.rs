@@ -19,7 +19,7 @@ pub(crate) use script::{http_check, tcp_check};
 use crate::arguments::{Args, Fault};
 use crate::context::Context;
 use crate::diagnostics::{Finding, Usage};
-use crate::keyword::{Keyword, key, place::BACK};
+use crate::keyword::{Keyword, allowed_in::BACK, key};
 use crate::model::check::{Checks, Expect, Expected, HttpRequest, Step, StepAction};
 use crate::proxy;
 
@@ -48,7 +48,7 @@ pub enum CheckKind {
 macro_rules! check {
     ($name:literal, $arguments:literal, $read:expr) => {
         key($name, $arguments, BACK, |context, draft: &mut proxy::Draft, args| {
-            draft.proxy.places.checks = Some(args.place);
+            draft.proxy.places.checks = Some(args.span);
             draft.checks.kind = match args.on() {
                 true => $read(context, &mut draft.checks, args)?,
                 false => CheckKind::Connect,
@@ -124,7 +124,7 @@ impl Draft {
     }
 
     /// Discards the inherited HTTP steps before the proxy's first own HTTP check line.
-    fn begin_http(&mut self) {
+    fn start_http(&mut self) {
         if std::mem::take(&mut self.inherits_http) {
             let request = self.request.take();
             let sent = first_request(&mut self.http).map(|first| {
@@ -137,7 +137,7 @@ impl Draft {
     }
 
     /// Discards the inherited TCP steps before the proxy's first own `tcp-check` line.
-    fn begin_tcp(&mut self) {
+    fn start_tcp(&mut self) {
         if std::mem::take(&mut self.inherits_tcp) {
             self.tcp.clear();
         }
@@ -147,7 +147,7 @@ impl Draft {
     pub(crate) fn finish(&self) -> Result<Checks, String> {
         let kind = match &self.kind {
             CheckKind::Tcp(_) => CheckKind::Tcp(self.tcp.clone()),
-            CheckKind::Http(_) if !self.speaks_http() => CheckKind::Tcp(self.http.clone()),
+            CheckKind::Http(_) if !self.sends_request() => CheckKind::Tcp(self.http.clone()),
             CheckKind::Http(_) => CheckKind::Http(self.script()),
             CheckKind::External { .. } => {
                 let missing = "'option external-check' needs 'external-check command'";
@@ -161,10 +161,10 @@ impl Draft {
 
     /// Whether the check sends an HTTP request. A proxy's own lines also replace the request of
     /// `defaults`, so with only `connect`, HAProxy sends nothing.
-    fn speaks_http(&self) -> bool {
-        let speaks =
+    fn sends_request(&self) -> bool {
+        let is_http =
             |step: &Step| matches!(step.action, StepAction::Request(_) | StepAction::Expect(_));
-        self.request.is_some() || self.http.iter().any(speaks)
+        self.request.is_some() || self.http.iter().any(is_http)
     }
 
     /// The HTTP steps. The first `http-check send` is merged with the request of `option httpchk`,
@@ -271,7 +271,7 @@ fn httpchk(
         && let Some(word) = words.get(2)
     {
         let message = "'option httpchk' : hiding headers or body at the end of the version string is deprecated";
-        let finding = Finding::deprecated(Usage::Removed, message).at(word.place, "");
+        let finding = Finding::deprecated(Usage::Removed, message).at(word.span, "");
         context
             .findings
             .push(finding.help("Please, consider to use 'http-check send' directive instead"));
@@ -279,7 +279,7 @@ fn httpchk(
     if let Some(host) = words.get(3) {
         headers.push(("host".to_owned(), context.format(host)?));
     }
-    it.begin_http();
+    it.start_http();
     // The arguments of this line override those of an earlier `http-check send`.
     if let Some(first) = first_request(&mut it.http) {
         if let Some(earlier) = &it.request {

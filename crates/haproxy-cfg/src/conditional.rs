@@ -44,16 +44,16 @@ const OPENSSL: &str = "3.0.0";
 pub(crate) const WRITTEN_FOR: &str = "STANDFAST_HAPROXY_VERSION";
 
 /// The HAProxy versions after [`VERSION`] that a file may have been written for.
-const LATER: [&str; 8] = ["2.7", "2.8", "2.9", "3.0", "3.1", "3.2", "3.3", "3.4"];
+const LATER_VERSIONS: [&str; 8] = ["2.7", "2.8", "2.9", "3.0", "3.1", "3.2", "3.3", "3.4"];
 
 /// The maximum nesting of parentheses and `!`.
-const DEEPEST: u32 = 64;
+const MAX_DEPTH: u32 = 64;
 
 /// Evaluates an expression.
 ///
 /// # Errors
 /// The byte offset and description of a syntax error.
-pub(crate) fn holds(
+pub(crate) fn evaluate(
     text: &str,
     variable: &dyn Fn(&str) -> Option<String>,
 ) -> Result<bool, lexer::SyntaxError> {
@@ -61,18 +61,21 @@ pub(crate) fn holds(
     let value = parser.any()?;
     parser.spaces();
     if parser.at < text.len() {
-        Err(parser.broken("unparsable conditional expression"))
+        Err(parser.error("unparsable conditional expression"))
     } else {
         Ok(value)
     }
 }
 
 /// Whether a later HAProxy version evaluates the expression differently, while no version is specified.
-pub(crate) fn is_unsure(text: &str, variable: &dyn Fn(&str) -> Option<String>) -> bool {
+pub(crate) fn depends_on_version(text: &str, variable: &dyn Fn(&str) -> Option<String>) -> bool {
     let with = |later: &str| {
-        holds(text, &|name| if name == WRITTEN_FOR { Some(later.into()) } else { variable(name) })
+        evaluate(text, &|name| {
+            if name == WRITTEN_FOR { Some(later.into()) } else { variable(name) }
+        })
     };
-    variable(WRITTEN_FOR).is_none() && LATER.iter().any(|it| with(it) != holds(text, variable))
+    variable(WRITTEN_FOR).is_none()
+        && LATER_VERSIONS.iter().any(|it| with(it) != evaluate(text, variable))
 }
 
 /// The HAProxy version for which a file was written. Some lines have changed their meaning since 2.6.
@@ -98,8 +101,8 @@ impl WrittenFor {
     }
 
     fn numbers(self) -> (u32, u32, i64) {
-        static OURS: LazyLock<(u32, u32, i64)> = LazyLock::new(|| version(VERSION));
-        self.0.unwrap_or_else(|| *OURS)
+        static DEFAULT: LazyLock<(u32, u32, i64)> = LazyLock::new(|| version(VERSION));
+        self.0.unwrap_or_else(|| *DEFAULT)
     }
 }
 
@@ -121,7 +124,7 @@ struct Parser<'a> {
 }
 
 impl Parser<'_> {
-    fn broken(&self, message: &str) -> lexer::SyntaxError {
+    fn error(&self, message: &str) -> lexer::SyntaxError {
         (self.at, message.to_owned())
     }
 
@@ -159,8 +162,8 @@ impl Parser<'_> {
     }
 
     fn term(&mut self) -> Result<bool, lexer::SyntaxError> {
-        if self.depth > DEEPEST {
-            return Err(self.broken("expression nested too deeply"));
+        if self.depth > MAX_DEPTH {
+            return Err(self.error("expression nested too deeply"));
         }
         self.depth += 1;
         let value = self.plain_term();
@@ -174,13 +177,9 @@ impl Parser<'_> {
         }
         if self.take("(") {
             let value = self.any()?;
-            return if self.take(")") {
-                Ok(value)
-            } else {
-                Err(self.broken("missing closing ')'"))
-            };
+            return if self.take(")") { Ok(value) } else { Err(self.error("missing closing ')'")) };
         }
-        let begin = self.at;
+        let start = self.at;
         let sign = usize::from(self.rest().starts_with(['-', '+']));
         let length = self.rest()[sign..]
             .find(|it: char| !(it.is_ascii_alphanumeric() || it == '_'))
@@ -195,15 +194,15 @@ impl Parser<'_> {
         }
         let call = self.rest().strip_prefix('(').and_then(lexer::arguments);
         let Some((arguments, used)) = call else {
-            self.at = begin;
-            return Err(self.broken("unparsable conditional expression"));
+            self.at = start;
+            return Err(self.error("unparsable conditional expression"));
         };
         self.at += 1 + used;
         let value = self.predicate(&word, &arguments);
         if value.is_none() {
-            self.at = begin;
+            self.at = start;
         }
-        value.ok_or_else(|| self.broken("unparsable conditional expression"))
+        value.ok_or_else(|| self.error("unparsable conditional expression"))
     }
 
     fn predicate(&self, name: &str, arguments: &[String]) -> Option<bool> {
@@ -265,12 +264,12 @@ mod tests {
             ("-1000 && 200", true),
             ("", false),
         ] {
-            assert_eq!(holds(text, &variable), Ok(value), "{text}");
+            assert_eq!(evaluate(text, &variable), Ok(value), "{text}");
         }
         for text in ["foo(1)", "1 1", "(1", "defined(HOME", "200rrr", "-", "-defined(HOME)"] {
-            assert!(holds(text, &variable).is_err(), "{text}");
+            assert!(evaluate(text, &variable).is_err(), "{text}");
         }
-        assert!(holds(&"(".repeat(100_000), &variable).is_err());
-        assert!(holds(&"!".repeat(100_000), &variable).is_err());
+        assert!(evaluate(&"(".repeat(100_000), &variable).is_err());
+        assert!(evaluate(&"!".repeat(100_000), &variable).is_err());
     }
 }

@@ -26,8 +26,8 @@ use crate::model::proxy::Capture;
 use crate::model::section::Cache;
 use crate::model::server::DefaultFiles;
 use crate::model::{Global, When};
-use crate::overlay::{Moment, Overlay};
-use crate::rule::{Answer, SCOPES, list};
+use crate::overlay::{Overlay, Snapshot};
+use crate::rule::{ErrorPage, SCOPES, list};
 use crate::saved::SavedAddresses;
 use crate::{Environment, Options};
 
@@ -41,11 +41,11 @@ pub(crate) struct Context<'a> {
     /// a line with TLS uses them.
     pub(crate) default_tls_warnings: [Vec<Finding>; 2],
     /// The `global` keywords seen so far, among those for which the first line wins.
-    pub(crate) said: Vec<&'static str>,
+    pub(crate) seen_keywords: Vec<&'static str>,
     /// The `global` settings, once they are parsed.
     pub(crate) global: Global,
     /// `http-errors` sections.
-    pub(crate) http_errors: Vec<(String, Vec<Answer>)>,
+    pub(crate) http_errors: Vec<(String, Vec<ErrorPage>)>,
     /// `cache` sections.
     pub(crate) caches: Vec<Arc<Cache>>,
     /// `healthcheck` sections.
@@ -57,11 +57,11 @@ pub(crate) struct Context<'a> {
     /// `ssl-f-use` of the frontend that is being read.
     pub(crate) certificates: Vec<Certificate>,
     /// The loaded `ca-file` and `crl-file` files.
-    pub(crate) authorities: BTreeMap<PathBuf, PemFile>,
+    pub(crate) ca_files: BTreeMap<PathBuf, PemFile>,
     /// The `ca-file` and `crl-file` files of `default-server` lines.
     pub(crate) default_files: DefaultFiles,
     /// The CA files that have been checked for a root CA. Thousands of servers may name the same file.
-    pub(crate) sought_roots: BTreeSet<String>,
+    pub(crate) checked_ca_files: BTreeSet<String>,
     /// The certificates that are issued through ACME.
     pub(crate) managed: Vec<Arc<Managed>>,
     /// The files of all certificates that were read.
@@ -83,7 +83,7 @@ pub(crate) struct Context<'a> {
     /// References in expressions, which are checked after all sections.
     pub(crate) mentions: Vec<(Span, Mention)>,
     /// The location of the first use of each pattern list and map.
-    pub(crate) list_places: Vec<Span>,
+    pub(crate) list_spans: Vec<Span>,
     /// The files that rules modify, which are resolved after all sections.
     pub(crate) changed_lists: Vec<Arc<Target>>,
     /// `server-state-base`
@@ -95,7 +95,7 @@ pub(crate) struct Context<'a> {
     /// The environment with the changes of `default-path` and `setenv`.
     pub(crate) overlay: &'a Overlay<'a>,
     /// The overlay's state at each line of [`Global::lua_files`].
-    pub(crate) lua_moments: Vec<Moment>,
+    pub(crate) lua_snapshots: Vec<Snapshot>,
     pub(crate) ca_base: Option<PathBuf>,
     pub(crate) crt_base: Option<PathBuf>,
     pub(crate) key_base: Option<PathBuf>,
@@ -114,13 +114,13 @@ pub(crate) struct Context<'a> {
     /// `unix-bind`
     pub(crate) unix: UnixBind,
     /// Whether a setting needs `CAP_NET_ADMIN`: `usesrc`, `set-mark`.
-    pub(crate) administers_network: bool,
+    pub(crate) needs_net_admin: bool,
     /// The inputs that are unavailable when the current rule runs.
     pub(crate) missing: Needs,
     /// The inputs that the current rule's expressions and condition read.
-    pub(crate) looked_at: Needs,
+    pub(crate) rule_needs: Needs,
     /// The expressions of the current rule's action.
-    pub(crate) taken: Vec<Expression>,
+    pub(crate) rule_expressions: Vec<Expression>,
     /// The compiler of expressions, conditions and formats.
     pub(crate) compiler: sample::Compiler<'a>,
 }
@@ -135,7 +135,7 @@ pub(crate) struct UnixBind {
 impl<'a> Context<'a> {
     pub(crate) fn new(
         environment: &'a Overlay<'a>,
-        outside: &'a ExpressionFiles<'a>,
+        files: &'a ExpressionFiles<'a>,
         options: &'a Options,
     ) -> Self {
         Self {
@@ -144,7 +144,7 @@ impl<'a> Context<'a> {
             findings: Findings::default(),
             indexes: Indexes::default(),
             default_tls_warnings: Default::default(),
-            said: Vec::new(),
+            seen_keywords: Vec::new(),
             global: Global::default(),
             http_errors: Vec::new(),
             caches: Vec::new(),
@@ -152,9 +152,9 @@ impl<'a> Context<'a> {
             applications: Vec::new(),
             stored: Vec::new(),
             certificates: Vec::new(),
-            authorities: BTreeMap::new(),
+            ca_files: BTreeMap::new(),
             default_files: DefaultFiles::default(),
-            sought_roots: BTreeSet::new(),
+            checked_ca_files: BTreeSet::new(),
             managed: Vec::new(),
             certificate_files: BTreeSet::new(),
             section: "global".to_owned(),
@@ -165,13 +165,13 @@ impl<'a> Context<'a> {
             log_backends: Vec::new(),
             mentions: Vec::new(),
             is_disabled: false,
-            list_places: Vec::new(),
+            list_spans: Vec::new(),
             changed_lists: Vec::new(),
             state_base: None,
             state_files: BTreeMap::new(),
             saved: SavedAddresses::default(),
             overlay: environment,
-            lua_moments: Vec::new(),
+            lua_snapshots: Vec::new(),
             ca_base: None,
             crt_base: None,
             key_base: None,
@@ -182,16 +182,16 @@ impl<'a> Context<'a> {
             server_no_tickets: false,
             verify_servers: !options.trusts_servers,
             unix: UnixBind::default(),
-            administers_network: false,
+            needs_net_admin: false,
             missing: Needs::empty(),
-            looked_at: Needs::empty(),
-            taken: Vec::new(),
-            compiler: sample::Compiler::new(outside, Vec::new()),
+            rule_needs: Needs::empty(),
+            rule_expressions: Vec::new(),
+            compiler: sample::Compiler::new(files, Vec::new()),
         }
     }
 
     /// Starts a section with no ACLs. The ACLs of `defaults` apply only to the rules in `defaults`.
-    pub(crate) fn begin(&mut self, section: &str, name: &str) {
+    pub(crate) fn start_section(&mut self, section: &str, name: &str) {
         section.clone_into(&mut self.section);
         name.clone_into(&mut self.name);
         self.saved.file = None;
@@ -209,7 +209,7 @@ impl<'a> Context<'a> {
 
     /// Records the warnings and the error of a parsed line.
     pub(crate) fn report(&mut self, args: Args<'_>, result: Result<(), Fault>) {
-        self.list_places.resize(self.compiler.lists().len(), args.place);
+        self.list_spans.resize(self.compiler.lists().len(), args.span);
         self.findings.extend(args.warnings);
         self.findings.extend(result.err().map(|fault| *fault));
     }
@@ -220,8 +220,8 @@ impl<'a> Context<'a> {
     }
 
     /// Warns that a known keyword has no effect.
-    pub(crate) fn not_acted_on(&mut self, word: &str, place: Span) {
-        self.findings.push(no_effect(word, place));
+    pub(crate) fn warn_no_effect(&mut self, word: &str, span: Span) {
+        self.findings.push(no_effect(word, span));
     }
 
     /// The name of this host in statistics.
@@ -243,13 +243,17 @@ impl<'a> Context<'a> {
     pub(crate) fn user(&self, args: &mut Args<'_>) -> Result<u32, Fault> {
         let word = args.need("a user name")?;
         let found = self.environment.user(&word.text);
-        found.ok_or_else(|| nobody(word, format!("cannot find user id for '{}'", word.text)))
+        found.ok_or_else(|| {
+            unknown_account(word, format!("cannot find user id for '{}'", word.text))
+        })
     }
 
     pub(crate) fn group(&self, args: &mut Args<'_>) -> Result<u32, Fault> {
         let word = args.need("a group name")?;
         let found = self.environment.group(&word.text);
-        found.ok_or_else(|| nobody(word, format!("cannot find group id for '{}'", word.text)))
+        found.ok_or_else(|| {
+            unknown_account(word, format!("cannot find group id for '{}'", word.text))
+        })
     }
 
     /// Parses the name of an existing network namespace. `*` means the client's namespace.
@@ -279,12 +283,12 @@ impl<'a> Context<'a> {
     }
 
     /// The error pages of an `http-errors` section.
-    pub(crate) fn http_errors(&self, word: &Word) -> Result<Vec<Answer>, Fault> {
+    pub(crate) fn http_errors(&self, word: &Word) -> Result<Vec<ErrorPage>, Fault> {
         let found = self.http_errors.iter().find(|(name, _)| *name == word.text);
         if found.is_none() && self.is_disabled {
             return Ok(Vec::new());
         }
-        found.map(|(_, answers)| answers.clone()).ok_or_else(|| {
+        found.map(|(_, pages)| pages.clone()).ok_or_else(|| {
             let message = format!("unknown http-errors section '{}'", word.text);
             let known = self.http_errors.iter().map(|(name, _)| name.as_str());
             let mut finding = crate::keyword::similar_name(message, word, known);
@@ -336,17 +340,17 @@ impl<'a> Context<'a> {
     /// Loads a map for a script, with this match method.
     pub(crate) fn load_map(&mut self, file: &str, method: &str) -> Result<Expression, String> {
         let quoted = file.replace('\\', "\\\\").replace('"', "\\\"");
-        let made = self.compiler.expression(&format!("str(),map_{method}(\"{quoted}\")"));
-        made.map_err(|error| error.message)
+        let compiled = self.compiler.expression(&format!("str(),map_{method}(\"{quoted}\")"));
+        compiled.map_err(|error| error.message)
     }
 
     pub(crate) fn expression(&mut self, word: &Word) -> Result<Expression, Fault> {
-        let made = self.compiler.expression(&word.text);
-        let made = made.map_err(|error| Self::fault(std::slice::from_ref(word), error))?;
-        self.note(word.place);
-        self.finds(word, made.needs())?;
-        self.taken.push(made.clone());
-        Ok(made)
+        let compiled = self.compiler.expression(&word.text);
+        let compiled = compiled.map_err(|error| Self::fault(std::slice::from_ref(word), error))?;
+        self.record_mentions(word.span);
+        self.check_available(word, compiled.needs())?;
+        self.rule_expressions.push(compiled.clone());
+        Ok(compiled)
     }
 
     /// A number, or an expression that gives one.
@@ -374,12 +378,12 @@ impl<'a> Context<'a> {
     }
 
     fn format_of(&mut self, word: &Word, makes: Makes) -> Result<Format, Fault> {
-        let made = self.compiler.format(&word.text, makes);
-        let made = made.map_err(|error| Self::fault(std::slice::from_ref(word), error))?;
-        self.note(word.place);
-        self.finds(word, made.needs())?;
-        self.taken.extend(made.expressions().cloned());
-        Ok(made)
+        let compiled = self.compiler.format(&word.text, makes);
+        let compiled = compiled.map_err(|error| Self::fault(std::slice::from_ref(word), error))?;
+        self.record_mentions(word.span);
+        self.check_available(word, compiled.needs())?;
+        self.rule_expressions.extend(compiled.expressions().cloned());
+        Ok(compiled)
     }
 
     /// Compiles the expression of a rule. As in HAProxy, its converters may be separate words: `hdr(host), lower`.
@@ -388,27 +392,28 @@ impl<'a> Context<'a> {
         while args.peek().is_some_and(sample::Compiler::names_converter)
             && let Some(next) = args.word()
         {
-            word = Word::made(&format!("{},{}", word.text, next.text), word.place.to(next.place));
+            word =
+                Word::synthetic(&format!("{},{}", word.text, next.text), word.span.to(next.span));
         }
         self.expression(&word)
     }
 
     /// Compiles a format that belongs to no rule: a log format or `unique-id-format`.
     pub(crate) fn log_format(&mut self, word: &Word, makes: Makes) -> Result<Format, Fault> {
-        let made = self.compiler.format(&word.text, makes);
-        self.note(word.place);
-        made.map_err(|error| Self::fault(std::slice::from_ref(word), error))
+        let compiled = self.compiler.format(&word.text, makes);
+        self.record_mentions(word.span);
+        compiled.map_err(|error| Self::fault(std::slice::from_ref(word), error))
     }
 
     /// Records the references of the last compiled expression, with its location.
-    fn note(&mut self, place: Span) {
-        let named = self.compiler.mentions().into_iter().map(|named| (place, named));
+    fn record_mentions(&mut self, span: Span) {
+        let named = self.compiler.mentions().into_iter().map(|named| (span, named));
         self.mentions.extend(named.filter(|_| !self.is_disabled));
     }
 
     /// Records the inputs that an expression reads, and fails if they are unavailable at this stage.
-    fn finds(&mut self, word: &Word, needs: Needs) -> Result<(), Fault> {
-        self.looked_at |= needs;
+    fn check_available(&mut self, word: &Word, needs: Needs) -> Result<(), Fault> {
+        self.rule_needs |= needs;
         let what = match needs & self.missing {
             missing if missing.contains(Needs::REQUEST) => "request",
             missing if missing.contains(Needs::RESPONSE) => "response",
@@ -426,7 +431,7 @@ impl<'a> Context<'a> {
             return Ok(None);
         }
         let words = args.list();
-        let made = self.compiler.condition(words).map_err(|error| {
+        let compiled = self.compiler.condition(words).map_err(|error| {
             let mut fault = Self::fault(words, error);
             fault.message = format!(
                 "error detected while parsing an '{}' condition : {}",
@@ -434,28 +439,28 @@ impl<'a> Context<'a> {
             );
             fault
         })?;
-        self.note(args.place);
+        self.record_mentions(args.span);
         if let [word] = words {
             let runs = if word.text == "if" { "never" } else { "always" };
             let message = format!("no ACL follows '{}': the rule {runs} runs", word.text);
-            self.findings.push(Finding::advice(Usage::Never, message).at(word.place, ""));
+            self.findings.push(Finding::advice(Usage::Never, message).at(word.span, ""));
         }
-        self.looked_at |= made.needs();
-        if !made.needs().intersects(self.missing) {
-            return Ok(Some(made));
+        self.rule_needs |= compiled.needs();
+        if !compiled.needs().intersects(self.missing) {
+            return Ok(Some(compiled));
         }
         let message = format!(
             "part of the condition '{}' never matches: it reads data that is not available in '{}' rules",
-            made.text(),
+            compiled.text(),
             args.keyword
         );
-        self.findings.push(Finding::warning(Usage::Never, message).at(args.place, ""));
-        Ok(Some(made.without(self.missing)))
+        self.findings.push(Finding::warning(Usage::Never, message).at(args.span, ""));
+        Ok(Some(compiled.without(self.missing)))
     }
 
     /// Like [`Self::condition`], with the line's location.
     pub(crate) fn when(&mut self, args: &mut Args<'_>) -> Result<When, Fault> {
-        Ok(When { place: args.place, condition: self.condition(args)? })
+        Ok(When { place: args.span, condition: self.condition(args)? })
     }
 
     /// Adds a line to a named ACL.
@@ -472,7 +477,7 @@ impl<'a> Context<'a> {
                 format!("error detected while parsing ACL '{}' : {}", name.text, fault.message);
             fault
         })?;
-        self.note(name.place);
+        self.record_mentions(name.span);
         Ok(())
     }
 
@@ -546,7 +551,7 @@ impl sample::Files for ExpressionFiles<'_> {
 }
 
 /// The error for a user or group that does not exist on this host.
-fn nobody(word: &Word, message: String) -> Fault {
+fn unknown_account(word: &Word, message: String) -> Fault {
     let fault = *bad(word, message);
     Box::new(fault.help(format!("create it: adduser --system --group {}", word.text)))
 }

@@ -6,8 +6,8 @@ use crate::arguments::{Args, Fault, bad};
 use crate::lexer::Word;
 
 /// The highest number of a thread or a group.
-const MOST: u32 = 64;
-const LAST_PROCESSOR: u32 = 1023;
+const MAX_THREAD: u32 = 64;
+const MAX_CPU: u32 = 1023;
 
 /// The result of all `cpu-map` lines.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -42,17 +42,17 @@ impl CpuMap {
         };
         let has_first = numbers(word, group)?.contains(&1);
         let threads = threads.map(|threads| numbers(word, threads)).transpose()?;
-        let mut processors = BTreeSet::new();
+        let mut cpus = BTreeSet::new();
         let sets = args.rest();
         for part in sets.iter().flat_map(|word| word.text.split(',').map(move |it| (word, it))) {
-            processors.extend(range(part.0, part.1)?);
+            cpus.extend(range(part.0, part.1)?);
         }
-        if processors.is_empty() {
+        if cpus.is_empty() {
             return Err(args.missing("a list of CPU ranges"));
         }
         if is_auto {
-            let places = threads.as_ref().map_or(1, BTreeSet::len);
-            if places != processors.len() {
+            let count = threads.as_ref().map_or(1, BTreeSet::len);
+            if count != cpus.len() {
                 let message = "cpu-map : PROC/THREAD range and CPU sets must have the same size to be \
                                automatically bound";
                 return Err(bad(word, message));
@@ -63,13 +63,13 @@ impl CpuMap {
             return Ok(());
         }
         match threads {
-            None => self.all = Some(processors),
+            None => self.all = Some(cpus),
             Some(threads) if is_auto => {
-                let each = threads.into_iter().zip(processors);
+                let each = threads.into_iter().zip(cpus);
                 self.threads.extend(each.map(|(thread, own)| (thread, BTreeSet::from([own]))));
             }
             Some(threads) => {
-                self.threads.extend(threads.into_iter().map(|thread| (thread, processors.clone())));
+                self.threads.extend(threads.into_iter().map(|thread| (thread, cpus.clone())));
             }
         }
         Ok(())
@@ -80,16 +80,16 @@ impl CpuMap {
 fn numbers(word: &Word, text: &str) -> Result<BTreeSet<u32>, Fault> {
     let wrong = || {
         let message = format!(
-            "cpu-map : '{text}' is not a valid number/range. It supports numbers from 1 to {MOST}."
+            "cpu-map : '{text}' is not a valid number/range. It supports numbers from 1 to {MAX_THREAD}."
         );
         bad(word, message)
     };
     let (first, last) = match text {
-        "all" => (1, MOST),
-        "odd" => return Ok((1..=MOST).step_by(2).collect()),
-        "even" => return Ok((2..=MOST).step_by(2).collect()),
+        "all" => (1, MAX_THREAD),
+        "odd" => return Ok((1..=MAX_THREAD).step_by(2).collect()),
+        "even" => return Ok((2..=MAX_THREAD).step_by(2).collect()),
         _ => match text.split_once('-') {
-            Some((first, "")) => (first.parse().map_err(|_| wrong())?, MOST),
+            Some((first, "")) => (first.parse().map_err(|_| wrong())?, MAX_THREAD),
             Some((first, last)) => {
                 (first.parse().map_err(|_| wrong())?, last.parse().map_err(|_| wrong())?)
             }
@@ -97,17 +97,17 @@ fn numbers(word: &Word, text: &str) -> Result<BTreeSet<u32>, Fault> {
         },
     };
     let (first, last): (u32, u32) = (first.min(last), last.max(first));
-    if first == 0 || last > MOST { Err(wrong()) } else { Ok((first..=last).collect()) }
+    if first == 0 || last > MAX_THREAD { Err(wrong()) } else { Ok((first..=last).collect()) }
 }
 
 /// `3`, `0-7`, `2-`
 fn range(word: &Word, text: &str) -> Result<std::ops::RangeInclusive<usize>, Fault> {
     let wrong = |_| bad(word, format!("cpu-map : '{text}' is not a CPU range."));
     let (first, last) = text.split_once('-').unwrap_or((text, text));
-    let last = if last.is_empty() { Ok(MOST - 1) } else { last.parse() };
+    let last = if last.is_empty() { Ok(MAX_THREAD - 1) } else { last.parse() };
     let (first, last): (u32, u32) = (first.parse().map_err(wrong)?, last.map_err(wrong)?);
-    if first.max(last) > LAST_PROCESSOR {
-        let message = format!("cpu-map : supports CPU numbers from 0 to {LAST_PROCESSOR}.");
+    if first.max(last) > MAX_CPU {
+        let message = format!("cpu-map : supports CPU numbers from 0 to {MAX_CPU}.");
         return Err(bad(word, message));
     }
     Ok(first.min(last) as usize..=first.max(last) as usize)
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn threads_run_where_their_line_and_that_of_all_say() {
+    fn a_thread_gets_the_intersection_of_its_cpus_and_the_groups() {
         let map = read(&["1 0-3", "auto:1/1-2 2-3", "1/3 7", "1/odd 0"]).unwrap();
         let of = |thread| map.of(thread);
         assert_eq!((of(1), of(2)), (Some(vec![0]), Some(vec![3])));
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_range_is_refused() {
+    fn invalid_ranges_are_rejected() {
         for wrong in ["x 0", "1/65 0", "0 0", "1/ 0", "1 odd", "1 1024", "1", "auto:1/1-4 0-1"] {
             assert!(read(&[wrong]).is_err(), "{wrong}");
         }

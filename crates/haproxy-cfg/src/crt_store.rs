@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use crate::acme::{self, AcmeOptions, HasAcmeOptions};
 use crate::arguments::{Args, Fault};
 use crate::context::Context;
-use crate::keyword::{Keyword, Table, field, ignored_option, key, option, options, place::ANY};
+use crate::keyword::{
+    Keyword, Table, allowed_in::ANY, field, ignored_option, key, option, options,
+};
 use crate::lexer::Word;
 use crate::model::bind::Certificate;
 use crate::pem;
@@ -39,12 +41,12 @@ struct Load {
     response: Option<String>,
     issuer: Option<String>,
     ocsp_update: Option<bool>,
-    wish: AcmeOptions,
+    acme: AcmeOptions,
 }
 
 impl HasAcmeOptions for Load {
-    fn wish(&mut self) -> &mut AcmeOptions {
-        &mut self.wish
+    fn acme(&mut self) -> &mut AcmeOptions {
+        &mut self.acme
     }
 }
 
@@ -106,15 +108,15 @@ fn load(context: &mut Context<'_>, store: &mut Draft, args: &mut Args<'_>) -> Re
     let name = load.alias.as_ref().or((!store.name.is_empty()).then_some(&word.text));
     let name = name.map_or_else(|| file.clone(), |name| own(name).into());
     let key = load.key.as_ref().map(|key| based(store.key_base.as_ref(), key));
-    let called = name.clone();
+    let api_name = name.clone();
     let read = |context: &mut Context<'_>| {
         let mut found = tls::certificate(context, &word, (&file, key.as_deref()), &[])?;
         if let [one] = &mut found[..] {
-            one.path = called;
+            one.path = api_name;
         }
         Ok(found)
     };
-    let mut certificates = acme::leave(context, &word, (name, &file), &load.wish, read)?;
+    let mut certificates = acme::load_or_manage(context, &word, (name, &file), &load.acme, read)?;
     if let (Some(path), [one]) = (&load.response, &mut certificates[..]) {
         let response =
             context.binary_file(&word, &based(store.crt_base.as_ref(), path).to_string_lossy())?;
@@ -143,7 +145,7 @@ pub(crate) fn find(
 
 /// The stored certificate for this directory entry, with its settings from the store.
 pub(crate) fn of_entry(context: &Context<'_>, entry: &Path) -> Option<Certificate> {
-    let file = context.overlay.whole(entry);
+    let file = context.overlay.resolve(entry);
     context.stored.iter().flat_map(|it| &it.certificates).find(|it| it.file == file).cloned()
 }
 
@@ -157,7 +159,7 @@ mod tests {
     use crate::{Memory, Options};
 
     #[test]
-    fn a_line_has_the_response_that_the_store_names() {
+    fn a_bind_line_gets_the_ocsp_response_of_the_store() {
         let text = "crt-store\n crt-base /\n load crt a.pem ocsp a.der\nfrontend f\n bind :443 ssl crt /a.pem\n";
         let pem = "-----BEGIN CERTIFICATE-----\n-----BEGIN PRIVATE KEY-----\n";
         let here = Memory::new().with("/cfg", text).with("/a.pem", pem).with("/a.der", "good");

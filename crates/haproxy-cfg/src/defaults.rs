@@ -13,7 +13,7 @@ use crate::reader::Section;
 pub(crate) struct Defaults {
     pub(crate) name: Option<String>,
     /// The location of the section header.
-    pub(crate) place: Span,
+    pub(crate) span: Span,
     /// The settings that proxies inherit.
     pub(crate) draft: Box<Draft>,
     /// The types of sections that have inherited from this one, as bits.
@@ -58,7 +58,7 @@ impl Defaults {
         &mut self,
         kind: Option<Kind>,
         named: bool,
-        place: Span,
+        span: Span,
     ) -> Option<Finding> {
         let before = self.users;
         self.users |= match kind {
@@ -67,9 +67,9 @@ impl Defaults {
             _ => 0,
         } | if named { NAMED } else { UNNAMED };
         let proxy = &self.draft.proxy;
-        let opening = [&proxy.connection_rules, &proxy.session_rules];
-        let opening = opening.iter().any(|rules| !rules.is_empty());
-        let answering = !proxy.answer_rules.0.is_empty();
+        let connection_rules = [&proxy.connection_rules, &proxy.session_rules];
+        let connection_rules = connection_rules.iter().any(|rules| !rules.is_empty());
+        let has_response_rules = !proxy.answer_rules.0.is_empty();
         let rules = self.has_rules();
         let message = match kind {
             None if rules => {
@@ -78,11 +78,11 @@ impl Defaults {
             Some(Kind::Listen) if rules => {
                 "a listen section cannot inherit from a defaults section defining TCP/HTTP rules"
             }
-            Some(Kind::Backend) if opening => {
+            Some(Kind::Backend) if connection_rules => {
                 "a backend section cannot inherit from a defaults section defining \
                  'tcp-request connection' or 'tcp-request session' rules"
             }
-            Some(Kind::Frontend) if answering => {
+            Some(Kind::Frontend) if has_response_rules => {
                 "a frontend section cannot inherit from a defaults section defining \
                  'tcp-response content' rules"
             }
@@ -96,22 +96,22 @@ impl Defaults {
             {
                 let message = "the last defaults section is used implicitly here and by name elsewhere: \
                                always use 'from', or add a defaults section that no 'from' refers to";
-                let finding = Finding::warning(Consistency::Inherited, message).at(place, "");
-                return Some(finding.also(self.place, "the defaults section"));
+                let finding = Finding::warning(Consistency::Inherited, message).at(span, "");
+                return Some(finding.also(self.span, "the defaults section"));
             }
             _ => return None,
         };
-        let finding = Finding::error(Consistency::Inherited, message).at(place, "");
-        Some(finding.also(self.place, "the defaults section"))
+        let finding = Finding::error(Consistency::Inherited, message).at(span, "");
+        Some(finding.also(self.span, "the defaults section"))
     }
 
     /// Stores the unknown user groups in this section's rules, to be reported for each proxy that inherits them.
-    pub(crate) fn note_groups(&mut self, mentions: &[(Span, Mention)]) {
-        for (place, mention) in mentions {
+    pub(crate) fn record_groups(&mut self, mentions: &[(Span, Mention)]) {
+        for (span, mention) in mentions {
             if let Mention::UnknownGroup(message) = mention
                 && self.has_rules()
             {
-                self.draft.unknown_groups.push((*place, message.clone()));
+                self.draft.unknown_groups.push((*span, message.clone()));
             }
         }
     }

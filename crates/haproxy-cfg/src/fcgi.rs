@@ -9,7 +9,7 @@ use crate::acls;
 use crate::arguments::{Args, bad};
 use crate::context::Context;
 use crate::diagnostics::{Consistency, Finding, HaproxyLevel, Usage};
-use crate::keyword::{Keyword, SectionInfo, apply, field, key, place::ANY};
+use crate::keyword::{Keyword, SectionInfo, allowed_in::ANY, apply, field, key};
 use crate::log;
 use crate::model::fcgi::Application;
 use crate::model::log::Logging;
@@ -21,13 +21,13 @@ use crate::rule::list;
 use crate::value::{SWITCH, text};
 
 /// An `fcgi-app` section being parsed.
-struct Reading {
+struct AppDraft {
     application: Application,
     log_global: bool,
 }
 
 /// One row for each keyword.
-static KEYWORDS: &[&[Keyword<Reading>]] = &[&[
+static KEYWORDS: &[&[Keyword<AppDraft>]] = &[&[
     field("docroot", text("<path>", "<path> as argument"), |it| &mut it.application.root),
     field("index", text("<filename>", "<filename> as argument"), |it| &mut it.application.index),
     key("path-info", "<regex>", ANY, |context, it, args| {
@@ -44,9 +44,9 @@ static KEYWORDS: &[&[Keyword<Reading>]] = &[&[
         let what = "<name> and <value> as arguments";
         let name = args.text(what)?;
         let value = context.format(args.need(what)?)?;
-        let as_seen =
+        let normalize =
             |it: char| if it.is_ascii_alphanumeric() { it.to_ascii_uppercase() } else { '_' };
-        let name = name.chars().map(as_seen).collect();
+        let name = name.chars().map(normalize).collect();
         it.application.parameters.push((name, value, context.condition(args)?));
         Ok(())
     }),
@@ -76,38 +76,38 @@ static KEYWORDS: &[&[Keyword<Reading>]] = &[&[
 /// Reads a section.
 pub(crate) fn section(section: &Section, context: &mut Context<'_>) {
     let [head, name, others @ ..] = &section.head.words[..] else { return };
-    let place = head.place.to(name.place);
+    let span = head.span.to(name.span);
     if let Some(other) = others.first() {
         let message = format!("'fcgi-app' cannot handle unexpected argument '{}'.", other.text);
-        context.findings.push(Finding::error(Usage::Arguments, message).at(other.place, ""));
+        context.findings.push(Finding::error(Usage::Arguments, message).at(other.span, ""));
     }
     if let Some(first) = context.applications.iter().find(|it| *it.name == *name.text) {
         let message = format!("fcgi-app section '{}' has the same name as another one", name.text);
-        let finding = Finding::error(Consistency::Duplicate, message).at(place, "");
+        let finding = Finding::error(Consistency::Duplicate, message).at(span, "");
         let finding = finding.also(first.place, "declared here");
         context.findings.push(finding);
         return;
     }
-    context.begin("fcgi-app", &name.text);
+    context.start_section("fcgi-app", &name.text);
     context.list = list::REQUEST;
     context.missing = Needs::RESPONSE;
     let application = Application {
         name: name.text.as_str().into(),
-        place,
+        place: span,
         logs: Logging { tag: Some(name.text.clone()), ..Logging::default() },
         keep: true,
         requests: 1,
         ..Application::default()
     };
-    let mut reading = Reading { application, log_global: false };
-    let site = SectionInfo { place: ANY, section: "fcgi-app", name: &name.text };
+    let mut draft = AppDraft { application, log_global: false };
+    let info = SectionInfo { bit: ANY, section: "fcgi-app", name: &name.text };
     let before = context.findings.len();
-    for line in acls::together(&section.lines, context) {
-        apply(KEYWORDS, site, context, &mut reading, line);
+    for line in acls::grouped(&section.lines, context) {
+        apply(KEYWORDS, info, context, &mut draft, line);
     }
     context.missing = Needs::empty();
     acls::unused(section, context);
-    let Reading { mut application, log_global } = reading;
+    let AppDraft { mut application, log_global } = draft;
     if log_global {
         application.logs.targets.extend(context.global.logs.iter().cloned());
     }
@@ -115,14 +115,14 @@ pub(crate) fn section(section: &Section, context: &mut Context<'_>) {
         context.findings[before..].iter().all(|finding| finding.class != HaproxyLevel::Alert);
     if application.root.is_empty() && read {
         let message = format!("fcgi-app '{}': no docroot configured.", name.text);
-        context.findings.push(Finding::error(Consistency::Undefined, message).at(place, ""));
+        context.findings.push(Finding::error(Consistency::Undefined, message).at(span, ""));
     }
     if application.requests > 1 && !application.multiplexes && !application.ask {
         let message = format!(
             "fcgi-app '{}': multiplexing not supported, ignore the option 'max-reqs'.",
             name.text
         );
-        context.findings.push(Finding::warning(Consistency::Undefined, message).at(place, ""));
+        context.findings.push(Finding::warning(Consistency::Undefined, message).at(span, ""));
     }
     context.applications.push(Arc::new(application));
 }
@@ -137,7 +137,7 @@ pub(crate) fn used(
     args.rest();
     if !matches!(context.section.as_str(), "backend" | "listen") {
         let message = format!("'{}' only available in backend or listen section", args.keyword);
-        return Err(Box::new(Finding::error(Usage::Misplaced, message).at(args.place, "")));
+        return Err(Box::new(Finding::error(Usage::Misplaced, message).at(args.span, "")));
     }
     if draft.application.as_ref().is_some_and(|first| first.text != name.text) {
         return Err(bad(name, "only one fcgi-app supported per backend"));
@@ -150,33 +150,33 @@ pub(crate) fn used(
 pub(crate) fn finish(draft: &mut Draft, context: &mut Context<'_>) {
     let proxy = &mut draft.proxy;
     let name = Arc::clone(&proxy.name);
-    let mut wrong = |place: Span, message: String| {
-        context.findings.push(Finding::error(Consistency::Undefined, message).at(place, ""));
+    let mut report_error = |span: Span, message: String| {
+        context.findings.push(Finding::error(Consistency::Undefined, message).at(span, ""));
     };
     let http = proxy.mode == Mode::Http;
-    let speaks = |protocol: &Option<String>| protocol.as_deref() == Some("fcgi");
-    for bind in proxy.binds.iter().filter(|bind| speaks(&bind.protocol)) {
+    let is_fcgi = |protocol: &Option<String>| protocol.as_deref() == Some("fcgi");
+    for bind in proxy.binds.iter().filter(|bind| is_fcgi(&bind.protocol)) {
         let message = format!("proxy '{name}' : MUX protocol 'fcgi' is not usable for 'bind'");
-        wrong(bind.place, message);
+        report_error(bind.place, message);
     }
     if proxy.kind == Kind::Frontend {
         return;
     }
-    let servers = proxy.servers.iter().filter(|server| speaks(&server.protocol));
+    let servers = proxy.servers.iter().filter(|server| is_fcgi(&server.protocol));
     for server in servers.clone().filter(|_| !http) {
         let message = format!(
             "proxy '{name}' : MUX protocol 'fcgi' is not usable for server '{}'",
             server.name
         );
-        wrong(server.place, message);
+        report_error(server.place, message);
     }
-    for server in proxy.servers.iter().filter(|server| speaks(&server.check.protocol)) {
+    for server in proxy.servers.iter().filter(|server| is_fcgi(&server.check.protocol)) {
         let message = format!(
             "proxy '{name}': server '{}' uses an incompatible MUX protocol for the selected check type",
             server.name
         );
         if !matches!(proxy.checks_of(server).kind, crate::model::check::CheckKind::Http(_)) {
-            wrong(server.place, message);
+            report_error(server.place, message);
         }
     }
     let Some(word) = draft.application.take() else {
@@ -185,17 +185,17 @@ pub(crate) fn finish(draft: &mut Draft, context: &mut Context<'_>) {
                 "proxy '{name}': FCGI server '{}' has no FCGI app configured.",
                 server.name
             );
-            wrong(server.place, message);
+            report_error(server.place, message);
         }
         return;
     };
     if !http {
         let message = format!("proxy '{name}': FCGI application cannot be used in non-HTTP mode.");
-        return wrong(word.place, message);
+        return report_error(word.span, message);
     }
     if servers.count() == 0 {
         let message = format!("proxy '{name}': FCGI app configured but no FCGI server found.");
-        wrong(word.place, message);
+        report_error(word.span, message);
     }
     let found = context.applications.iter().find(|it| *it.name == *word.text).cloned();
     if found.is_none() {
@@ -209,7 +209,7 @@ pub(crate) fn finish(draft: &mut Draft, context: &mut Context<'_>) {
     // The application needs the body's length in advance, so a chunked body must be buffered.
     proxy.options.buffer_request = true;
     // The application cannot distinguish the headers `X_A` and `X-A`.
-    if !draft.names_said {
+    if !draft.restricts_names_explicitly {
         proxy.options.restrict_names = Some(false);
     }
 }

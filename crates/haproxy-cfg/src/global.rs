@@ -12,7 +12,7 @@ use crate::algorithms::{self, List};
 use crate::arguments::{Args, Fault, bad, unenforced};
 use crate::context::Context;
 use crate::diagnostics::{Finding, Usage};
-use crate::keyword::{Keyword, done, field, key, listed, place::ANY};
+use crate::keyword::{Keyword, allowed_in::ANY, done, field, key, listed};
 use crate::model::Global;
 use crate::model::action::Set;
 use crate::model::bind::Versions;
@@ -44,8 +44,8 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     })
     .negatable(),
     key("maxconn", "<number>", ANY, |_, it: &mut Global, args| {
-        it.maxconn_place = Some(args.place);
-        put(&mut it.maxconn, Some(args.amount(u32::MAX.into())? as u32).filter(|most| *most > 0))
+        it.maxconn_place = Some(args.span);
+        put(&mut it.maxconn, Some(args.amount(u32::MAX.into())? as u32).filter(|max| *max > 0))
     }),
     field("maxconnrate", AMOUNT, |it| &mut it.max_connection_rate),
     field("maxsessrate", AMOUNT, |it| &mut it.max_session_rate),
@@ -56,7 +56,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
         let number: u32 = args.number(1..=u32::MAX)?;
         let message = "nbproc is not supported any more since HAProxy 2.5. Threads will automatically be \
                        used on multi-processor machines if available";
-        let finding = Finding::deprecated(Usage::Removed, message).at(args.place, "");
+        let finding = Finding::deprecated(Usage::Removed, message).at(args.span, "");
         context.findings.push(if number == 1 { finding.help("remove this line") } else { finding });
         Ok(())
     })
@@ -69,11 +69,11 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     key("setcap", "<capability>[,…]", ANY, |context, it, args| {
         let word = args.need("a list of capabilities")?;
         if let Some(more) = args.rest().first() {
-            context.not_acted_on("setcap arguments after a space", more.place);
+            context.warn_no_effect("setcap arguments after a space", more.span);
         }
         for name in word.text.split_terminator(',') {
             let name = [word.with_text(name)];
-            let mut name = Args::new("setcap", args.place, &name, args.prefix);
+            let mut name = Args::new("setcap", args.span, &name, args.prefix);
             it.capabilities.push(name.choice(Capability::WORDS)?);
         }
         Ok(())
@@ -149,7 +149,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
         &mut it.tls.trusting_scripts
     }),
     key("httpclient.resolvers.id", "<section>", ANY, |_, it, args| {
-        set(&mut it.own_resolvers, args.text("a 'resolvers' section").map(|it| (it, args.place)))
+        set(&mut it.own_resolvers, args.text("a 'resolvers' section").map(|it| (it, args.span)))
     }),
     key("httpclient.resolvers.prefer", "ipv4|ipv6", ANY, |_, it, args| {
         set(&mut it.own_ipv4_first, args.choice(&[("ipv4", true), ("ipv6", false)]))
@@ -207,7 +207,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     }),
     key("default-path", "current|config|parent|origin <path>", ANY, |context, _, args| {
         let word = args.need("'current', 'config', 'parent' or 'origin'")?;
-        context.overlay.begin_at(match word.text.as_str() {
+        context.overlay.set_origin(match word.text.as_str() {
             "current" => Origin::Current,
             "config" => Origin::Config,
             "parent" => Origin::Parent,
@@ -227,7 +227,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
         ANY,
         |context, _, args| {
             while let Some(word) = args.word() {
-                args.begin(&format!("unix-bind {}", word.text), word.place);
+                args.start_keyword(&format!("unix-bind {}", word.text), word.span);
                 match word.text.as_str() {
                     "prefix" => context.unix.prefix = args.text("a path")?,
                     "mode" => context.unix.permissions.0 = Some(bind::mode(args)?),
@@ -277,7 +277,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
         },
     ),
     key("ssl-load-extra-del-ext", "", ANY, |context, _, _| {
-        put(&mut context.extras.cuts_ending, true)
+        put(&mut context.extras.strips_extension, true)
     }),
     key("ssl-skip-self-issued-ca", "", ANY, |context, _, _| {
         put(&mut context.extras.skips_roots, true)
@@ -368,14 +368,14 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     key("ssl-security-level", "<0..5>", ANY, |context, _, args| {
         let level = args.number(0..=5)?;
         let what = format!("ssl-security-level {level}");
-        algorithms::security_level(level, &what, args.place, &mut context.findings)
+        algorithms::security_level(level, &what, args.span, &mut context.findings)
     })
     .note("the level is always 2: a lower one has no effect, a higher one is an error"),
     key("ssl-provider", "<name>", ANY, |context, _: &mut Global, args| {
         if joined(args).to_ascii_lowercase().contains("fips") {
-            return Err(unenforced(&args.keyword, args.place, "there is no FIPS mode"));
+            return Err(unenforced(&args.keyword, args.span, "there is no FIPS mode"));
         }
-        context.not_acted_on(&args.keyword, args.place);
+        context.warn_no_effect(&args.keyword, args.span);
         Ok(())
     })
     .because("OpenSSL is not used; a value that asks for FIPS is an error")
@@ -557,8 +557,8 @@ fn script(
 ) -> Result<(), Fault> {
     let word = args.need("a file name")?;
     let arguments = args.rest().iter().map(|word| word.text.clone()).collect();
-    context.lua_moments.push(context.overlay.moment());
-    it.lua_files.push((Path::new(&word.text).to_owned(), arguments, shared, word.place));
+    context.lua_snapshots.push(context.overlay.snapshot());
+    it.lua_files.push((Path::new(&word.text).to_owned(), arguments, shared, word.span));
     Ok(())
 }
 
@@ -574,14 +574,14 @@ fn tls_options(
             continue;
         }
         match word.text.as_str() {
-            "ssl-min-ver" => versions.least = Some(tls::least_version(args)?),
+            "ssl-min-ver" => versions.least = Some(tls::min_version(args)?),
             "ssl-max-ver" => versions.most = Some(tls::version(args)?),
             _ => {
                 let message = format!(
                     "unknown option '{}' on global statement '{}'",
                     word.text, args.keyword
                 );
-                context.findings.push(Finding::error(Usage::Unknown, message).at(word.place, ""));
+                context.findings.push(Finding::error(Usage::Unknown, message).at(word.span, ""));
             }
         }
     }
@@ -606,7 +606,7 @@ fn lenient(field: &mut bool, args: &mut Args<'_>) -> Result<(), Fault> {
         Some("off") => put(field, false),
         _ => {
             let message = format!("'{}' has no effect without 'on' or 'off'", args.keyword);
-            args.warnings.push(Finding::warning(Usage::Arguments, message).at(args.place, ""));
+            args.warnings.push(Finding::warning(Usage::Arguments, message).at(args.span, ""));
             Ok(())
         }
     }

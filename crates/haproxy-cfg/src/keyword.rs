@@ -16,7 +16,7 @@ use crate::reference::Support;
 use crate::value::{Field, Value};
 
 /// The sections that allow a keyword, as bits.
-pub(crate) mod place {
+pub(crate) mod allowed_in {
     pub(crate) const DEFAULTS: u8 = 1;
     pub(crate) const FRONTEND: u8 = 2;
     pub(crate) const LISTEN: u8 = 4;
@@ -60,7 +60,7 @@ pub(crate) struct Keyword<T: 'static> {
     /// The usage text. That of a field is derived from its [`Value`].
     pub(crate) arguments: &'static str,
     /// The sections or rule sets that allow the keyword, as bits.
-    pub(crate) places: u8,
+    pub(crate) allowed_in: u8,
     /// Whether `no` or `default` may precede the keyword.
     pub(crate) negatable: bool,
     /// How the keyword is handled.
@@ -104,43 +104,51 @@ impl<T> Keyword<T> {
     }
 
     /// The warning that the keyword has no effect. `written` is its name in the message.
-    pub(crate) fn warning(&self, written: &str, place: Span) -> Finding {
+    pub(crate) fn warning(&self, written: &str, span: Span) -> Finding {
         match self.support {
-            Support::NoEffect(reason) => no_effect(written, place).help(reason),
-            _ => no_effect(written, place),
+            Support::NoEffect(reason) => no_effect(written, span).help(reason),
+            _ => no_effect(written, span),
         }
     }
 }
 
 /// A keyword that sets a field, and is allowed in any section that uses the table.
 pub(crate) const fn field<T>(name: &'static str, value: Value, target: Target<T>) -> Keyword<T> {
-    field_in(name, place::ANY, value, target)
+    field_in(name, allowed_in::ANY, value, target)
 }
 
 /// A keyword that sets a field, and is allowed only in some sections.
 pub(crate) const fn field_in<T>(
     name: &'static str,
-    places: u8,
+    allowed_in: u8,
     value: Value,
     target: Target<T>,
 ) -> Keyword<T> {
     let negatable = value.is_switch();
     let with = Handling::Field(target, value);
-    Keyword { name, others: &[], arguments: "", places, negatable, with, support: Support::Full }
+    Keyword {
+        name,
+        others: &[],
+        arguments: "",
+        allowed_in,
+        negatable,
+        with,
+        support: Support::Full,
+    }
 }
 
 /// A keyword with its own argument parser.
 pub(crate) const fn key<T>(
     name: &'static str,
     arguments: &'static str,
-    places: u8,
+    allowed_in: u8,
     read: Read<T>,
 ) -> Keyword<T> {
     Keyword {
         name,
         others: &[],
         arguments,
-        places,
+        allowed_in,
         negatable: false,
         with: Handling::Read(read),
         support: Support::Full,
@@ -151,12 +159,12 @@ pub(crate) const fn key<T>(
 const UNIMPLEMENTED: Support = Support::NoEffect("Standfast does not implement it");
 
 /// Keywords that are accepted but have no effect.
-pub(crate) const fn ignored<T>(others: &'static [&'static str], places: u8) -> Keyword<T> {
+pub(crate) const fn ignored<T>(others: &'static [&'static str], allowed_in: u8) -> Keyword<T> {
     Keyword {
         name: "",
         others,
         arguments: "…",
-        places,
+        allowed_in,
         negatable: true,
         with: Handling::Ignored,
         support: UNIMPLEMENTED,
@@ -164,12 +172,12 @@ pub(crate) const fn ignored<T>(others: &'static [&'static str], places: u8) -> K
 }
 
 /// Keywords that the reader has already handled, or that need no handling.
-pub(crate) const fn done<T>(others: &'static [&'static str], places: u8) -> Keyword<T> {
+pub(crate) const fn done<T>(others: &'static [&'static str], allowed_in: u8) -> Keyword<T> {
     Keyword {
         name: "",
         others,
         arguments: "…",
-        places,
+        allowed_in,
         negatable: false,
         with: Handling::Done,
         support: Support::Full,
@@ -192,7 +200,7 @@ pub(crate) type Table<T> = &'static [&'static [Keyword<T>]];
 #[derive(Clone, Copy)]
 pub(crate) struct SectionInfo<'a> {
     /// The section's bit in [`allowed_in`].
-    pub(crate) place: u8,
+    pub(crate) bit: u8,
     /// `global`, `frontend`, …
     pub(crate) section: &'a str,
     /// The section's name.
@@ -235,7 +243,7 @@ fn find<T>(
 /// Parses a line with a table, and records any findings.
 pub(crate) fn apply<T>(
     table: Table<T>,
-    site: SectionInfo<'_>,
+    info: SectionInfo<'_>,
     context: &mut Context<'_>,
     target: &mut T,
     line: &Line,
@@ -246,14 +254,14 @@ pub(crate) fn apply<T>(
     let first = line.words.first().map_or("", |word| &word.text);
     let second = line.words.get(1).map_or("", |word| &word.text);
     let Some((row, name)) = find(table, &mut context.indexes, first, second) else {
-        let finding = unknown(table, site, &line.words);
+        let finding = unknown(table, info, &line.words);
         context.findings.push(finding);
         return;
     };
     let length = 1 + usize::from(name.contains(' '));
-    let head = line.words[0].place.to(line.words[length - 1].place);
-    if row.places & site.place == 0 {
-        context.findings.push(misplaced(name, site, head));
+    let head = line.words[0].span.to(line.words[length - 1].span);
+    if row.allowed_in & info.bit == 0 {
+        context.findings.push(misplaced(name, info, head));
         return;
     }
     if line.prefix != Prefix::None && !row.negatable {
@@ -266,15 +274,15 @@ pub(crate) fn apply<T>(
         context.findings.push(Finding::error(Usage::Arguments, message).at(head, ""));
         return;
     }
-    if site.section == "global"
-        && let Some(first) = FIRST.iter().find(|first| first.contains(&name))
+    if info.section == "global"
+        && let Some(first) = FIRST_WINS.iter().find(|first| first.contains(&name))
     {
-        if context.said.contains(&first[0]) {
+        if context.seen_keywords.contains(&first[0]) {
             let message = format!("'{name}' already specified. Continuing");
             context.findings.push(Finding::warning(Usage::Value, message).at(head, ""));
             return;
         }
-        context.said.push(first[0]);
+        context.seen_keywords.push(first[0]);
     }
     let mut args = Args::new(name, head, &line.words[length..], line.prefix);
     match row.with {
@@ -284,19 +292,19 @@ pub(crate) fn apply<T>(
         Handling::Field(field, value) => {
             let field = field(target);
             let result = field.set(context, &mut args, value);
-            let result = result.and_then(|()| end(&mut args, site, || field.form(value)));
+            let result = result.and_then(|()| end(&mut args, info, || field.form(value)));
             context.report(args, result);
         }
         Handling::Read(read) => {
             let result = read(context, target, &mut args);
-            let result = result.and_then(|()| end(&mut args, site, || row.arguments.to_owned()));
+            let result = result.and_then(|()| end(&mut args, info, || row.arguments.to_owned()));
             context.report(args, result);
         }
     }
 }
 
 /// The `global` keywords for which the first line wins, each with its aliases. For all others the last line wins.
-const FIRST: &[&[&str]] = &[
+const FIRST_WINS: &[&[&str]] = &[
     &["chroot"],
     &["cluster-secret"],
     &["fd-hard-limit"],
@@ -317,7 +325,7 @@ const FIRST: &[&[&str]] = &[
 ];
 
 /// The keywords whose extra arguments HAProxy ignores: `stats realm HAProxy Statistics` is valid.
-const OPEN: &[&str] = &[
+const LENIENT: &[&str] = &[
     "balance",
     "capture cookie",
     "clitcpka-cnt",
@@ -387,21 +395,22 @@ const OPEN: &[&str] = &[
 ];
 
 /// The sections in which HAProxy ignores the extra arguments of every keyword.
-const OPEN_SECTIONS: &[&str] = &["mailers", "resolvers", "ring"];
+const LENIENT_SECTIONS: &[&str] = &["mailers", "resolvers", "ring"];
 
 /// Reports extra arguments. `form` returns the usage text.
 fn end(
     args: &mut Args<'_>,
-    site: SectionInfo<'_>,
+    info: SectionInfo<'_>,
     form: impl FnOnce() -> String,
 ) -> Result<(), Fault> {
     // An empty word ends the line, unless that would drop a rule's condition.
-    if !args.has_condition() && !args.goes_on() {
+    if !args.has_condition() && !args.has_more() {
         return Ok(());
     }
     match args.end(form) {
         Err(fault)
-            if OPEN.contains(&args.keyword.as_str()) || OPEN_SECTIONS.contains(&site.section) =>
+            if LENIENT.contains(&args.keyword.as_str())
+                || LENIENT_SECTIONS.contains(&info.section) =>
         {
             let severity = Severity::Warning;
             args.warnings.push(Finding { severity, class: severity.into(), ..*fault });
@@ -411,14 +420,14 @@ fn end(
     }
 }
 
-pub(crate) fn misplaced(keyword: &str, site: SectionInfo<'_>, head: Span) -> Finding {
-    let (section, name) = (site.section, site.name);
+pub(crate) fn misplaced(keyword: &str, info: SectionInfo<'_>, head: Span) -> Finding {
+    let (section, name) = (info.section, info.name);
     let word = keyword.strip_prefix("option ").unwrap_or(keyword);
-    if site.place == place::DEFAULTS {
+    if info.bit == allowed_in::DEFAULTS {
         let message = format!("'{word}' not allowed in 'defaults' section");
         return Finding::error(Usage::Misplaced, message).at(head, "");
     }
-    let lacks = if site.place == place::FRONTEND { "backend" } else { "frontend" };
+    let lacks = if info.bit == allowed_in::FRONTEND { "backend" } else { "frontend" };
     if ["server", "default-server", "server-template"].contains(&keyword) {
         let message =
             format!("'{word}' not allowed because {section} '{name}' has no {lacks} capability");
@@ -433,7 +442,7 @@ pub(crate) fn misplaced(keyword: &str, site: SectionInfo<'_>, head: Span) -> Fin
     }
 }
 
-fn unknown<T>(table: Table<T>, site: SectionInfo<'_>, words: &[Word]) -> Finding {
+fn unknown<T>(table: Table<T>, info: SectionInfo<'_>, words: &[Word]) -> Finding {
     let word = &words[0];
     let seconds: Vec<&str> = table
         .iter()
@@ -446,13 +455,13 @@ fn unknown<T>(table: Table<T>, site: SectionInfo<'_>, words: &[Word]) -> Finding
     if seconds.is_empty() {
         let names = table.iter().copied().flatten().flat_map(Keyword::names);
         let firsts = names.map(|name| name.split(' ').next().unwrap_or_default());
-        let message = format!("unknown keyword '{}' in '{}' section", word.text, site.section);
+        let message = format!("unknown keyword '{}' in '{}' section", word.text, info.section);
         return similar(message, word, firsts);
     }
     match words.get(1) {
         None => {
             let message = format!("'{}' expects one of {}", word.text, listed(&seconds));
-            Finding::error(Usage::Arguments, message).at(word.place, "")
+            Finding::error(Usage::Arguments, message).at(word.span, "")
         }
         Some(second) if word.text == "option" => {
             similar(format!("unknown option '{}'", second.text), second, seconds)
@@ -474,10 +483,10 @@ pub(crate) fn similar<'a>(
     match meant::guess(&word.text, known) {
         Some(close) => {
             let message = format!("{message}; did you mean '{}' maybe ?", close.word);
-            let finding = Finding::error(Usage::Unknown, message).at(word.place, "");
-            finding.suggest_guess(word.place, close)
+            let finding = Finding::error(Usage::Unknown, message).at(word.span, "");
+            finding.suggest_guess(word.span, close)
         }
-        None => Finding::error(Usage::Unknown, message).at(word.place, ""),
+        None => Finding::error(Usage::Unknown, message).at(word.span, ""),
     }
 }
 
@@ -500,7 +509,7 @@ pub(crate) fn listed(words: &[&str]) -> String {
 }
 
 /// The error for an unknown option lists the valid ones if there are at most this many.
-const FEW: usize = 16;
+const MAX_LISTED: usize = 16;
 
 /// Parses a sequence of options on one line, such as `bind`, `server` or `stats socket`. `what` is
 /// the prefix of messages, as in `'bind :80' in section 'frontend'`.
@@ -521,11 +530,11 @@ pub(crate) fn options<T>(
             let message = format!("{what} : unknown keyword '{}'", word.text);
             let finding = similar(message, word, names.iter().copied());
             return Err(Box::new(match names.len() {
-                ..=FEW => finding.help(format!("valid keywords: {}", listed(&names))),
+                ..=MAX_LISTED => finding.help(format!("valid keywords: {}", listed(&names))),
                 _ => finding,
             }));
         };
-        args.begin(if inside.is_empty() { row.name } else { &word.text }, word.place);
+        args.start_keyword(if inside.is_empty() { row.name } else { &word.text }, word.span);
         match row.with {
             Handling::Field(field, value) => field(target).set(context, args, value)?,
             Handling::Read(read) => read(context, target, args)?,
@@ -534,7 +543,7 @@ pub(crate) fn options<T>(
                 for _ in 0..row.arguments.split_whitespace().count() {
                     args.need("an argument")?;
                 }
-                context.findings.push(row.warning(row.name, word.place));
+                context.findings.push(row.warning(row.name, word.span));
             }
         }
     }
@@ -547,7 +556,7 @@ pub(crate) const fn ignored_option<T>(name: &'static str, arguments: &'static st
         name,
         others: &[],
         arguments,
-        places: place::ANY,
+        allowed_in: allowed_in::ANY,
         negatable: false,
         with: Handling::Ignored,
         support: UNIMPLEMENTED,
@@ -560,5 +569,5 @@ pub(crate) const fn option<T>(
     arguments: &'static str,
     read: Read<T>,
 ) -> Keyword<T> {
-    key(name, arguments, place::ANY, read)
+    key(name, arguments, allowed_in::ANY, read)
 }

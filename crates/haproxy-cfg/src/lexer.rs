@@ -10,7 +10,7 @@ pub(crate) struct Word {
     /// The text, without quotes and escapes.
     pub(crate) text: String,
     /// The word's location in the source.
-    pub(crate) place: Span,
+    pub(crate) span: Span,
     /// The offset of the text in `span`, if it appears there unchanged.
     offset: Option<usize>,
 }
@@ -25,19 +25,19 @@ impl Word {
     /// The location of a byte range of the text, or of the whole word if quotes or variables have changed the text.
     pub(crate) fn part(&self, range: std::ops::Range<usize>) -> Span {
         match self.offset {
-            Some(offset) => self.place.part(offset + range.start, range.len()),
-            None => self.place,
+            Some(offset) => self.span.part(offset + range.start, range.len()),
+            None => self.span,
         }
     }
 
     /// A word that is not in the source, attributed to `span`.
-    pub(crate) fn made(text: &str, place: Span) -> Self {
-        Self { text: text.to_owned(), place, offset: None }
+    pub(crate) fn synthetic(text: &str, span: Span) -> Self {
+        Self { text: text.to_owned(), span, offset: None }
     }
 
     /// A word with the same location and another text.
     pub(crate) fn with_text(&self, text: impl Into<String>) -> Self {
-        Self { text: text.into(), place: self.place, offset: None }
+        Self { text: text.into(), span: self.span, offset: None }
     }
 }
 
@@ -91,17 +91,17 @@ pub(crate) fn split_with_unset(
         let quoted = single.is_some() || double.is_some();
         match byte {
             b'#' if !quoted => break,
-            _ if byte.is_ascii_whitespace() && !quoted => splitter.end(at),
+            _ if byte.is_ascii_whitespace() && !quoted => splitter.end_word(at),
             b'\'' if double.is_none() => {
-                splitter.begin(at);
+                splitter.start_word(at);
                 single = if single.is_some() { None } else { Some(at) };
             }
             b'"' if single.is_none() => {
-                splitter.begin(at);
+                splitter.start_word(at);
                 double = if double.is_some() { None } else { Some(at) };
             }
             b'\\' if single.is_none() => {
-                splitter.begin(at);
+                splitter.start_word(at);
                 let (value, length) = escape(&bytes[at..], double.is_some())
                     .ok_or((at, "truncated or invalid hexadecimal sequence".to_owned()))?;
                 splitter.text.push(value);
@@ -113,7 +113,7 @@ pub(crate) fn split_with_unset(
                 continue;
             }
             _ => {
-                splitter.begin(at);
+                splitter.start_word(at);
                 splitter.text.push(byte);
             }
         }
@@ -122,7 +122,7 @@ pub(crate) fn split_with_unset(
     if let Some(open) = single.or(double) {
         return Err((open, "unmatched quote".to_owned()));
     }
-    splitter.end(at);
+    splitter.end_word(at);
     Ok((splitter.words, splitter.all_unset))
 }
 
@@ -132,7 +132,7 @@ fn plain(line: &str, whole: Span) -> Vec<Word> {
     line.split_ascii_whitespace()
         .map(|text| Word {
             text: text.to_owned(),
-            place: whole.part(start(text), text.len()),
+            span: whole.part(start(text), text.len()),
             offset: Some(0),
         })
         .collect()
@@ -177,17 +177,17 @@ struct Splitter<'l> {
 }
 
 impl Splitter<'_> {
-    fn begin(&mut self, at: usize) {
+    fn start_word(&mut self, at: usize) {
         self.start.get_or_insert(at);
     }
 
-    fn end(&mut self, at: usize) {
+    fn end_word(&mut self, at: usize) {
         let Some(start) = self.start.take() else { return };
         let is_nothing = std::mem::take(&mut self.unset) && self.text.is_empty();
         // The line's non-UTF-8 bytes are already escaped, but those from `\x` sequences are not.
         let text = sample::raw::hide(&sample::raw::show(&std::mem::take(&mut self.text)));
         let offset = self.line.get(start..at).and_then(|raw| raw.find(&text));
-        let word = Word { text, place: self.whole.part(start, at - start), offset };
+        let word = Word { text, span: self.whole.part(start, at - start), offset };
         if let Some(name) = self.empty.take() {
             self.all_unset.push(Unset { name, word: word.clone(), index: self.words.len() });
         }
@@ -205,10 +205,10 @@ impl Splitter<'_> {
             None => (0, rest),
         };
         // Pseudo-variables such as `.FILE` start with a dot. The `$` of a JSON path (`$.name`) must be escaped.
-        let letters = rest.strip_prefix('.').unwrap_or(rest);
-        let first = letters.bytes().next().unwrap_or_default();
+        let identifier = rest.strip_prefix('.').unwrap_or(rest);
+        let first = identifier.bytes().next().unwrap_or_default();
         if !(first.is_ascii_alphabetic() || first == b'_')
-            || letters.len() < rest.len() && first.is_ascii_lowercase()
+            || identifier.len() < rest.len() && first.is_ascii_lowercase()
         {
             let message = "forbidden first char in environment variable name";
             return Err((at + 1 + braces, message.to_owned()));
@@ -219,8 +219,9 @@ impl Splitter<'_> {
         let mut used = 1 + braces + length;
         let (mut list, mut default) = (false, None);
         if braces == 1 {
-            let broken = || (at + 2, "unmatched brace in environment variable name".to_owned());
-            let (inside, _) = after.split_once('}').ok_or_else(broken)?;
+            let brace_error =
+                || (at + 2, "unmatched brace in environment variable name".to_owned());
+            let (inside, _) = after.split_once('}').ok_or_else(brace_error)?;
             used += inside.len() + 1;
             let inside = match inside.strip_prefix("[*]") {
                 Some(rest) => {
@@ -232,10 +233,10 @@ impl Splitter<'_> {
             default = match inside.strip_prefix('-') {
                 Some(default) => Some(default),
                 None if inside.is_empty() => None,
-                None => return Err(broken()),
+                None => return Err(brace_error()),
             };
         }
-        self.begin(at);
+        self.start_word(at);
         let value = (self.variable)(name).or_else(|| default.map(str::to_owned));
         self.unset |= value.is_none();
         let value = value.unwrap_or_default();
@@ -248,7 +249,7 @@ impl Splitter<'_> {
         }
         for (n, part) in value.split_ascii_whitespace().enumerate() {
             if n > 0 {
-                self.end(at + used);
+                self.end_word(at + used);
                 self.start = Some(at);
             }
             self.text.extend_from_slice(part.as_bytes());
@@ -298,7 +299,7 @@ mod tests {
 
     /// The expected words are those that HAProxy 2.6.12 printed for these lines.
     #[test]
-    fn words_are_haproxys() {
+    fn words_match_haproxy() {
         for (line, word) in [
             (r"a\ b", "a b"),
             (r"a\#b", "a#b"),
@@ -327,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plain_line_is_split_as_any_other() {
+    fn the_fast_path_splits_like_the_general_one() {
         let whole = Span { end: u32::MAX, ..Span::NOWHERE };
         let split = |line: &str| split(line, whole, &|_| None);
         let plain = " server\ts1  192.0.2.1:80 é $HOME ";
@@ -336,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_open_is_told_with_its_place() {
+    fn an_unterminated_construct_is_reported_with_its_offset() {
         for (line, at, message) in [
             ("x \"b", 2, "unmatched quote"),
             ("\"a${HOME\"", 4, "unmatched brace"),
@@ -350,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn arguments_have_quotes_of_their_own() {
+    fn arguments_have_their_own_quoting() {
         assert_eq!(
             arguments(r#"a b,"c,d)",e\,f) rest"#),
             Some((["a b", "c,d)", "e,f"].map(String::from).to_vec(), 16))

@@ -250,7 +250,7 @@ impl Loaded {
                 let _ = writeln!(out, "   | {help}");
             }
         }
-        for file in self.wrong_files() {
+        for file in self.invalid_files() {
             let path = self.sources.file(file).path().display();
             let _ = writeln!(
                 out,
@@ -261,7 +261,7 @@ impl Loaded {
     }
 
     /// The files that have syntax or usage errors, which do not depend on other files.
-    fn wrong_files(&self) -> BTreeSet<FileId> {
+    fn invalid_files(&self) -> BTreeSet<FileId> {
         let alone = |it: &&Finding| matches!(it.code, Code::Syntax(_) | Code::Usage(_));
         let wrong = self.findings.iter().filter(|it| it.class == HaproxyLevel::Alert).filter(alone);
         wrong.filter_map(|it| Some(it.primary.as_ref()?.span.file)).collect()
@@ -298,7 +298,7 @@ pub fn holds(condition: &str, environment: &dyn Environment) -> Result<bool, Str
     // Quotes and variables work as on an `.if` line.
     let words = lexer::split(condition, Span::NOWHERE, &variable).map_err(wrong)?;
     let text = words.iter().map(|word| word.text.as_str()).collect::<Vec<_>>().join(" ");
-    conditional::holds(&text, &variable).map_err(wrong)
+    conditional::evaluate(&text, &variable).map_err(wrong)
 }
 
 /// Loads files and directories, in this order, as one configuration.

@@ -37,7 +37,7 @@ impl Choice for LineFormat {
 }
 
 /// Adds the built-in ring, unless a section declares it.
-pub(crate) fn add_usual_ring(rings: &mut Vec<Ring>) {
+pub(crate) fn add_default_ring(rings: &mut Vec<Ring>) {
     if rings.iter().all(|ring| ring.name != USUAL_RING) {
         rings.push(Ring {
             name: USUAL_RING.to_owned(),
@@ -50,7 +50,7 @@ pub(crate) fn add_usual_ring(rings: &mut Vec<Ring>) {
 }
 
 /// Applies the format and maximum length of each `ring` to the targets that use it.
-pub(crate) fn settle(targets: &mut [Target], rings: &[Ring]) {
+pub(crate) fn apply_rings(targets: &mut [Target], rings: &[Ring]) {
     for target in targets {
         let Sink::Ring(name) = &target.sink else { continue };
         let Some(ring) = rings.iter().find(|ring| ring.name == *name) else { continue };
@@ -86,7 +86,7 @@ pub(crate) fn target(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<T
         _ if word.text == "stderr" => Sink::Descriptor(2),
         Some(("ring", name)) => {
             if !context.is_disabled {
-                context.mentions.push((word.place, Mention::Ring(name.into())));
+                context.mentions.push((word.span, Mention::Ring(name.into())));
             }
             Sink::Ring(name.to_owned())
         }
@@ -145,16 +145,16 @@ pub(crate) fn target(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<T
             })?);
         } else if args.flag("profile") {
             let word = args.need("a log profile")?;
-            context.not_acted_on("log profile", word.place);
+            context.warn_no_effect("log profile", word.span);
         } else {
             break;
         }
     }
     target.facility = number(args, FACILITIES, "facility")?;
-    if args.goes_on() {
+    if args.has_more() {
         target.level = number(args, LEVELS, "optional log level")?;
     }
-    if args.goes_on() {
+    if args.has_more() {
         target.least_level = number(args, LEVELS, "optional minimum log level")?;
     }
     Ok(target)

@@ -24,16 +24,16 @@ pub(crate) fn load(context: &mut Context<'_>, global: &mut Global) {
         return;
     }
     let mut scripts = Scripts::new(global.lua.clone());
-    let (overlay, moments) = (context.overlay, std::mem::take(&mut context.lua_moments));
-    for ((path, arguments, shared, place), moment) in global.lua_files.iter().zip(moments) {
-        let loaded = overlay.back_at(moment, || {
+    let (overlay, snapshots) = (context.overlay, std::mem::take(&mut context.lua_snapshots));
+    for ((path, arguments, shared, span), snapshot) in global.lua_files.iter().zip(snapshots) {
+        let loaded = overlay.with_snapshot(snapshot, || {
             let text = context.environment.text(path).map_err(|error| error.to_string())?;
-            let mut host = Loading { context, config: None };
+            let mut host = LoadHost { context, config: None };
             scripts.load(*shared, &path.to_string_lossy(), &text, arguments, &mut host)
         });
         if let Err(why) = loaded {
             let message = format!("lua file '{}' : {why}", path.display());
-            context.findings.push(Finding::error(Usage::Value, message).at(*place, ""));
+            context.findings.push(Finding::error(Usage::Value, message).at(*span, ""));
         }
     }
     let names = |kind| {
@@ -52,10 +52,10 @@ pub(crate) fn initialize(context: &mut Context<'_>, config: &Config) {
         return;
     }
     let threads = config.global.wanted_threads();
-    if let Err(why) = scripts.initialize(threads, &mut Loading { context, config: Some(config) }) {
-        let place = config.global.lua_files.first().map_or(Span::NOWHERE, |(.., place)| *place);
+    if let Err(why) = scripts.initialize(threads, &mut LoadHost { context, config: Some(config) }) {
+        let span = config.global.lua_files.first().map_or(Span::NOWHERE, |(.., span)| *span);
         let message = format!("lua init : {why}");
-        context.findings.push(Finding::error(Usage::Value, message).at(place, ""));
+        context.findings.push(Finding::error(Usage::Value, message).at(span, ""));
     }
 }
 
@@ -65,7 +65,7 @@ pub fn proxies(config: &Config, listeners: impl Fn(usize) -> Vec<String>) -> Dat
     let table = |all: Vec<(&str, Datum)>| {
         Datum::Table(all.into_iter().map(|(key, value)| (key.into(), value)).collect())
     };
-    Datum::list(config.proxies.iter().enumerate().map(|(place, proxy)| {
+    Datum::list(config.proxies.iter().enumerate().map(|(index, proxy)| {
         let servers = proxy.servers.iter().map(|server| {
             let path = match &server.address.host {
                 Host::Unix(path) => path.to_str(),
@@ -82,7 +82,7 @@ pub fn proxies(config: &Config, listeners: impl Fn(usize) -> Vec<String>) -> Dat
                 ("tracked", server.track.as_ref().map(|(_, server)| &**server).into()),
             ])
         });
-        let listeners = listeners(place).into_iter().map(|name| {
+        let listeners = listeners(index).into_iter().map(|name| {
             let about =
                 table(vec![("name", name.as_str().into()), ("proxy", (&*proxy.name).into())]);
             (Datum::from(name), about)
@@ -151,12 +151,12 @@ fn server(config: &Config, proxy: &str, name: &str) -> Option<Datum> {
 }
 
 /// The host interface for scripts while their files load, and for their init functions after parsing.
-struct Loading<'c, 'w> {
+struct LoadHost<'c, 'w> {
     context: &'c mut Context<'w>,
     config: Option<&'c Config>,
 }
 
-impl lua::Host for Loading<'_, '_> {
+impl lua::Host for LoadHost<'_, '_> {
     fn call(&mut self, name: &str, args: Vec<Datum>) -> Result<Vec<Datum>, String> {
         let text = |at: usize| {
             let text = args.get(at).and_then(Datum::text).unwrap_or_default();
@@ -227,18 +227,18 @@ pub(crate) fn action(
     args: &mut Args<'_>,
     word: &Word,
 ) -> Result<Action, Fault> {
-    let place = match context.list {
+    let rule_set = match context.list {
         list::REQUEST => "http-req",
         list::RESPONSE => "http-res",
         list::AFTER => "http-after-res",
         list::CONTENT => "tcp-req",
-        list::ANSWER => "tcp-res",
+        list::TCP_RESPONSE => "tcp-res",
         _ => return Err(bad(word, format!("'{}' cannot run scripts", args.keyword))),
     };
     let name = word.text.strip_prefix("lua.").unwrap_or_default();
-    let stands = |function: &Function| function.places.iter().any(|it| it == place);
-    let name = format!("{place} {name}");
-    let function = function(&context.global, word, &name, Kind::Action, stands)?;
+    let is_allowed = |function: &Function| function.places.iter().any(|it| it == rule_set);
+    let name = format!("{rule_set} {name}");
+    let function = function(&context.global, word, &name, Kind::Action, is_allowed)?;
     let what = format!("{} arguments", function.arguments);
     let arguments = (0..function.arguments).map(|_| args.text(&what)).collect::<Result<_, _>>()?;
     let proxy = (context.section != "defaults").then(|| context.name.as_str().into());
@@ -256,7 +256,7 @@ pub(crate) fn filter(
     let given: Vec<String> = args.rest().iter().map(|word| word.text.clone()).collect();
     let scripts = context.global.scripts.clone();
     let scripts = scripts.ok_or_else(|| bad(word, "no script is loaded"))?;
-    let made = scripts.configure(name, &given, &mut Loading { context, config: None });
+    let made = scripts.configure(name, &given, &mut LoadHost { context, config: None });
     made.map_err(|why| bad(word, format!("Lua filter '{name}' : {why}")))
 }
 
@@ -264,7 +264,7 @@ pub(crate) fn filter(
 pub(crate) fn service(context: &Context<'_>, word: &Word) -> Result<Action, Fault> {
     let name = word.text.strip_prefix("lua.").unwrap_or_default();
     let mode = if context.list == list::REQUEST { "http" } else { "tcp" };
-    let speaks = |function: &Function| function.places.iter().any(|it| it == mode);
-    let function = function(&context.global, word, name, Kind::Service, speaks)?;
+    let has_mode = |function: &Function| function.places.iter().any(|it| it == mode);
+    let function = function(&context.global, word, name, Kind::Service, has_mode)?;
     Ok(Action::Service(Arc::clone(&function.name)))
 }

@@ -2,7 +2,7 @@
 
 use crate::arguments::{Args, Fault, bad};
 use crate::diagnostics::{Finding, Usage};
-use crate::keyword::place::{ALL, BACK, FRONT, FRONTEND};
+use crate::keyword::allowed_in::{ALL, BACK, FRONT, FRONTEND};
 use crate::keyword::{Keyword, SectionInfo, done, field_in, ignored, key, misplaced, reason};
 use crate::model::proxy::{
     ConnectionMode, Dispatch, Forwarded, ForwardedFor, ForwardedValue, Timeouts,
@@ -13,8 +13,8 @@ use crate::value::{SWITCH, TIMEOUT, put};
 
 /// An option that is on or off.
 macro_rules! switch {
-    ($name:literal, $places:expr, $field:ident) => {
-        field_in($name, $places, SWITCH, |it: &mut Draft| &mut it.proxy.options.$field)
+    ($name:literal, $allowed_in:expr, $field:ident) => {
+        field_in($name, $allowed_in, SWITCH, |it: &mut Draft| &mut it.proxy.options.$field)
     };
 }
 
@@ -35,14 +35,14 @@ macro_rules! mode {
 }
 
 macro_rules! timeout {
-    ($name:literal, $places:expr, $field:ident) => {
-        field_in($name, $places, TIMEOUT, |it: &mut Draft| &mut it.proxy.timeouts.$field)
+    ($name:literal, $allowed_in:expr, $field:ident) => {
+        field_in($name, $allowed_in, TIMEOUT, |it: &mut Draft| &mut it.proxy.timeouts.$field)
     };
 }
 
 macro_rules! removed {
-    ($name:literal, $places:expr, $now:literal, $field:ident) => {
-        key($name, "<time>", $places, |_, draft: &mut Draft, args| {
+    ($name:literal, $allowed_in:expr, $now:literal, $field:ident) => {
+        key($name, "<time>", $allowed_in, |_, draft: &mut Draft, args| {
             let message = concat!(
                 "the '",
                 $name,
@@ -50,8 +50,8 @@ macro_rules! removed {
                 $now,
                 "'"
             );
-            let finding = Finding::deprecated(Usage::Removed, message).at(args.place, "");
-            args.warnings.push(finding.suggest(args.place, $now));
+            let finding = Finding::deprecated(Usage::Removed, message).at(args.span, "");
+            args.warnings.push(finding.suggest(args.span, $now));
             draft.proxy.timeouts.$field = args.time_or_never()?;
             Ok(())
         })
@@ -77,9 +77,8 @@ pub(crate) static OPTIONS: &[Keyword<Draft>] = &[
         if draft.proxy.kind.is_backend() || context.global.written_for.is_at_least(3, 3) {
             draft.abort_on_close = Some(args.on());
         } else {
-            let site =
-                SectionInfo { place: FRONTEND, section: "frontend", name: &draft.proxy.name };
-            args.warnings.push(misplaced("option abortonclose", site, args.place));
+            let info = SectionInfo { bit: FRONTEND, section: "frontend", name: &draft.proxy.name };
+            args.warnings.push(misplaced("option abortonclose", info, args.span));
         }
         Ok(())
     })
@@ -101,7 +100,7 @@ pub(crate) static OPTIONS: &[Keyword<Draft>] = &[
     // ---- headers ------------------------------------------------------------------------------
     key("option forwardfor", FORWARDED, ALL, |context, draft, args| {
         draft.proxy.options.forwarded_for = forwarded(context, args, "x-forwarded-for")?;
-        draft.proxy.places.forwarded_for = Some(args.place);
+        draft.proxy.places.forwarded_for = Some(args.span);
         Ok(())
     }),
     key("option originalto", FORWARDED, ALL, |context, draft, args| {
@@ -113,7 +112,7 @@ pub(crate) static OPTIONS: &[Keyword<Draft>] = &[
         BACK,
         |context, draft: &mut Draft, args| {
             draft.proxy.options.forwarded = match args.on() {
-                true => Some(told(context, args)?),
+                true => Some(forwarded_parameters(context, args)?),
                 false => None,
             };
             Ok(())
@@ -121,7 +120,7 @@ pub(crate) static OPTIONS: &[Keyword<Draft>] = &[
     )
     .negatable(),
     key("option http-restrict-req-hdr-names", "preserve|delete|reject", ALL, |_, draft, args| {
-        draft.names_said = true;
+        draft.restricts_names_explicitly = true;
         draft.proxy.options.restrict_names =
             args.choice(&[("preserve", None), ("delete", Some(false)), ("reject", Some(true))])?;
         Ok(())
@@ -208,13 +207,13 @@ pub(crate) static OPTIONS: &[Keyword<Draft>] = &[
 ];
 
 /// The parameters of `option forwarded`.
-fn told(
+fn forwarded_parameters(
     context: &mut crate::context::Context<'_>,
     args: &mut Args<'_>,
 ) -> Result<Forwarded, Fault> {
-    let mut told = Forwarded::default();
+    let mut parameters = Forwarded::default();
     if args.peek().is_none() {
-        (told.scheme, told.client.0) = (true, ForwardedValue::Yes);
+        (parameters.scheme, parameters.client.0) = (true, ForwardedValue::Yes);
     }
     context.list = crate::rule::list::REQUEST;
     while let Some(word) = args.word() {
@@ -225,14 +224,14 @@ fn told(
         };
         let part = match name {
             "proto" if own => {
-                told.scheme = true;
+                parameters.scheme = true;
                 continue;
             }
-            "host" => &mut told.host,
-            "by" => &mut told.by.0,
-            "by_port" => &mut told.by.1,
-            "for" => &mut told.client.0,
-            "for_port" => &mut told.client.1,
+            "host" => &mut parameters.host,
+            "by" => &mut parameters.by.0,
+            "by_port" => &mut parameters.by.1,
+            "for" => &mut parameters.client.0,
+            "for_port" => &mut parameters.client.1,
             _ => {
                 let message = format!(
                     "'{}' has no argument '{name}'; valid arguments are proto, host, by, \
@@ -247,7 +246,7 @@ fn told(
             false => ForwardedValue::As(context.expression(args.need("an expression")?)?),
         };
     }
-    Ok(told)
+    Ok(parameters)
 }
 
 /// Parses the network of `except`, whose address may be a host name that resolves to IPv4.
@@ -270,12 +269,12 @@ fn forwarded(
     args: &mut Args<'_>,
     header: &str,
 ) -> Result<Option<ForwardedFor>, Fault> {
-    let mut made = ForwardedFor { except: Vec::new(), header: header.to_owned(), if_none: false };
+    let mut parsed = ForwardedFor { except: Vec::new(), header: header.to_owned(), if_none: false };
     while let Some(word) = args.word_of_list() {
         match word.text.as_str() {
-            "except" => made.except = vec![excepted(context, args.need("<address>[/mask]")?)?],
-            "header" => made.header = args.text("a header name")?.to_lowercase(),
-            "if-none" => made.if_none = true,
+            "except" => parsed.except = vec![excepted(context, args.need("<address>[/mask]")?)?],
+            "header" => parsed.header = args.text("a header name")?.to_lowercase(),
+            "if-none" => parsed.if_none = true,
             _ => {
                 let message = format!(
                     "'{}' only supports optional values: 'except', 'header' and 'if-none'",
@@ -285,11 +284,11 @@ fn forwarded(
             }
         }
     }
-    Ok(Some(made))
+    Ok(Some(parsed))
 }
 
 /// The unset timeouts without which dead connections are never closed.
-pub(crate) fn lacks(timeouts: &Timeouts, front: bool, back: bool) -> Vec<&'static str> {
+pub(crate) fn missing_timeouts(timeouts: &Timeouts, front: bool, back: bool) -> Vec<&'static str> {
     let mut list = Vec::new();
     if front && timeouts.client.is_none() {
         list.push("client");

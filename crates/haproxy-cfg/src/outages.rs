@@ -31,13 +31,13 @@ pub fn privileged(config: &Config) -> Option<Finding> {
 }
 
 /// The file descriptors per connection: one for the client and one for the server.
-const EACH: u64 = 2;
+const PER_CONNECTION: u64 = 2;
 /// The file descriptors reserved for listeners, logs and checks.
-const OTHERS: u64 = 200;
+const RESERVE: u64 = 200;
 /// The reserve of a small configuration, as HAProxy counts it.
-const FEWEST_OTHERS: u64 = 28;
+const MIN_RESERVE: u64 = 28;
 /// The reserve of a small configuration with room for a reload, which runs in the process that has the connections.
-const RELOADING_OTHERS: u64 = 60;
+const RELOAD_RESERVE: u64 = 60;
 /// The port of MySQL and MariaDB.
 const MYSQL: u16 = 3306;
 
@@ -54,27 +54,27 @@ pub fn connections_within(megabytes: u64, config: &Config) -> u32 {
     let tls = if sides > 0 { HANDSHAKE + sides * TLS } else { 0 };
     let kept = u64::from(config.global.tls.sessions.unwrap_or(20_000)) * 200;
     let room = (megabytes << 20).saturating_sub(kept) * 97 / 100;
-    let most = room / (SESSION + 2 * config.global.tune.buffer as u64 + tls);
+    let max = room / (SESSION + 2 * config.global.tune.buffer as u64 + tls);
     // Round down to two significant digits.
-    let unit = 10_u64.pow(most.max(1).ilog10().saturating_sub(1));
-    u32::try_from(most / unit * unit).unwrap_or(u32::MAX).max(1)
+    let unit = 10_u64.pow(max.max(1).ilog10().saturating_sub(1));
+    u32::try_from(max / unit * unit).unwrap_or(u32::MAX).max(1)
 }
 
 /// The number of file descriptors that this many connections need.
 pub fn descriptors(connections: u32) -> u64 {
-    u64::from(connections) * EACH + OTHERS
+    u64::from(connections) * PER_CONNECTION + RESERVE
 }
 
 /// The minimum number of file descriptors with which the process starts for this many connections.
 pub fn least_descriptors(connections: u32) -> u64 {
-    u64::from(connections) * EACH + FEWEST_OTHERS
+    u64::from(connections) * PER_CONNECTION + MIN_RESERVE
 }
 
 /// The number of connections that a descriptor limit allows. The reserve shrinks with a low limit.
 pub fn connections(descriptors: u64) -> u32 {
-    let fewest = (descriptors / 4).clamp(FEWEST_OTHERS, RELOADING_OTHERS);
-    let others = (descriptors / 16).clamp(fewest, OTHERS);
-    u32::try_from(descriptors.saturating_sub(others) / EACH).unwrap_or(u32::MAX).max(1)
+    let min_reserve = (descriptors / 4).clamp(MIN_RESERVE, RELOAD_RESERVE);
+    let reserve = (descriptors / 16).clamp(min_reserve, RESERVE);
+    u32::try_from(descriptors.saturating_sub(reserve) / PER_CONNECTION).unwrap_or(u32::MAX).max(1)
 }
 
 /// Runs the outage checks.
@@ -95,8 +95,8 @@ pub fn find(config: &Config, environment: &dyn Environment) -> Vec<Finding> {
     findings
 }
 
-fn warning(code: Outages, place: Span, message: String) -> Finding {
-    Finding::warning(code, message).class(HaproxyLevel::Nothing).at(place, "")
+fn warning(code: Outages, span: Span, message: String) -> Finding {
+    Finding::warning(code, message).class(HaproxyLevel::Nothing).at(span, "")
 }
 
 /// Finds a statistics page that `stats auth` in `defaults` only appears to protect.
@@ -115,7 +115,7 @@ fn open_statistics(proxy: &Proxy) -> Option<Finding> {
 /// Finds a statistics page on which anyone can disable servers.
 fn open_administration(proxy: &Proxy) -> Option<Finding> {
     let page = proxy.stats.as_ref().filter(|_| !proxy.disabled && proxy.mode == Mode::Http)?;
-    let obeys_all = page.admin.iter().flatten().any(|it| it.text() == "if TRUE");
+    let admits_all = page.admin.iter().flatten().any(|it| it.text() == "if TRUE");
     let lists = [
         &proxy.connection_rules,
         &proxy.session_rules,
@@ -126,8 +126,8 @@ fn open_administration(proxy: &Proxy) -> Option<Finding> {
     // Any other rule may be meant to restrict access.
     let lets_pass = |action: &Action| matches!(action, Action::Edit(_) | Action::Prometheus);
     let has_no_guard = lists.into_iter().flatten().all(|rule| lets_pass(&rule.action));
-    let is_open = obeys_all && page.users.is_empty() && has_no_guard && proxy.redirects.is_empty();
-    let bind = proxy.binds.iter().find(|bind| is_open && is_for_everybody(bind))?;
+    let is_open = admits_all && page.users.is_empty() && has_no_guard && proxy.redirects.is_empty();
+    let bind = proxy.binds.iter().find(|bind| is_open && is_public(bind))?;
     let message =
         format!("anyone who can reach the statistics page of '{}' can disable servers", proxy.name);
     let finding = warning(Outages::OpenAdministration, bind.place, message);
@@ -135,12 +135,12 @@ fn open_administration(proxy: &Proxy) -> Option<Finding> {
 }
 
 /// Whether a listener is on a wildcard or public address, and requires no client certificate.
-fn is_for_everybody(bind: &Bind) -> bool {
-    let is_inner = |address: IpAddr| match address {
+fn is_public(bind: &Bind) -> bool {
+    let is_private = |address: IpAddr| match address {
         IpAddr::V4(it) => it.is_loopback() || it.is_private() || it.is_link_local(),
         IpAddr::V6(it) => it.is_loopback() || it.is_unique_local() || it.is_unicast_link_local(),
     };
-    bind.endpoints.iter().any(|it| matches!(it, Endpoint::Ip(it) if !is_inner(it.ip())))
+    bind.endpoints.iter().any(|it| matches!(it, Endpoint::Ip(it) if !is_private(it.ip())))
         && bind.tls.as_ref().is_none_or(|tls| tls.verify != Verify::Required)
 }
 
@@ -158,7 +158,7 @@ fn same_addresses(config: &Config) -> Vec<Finding> {
             });
             for (endpoint, address) in endpoints {
                 let key = (endpoint, &bind.network);
-                let (other, place) = *first.entry(key).or_insert((index, bind.place));
+                let (other, span) = *first.entry(key).or_insert((index, bind.place));
                 if other == index {
                     continue;
                 }
@@ -170,12 +170,12 @@ fn same_addresses(config: &Config) -> Vec<Finding> {
                     kind(other.kind),
                     other.name
                 );
-                let who = match endpoint {
+                let effect = match endpoint {
                     Endpoint::Unix(_) => "only the last one gets clients",
                     _ => "the kernel assigns each new connection to either one",
                 };
                 let finding = warning(Outages::SameAddress, bind.place, message);
-                findings.push(finding.also(place, "the other listener").help(who));
+                findings.push(finding.also(span, "the other listener").help(effect));
                 break;
             }
         }
@@ -185,7 +185,7 @@ fn same_addresses(config: &Config) -> Vec<Finding> {
 
 /// Finds a global `maxconn` that exceeds the file descriptor limit.
 fn too_many_connections(config: &Config, environment: &dyn Environment) -> Option<Finding> {
-    let (maxconn, place) = config.global.maxconn.zip(config.global.maxconn_place)?;
+    let (maxconn, span) = config.global.maxconn.zip(config.global.maxconn_place)?;
     let needs = descriptors(maxconn);
     // A low `ulimit-n` does not matter: the proxy raises the limit to what `maxconn` needs.
     let text = environment.read(Path::new("/proc/sys/fs/nr_open")).ok()?;
@@ -193,23 +193,22 @@ fn too_many_connections(config: &Config, environment: &dyn Environment) -> Optio
     let message =
         format!("{maxconn} connections need {needs} file descriptors; fs.nr_open allows {has}");
     let remedy = "lower `maxconn`, or raise the sysctl fs.nr_open";
-    (has < needs).then(|| warning(Outages::Descriptors, place, message).help(remedy))
+    (has < needs).then(|| warning(Outages::Descriptors, span, message).help(remedy))
 }
 
 /// Finds a proxy's `maxconn` that exceeds the global one. It is reported once, because it usually
 /// comes from `defaults`.
 fn unreachable_limit(config: &Config) -> Option<Finding> {
-    let (most, place) = config.global.maxconn.zip(config.global.maxconn_place)?;
+    let (max, span) = config.global.maxconn.zip(config.global.maxconn_place)?;
     let fronts = config.proxies.iter().filter(|it| !it.disabled && it.kind.is_frontend());
-    let (proxy, own) =
-        fronts.filter_map(|it| Some((it, it.maxconn?))).find(|(_, it)| *it > most)?;
+    let (proxy, own) = fronts.filter_map(|it| Some((it, it.maxconn?))).find(|(_, it)| *it > max)?;
     let message = format!(
-        "{} '{}' allows {own} connections, but the whole process allows only {most}",
+        "{} '{}' allows {own} connections, but the whole process allows only {max}",
         kind(proxy.kind),
         proxy.name
     );
     let finding = Finding::advice(Outages::ProxyLimit, message).at(proxy.place, "");
-    Some(finding.also(place, "the process-wide limit"))
+    Some(finding.also(span, "the process-wide limit"))
 }
 
 /// Finds `bind` addresses that this host does not have and will not get.
@@ -223,10 +222,10 @@ pub fn absent(config: &Config, has: impl Fn(SocketAddr) -> bool) -> Vec<Finding>
         });
         Some((addresses.find(|it| !has(*it))?, bind.place))
     });
-    let finding = |(address, place): (SocketAddr, Span)| {
+    let finding = |(address, span): (SocketAddr, Span)| {
         let message =
             format!("no interface has the address {}, so the start will fail", address.ip());
-        warning(Outages::AbsentAddress, place, message)
+        warning(Outages::AbsentAddress, span, message)
             .help("a virtual IP must be listed in this host's keepalived.conf")
     };
     lacking.map(finding).collect()
@@ -266,9 +265,9 @@ fn unused(config: &Config) -> Vec<Finding> {
 /// Finds servers that keep receiving traffic when they are down, although other servers could take it.
 fn unchecked(proxy: &Proxy) -> Option<Finding> {
     let active = || proxy.servers.iter().filter(|it| !it.disabled);
-    let is_blind =
+    let is_unchecked =
         |it: &Server| !it.check.enabled && it.check.agent.is_none() && it.track.is_none();
-    let unchecked: Vec<_> = active().filter(|it| is_blind(it)).collect();
+    let unchecked: Vec<_> = active().filter(|it| is_unchecked(it)).collect();
     let first = unchecked.first().filter(|_| active().count() > 1)?;
     let message = match unchecked.len() {
         1 => format!("server '{}' receives traffic even when it is down", first.name),
@@ -288,8 +287,8 @@ fn blocked_checks(proxy: &Proxy) -> Option<Finding> {
         return None;
     }
     let message = format!("the databases of '{}' may block this proxy", proxy.name);
-    let place = proxy.places.checks.unwrap_or(proxy.place);
-    let finding = warning(Outages::BlockedChecks, place, message);
+    let span = proxy.places.checks.unwrap_or(proxy.place);
+    let finding = warning(Outages::BlockedChecks, span, message);
     Some(
         finding
             .help("a check that disconnects without a login counts against max_connect_errors")
@@ -304,9 +303,9 @@ fn blocked_checks(proxy: &Proxy) -> Option<Finding> {
 /// Finds FastCGI applications that may get more connections than they have processes.
 fn held_processes(proxy: &Proxy) -> Option<Finding> {
     let application = proxy.application.as_ref().filter(|it| it.keep && !it.multiplexes)?;
-    let asked = |it: &&Arc<Server>| it.protocol.as_deref() == Some("fcgi") && !it.disabled;
+    let is_fcgi = |it: &&Arc<Server>| it.protocol.as_deref() == Some("fcgi") && !it.disabled;
     let all_reused = proxy.reuse == Reuse::Always;
-    let server = proxy.servers.iter().filter(asked).find(|it| it.maxconn == 0 || !all_reused)?;
+    let server = proxy.servers.iter().filter(is_fcgi).find(|it| it.maxconn == 0 || !all_reused)?;
     let message = format!(
         "server '{}' may get more connections than '{}' has processes, so clients can time out",
         server.name, application.name
@@ -325,8 +324,8 @@ fn returning_writer(proxy: &Proxy) -> Option<Finding> {
     let is_database = matches!(&proxy.checks_of(writer).kind, CheckKind::Protocol(it) if it.protocol == "mysql")
         || proxy.servers.iter().any(|it| it.address.port == Port::Fixed(MYSQL));
     let backup = proxy.servers.iter().find(|it| it.backup && !it.disabled)?;
-    let is_cared_for = !proxy.stick_rules.is_empty() || writer.shut_backups_when_up;
-    if proxy.mode != Mode::Tcp || !is_database || is_cared_for || !writer.check.enabled {
+    let is_handled = !proxy.stick_rules.is_empty() || writer.shut_backups_when_up;
+    if proxy.mode != Mode::Tcp || !is_database || is_handled || !writer.check.enabled {
         return None;
     }
     let message = format!(

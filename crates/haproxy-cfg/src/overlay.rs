@@ -28,7 +28,7 @@ pub(crate) enum Origin {
 }
 
 /// The base directory and variables at a line, for a script that is loaded after its line is parsed.
-pub(crate) struct Moment {
+pub(crate) struct Snapshot {
     folder: PathBuf,
     variables: Variables,
 }
@@ -122,7 +122,7 @@ impl<'a> Overlay<'a> {
     }
 
     /// Sets the base of relative paths.
-    pub(crate) fn begin_at(&self, origin: Origin) {
+    pub(crate) fn set_origin(&self, origin: Origin) {
         *self.origin.borrow_mut() = origin;
     }
 
@@ -140,7 +140,7 @@ impl<'a> Overlay<'a> {
     }
 
     /// Resolves a path for the outer environment.
-    pub(crate) fn whole(&self, path: &Path) -> PathBuf {
+    pub(crate) fn resolve(&self, path: &Path) -> PathBuf {
         self.base().join(path)
     }
 
@@ -148,19 +148,19 @@ impl<'a> Overlay<'a> {
     pub(crate) fn within<T>(&self, folder: PathBuf, read: impl FnOnce() -> T) -> T {
         let before = self.origin.replace(Origin::Folder(folder));
         let found = read();
-        self.begin_at(before);
+        self.set_origin(before);
         found
     }
 
     /// The base directory and variables of the current line.
-    pub(crate) fn moment(&self) -> Moment {
-        Moment { folder: self.base(), variables: self.variables() }
+    pub(crate) fn snapshot(&self) -> Snapshot {
+        Snapshot { folder: self.base(), variables: self.variables() }
     }
 
     /// Runs `read` with the base directory and variables of an earlier line.
-    pub(crate) fn back_at<T>(&self, moment: Moment, read: impl FnOnce() -> T) -> T {
-        let variables = self.variables.replace(moment.variables);
-        let found = self.within(moment.folder, read);
+    pub(crate) fn with_snapshot<T>(&self, snapshot: Snapshot, read: impl FnOnce() -> T) -> T {
+        let variables = self.variables.replace(snapshot.variables);
+        let found = self.within(snapshot.folder, read);
         self.variables.replace(variables);
         found
     }
@@ -178,7 +178,7 @@ impl<'a> Overlay<'a> {
 
 impl Environment for Overlay<'_> {
     fn read(&self, path: &Path) -> Result<Vec<u8>, ReadError> {
-        self.outer.read(&self.whole(path))
+        self.outer.read(&self.resolve(path))
     }
 
     /// The returned paths start with `path` as it was given.
@@ -214,7 +214,7 @@ impl Environment for Overlay<'_> {
     }
 
     fn real_path(&self, path: &Path) -> PathBuf {
-        self.outer.real_path(&self.whole(path))
+        self.outer.real_path(&self.resolve(path))
     }
 
     fn has_namespace(&self, name: &str) -> bool {
@@ -232,12 +232,12 @@ mod tests {
     use crate::{Memory, System};
 
     #[test]
-    fn the_time_is_told() {
+    fn the_time_comes_from_the_outer_environment() {
         assert!(Overlay::new(&System, BTreeMap::new()).seconds().is_some());
     }
 
     #[test]
-    fn relative_paths_begin_where_they_are_told_to() {
+    fn relative_paths_resolve_against_the_origin() {
         let files =
             [("x", "here"), ("/a/b/x", "beside"), ("/a/b/../x", "above"), ("/c/x", "there")];
         let environment =
@@ -250,7 +250,7 @@ mod tests {
             (Origin::Parent, "above"),
             (Origin::Folder("/c".into()), "there"),
         ] {
-            overlay.begin_at(origin);
+            overlay.set_origin(origin);
             assert_eq!(overlay.read(Path::new("x")).unwrap(), text.as_bytes());
             assert_eq!(overlay.read(Path::new("/c/x")).unwrap(), b"there");
         }

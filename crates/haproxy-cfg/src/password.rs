@@ -20,14 +20,14 @@ pub(crate) fn of(line: &str) -> Option<Range<usize>> {
 
 /// The words of a line with their quotes and escapes.
 fn words(line: &str) -> Vec<Range<usize>> {
-    let (mut words, mut begin) = (Vec::new(), None);
+    let (mut words, mut start) = (Vec::new(), None);
     let (mut quote, mut escaped) = (None, false);
     for (at, c) in line.char_indices() {
         if c.is_whitespace() && quote.is_none() && !escaped {
-            words.extend(begin.take().map(|begin| begin..at));
+            words.extend(start.take().map(|start| start..at));
             continue;
         }
-        begin.get_or_insert(at);
+        start.get_or_insert(at);
         match c {
             _ if escaped => escaped = false,
             '\\' if quote != Some('\'') => escaped = true,
@@ -36,7 +36,7 @@ fn words(line: &str) -> Vec<Range<usize>> {
             _ => {}
         }
     }
-    words.extend(begin.map(|begin| begin..line.trim_end().len()));
+    words.extend(start.map(|start| start..line.trim_end().len()));
     words
 }
 
@@ -75,9 +75,9 @@ mod tests {
             "hunter2",
         ] {
             let text = format!("listen web\n mode http\n bind :80\n {line}\n");
-            let world =
+            let environment =
                 crate::Memory::new().with("/h.cfg", text).with_variable("SECRET", "hunter2");
-            let loaded = crate::load(&["/h.cfg".into()], &crate::Options::default(), &world);
+            let loaded = crate::load(&["/h.cfg".into()], &crate::Options::default(), &environment);
             let logged = loaded.public_lines(1);
             assert!(logged.contains("[/h.cfg:4]") && !logged.contains("hunter2"), "{logged}");
         }

@@ -15,15 +15,15 @@ const STATEMENT: Quoting = Quoting { quotes: &['"', '\''], comments: &['#'] };
 const AFTER_BODY: &[&str] = &["if", "unless", "status", "deny_status", "content-type", "hdr"];
 
 /// The statement to pass to the lexer, and its findings. `span` is the whole line.
-pub(crate) fn statement(line: &str, place: Span) -> (Cow<'_, str>, Vec<Finding>) {
+pub(crate) fn statement(line: &str, span: Span) -> (Cow<'_, str>, Vec<Finding>) {
     let pasted = Pasted::new(line, STATEMENT, roles);
-    (pasted.line(), findings(&pasted, place))
+    (pasted.line(), findings(&pasted, span))
 }
 
 /// The findings about a line of any file. `span` is the whole line.
-pub(crate) fn findings(pasted: &Pasted<'_>, place: Span) -> Vec<Finding> {
+pub(crate) fn findings(pasted: &Pasted<'_>, span: Span) -> Vec<Finding> {
     let codes = [Syntax::OddSpace.into(), Syntax::PastedCharacter.into()];
-    let mut found: Vec<Finding> = pasted.findings(|it| place.part(it.start, it.len()), codes);
+    let mut found: Vec<Finding> = pasted.findings(|it| span.part(it.start, it.len()), codes);
     // HAProxy has no such warning, so `zero-warning` must not count it.
     for warning in found.iter_mut().filter(|it| it.severity == Severity::Warning) {
         warning.class = HaproxyLevel::Notice;
@@ -32,10 +32,10 @@ pub(crate) fn findings(pasted: &Pasted<'_>, place: Span) -> Vec<Finding> {
 }
 
 fn roles(words: &Words<'_>) -> Roles {
-    let (texts, places) = (words.texts(), words.places());
-    let between = |first: usize, last: usize| places[first].start..places[last].end;
+    let (texts, ranges) = (words.texts(), words.places());
+    let between = |first: usize, last: usize| ranges[first].start..ranges[last].end;
     if let Some(password) = password::of(words.line())
-        && let Some(first) = places.iter().position(|word| word.end >= password.end)
+        && let Some(first) = ranges.iter().position(|word| word.end >= password.end)
     {
         return vec![(between(first, words.last_joined(first, &["groups"])), Role::Value)];
     }

@@ -5,7 +5,7 @@ use findings::source::Span;
 use crate::arguments::{Args, Fault};
 use crate::context::Context;
 use crate::diagnostics::{Consistency, Finding};
-use crate::keyword::{Keyword, field, ignored, key, place::ANY, reason};
+use crate::keyword::{Keyword, allowed_in::ANY, field, ignored, key, reason};
 use crate::lexer::Word;
 use crate::model::section::Peers;
 use crate::reader::{Prefix, Section};
@@ -39,7 +39,7 @@ static PEERS: &[&[Keyword<Draft>]] = &[&[
         let address = args.need("[<address>]:<port>")?.clone();
         let mut options = it.bind_options.clone();
         options.extend_from_slice(args.rest());
-        it.binds.push((args.place, address, options));
+        it.binds.push((args.span, address, options));
         Ok(())
     }),
     key("default-bind", "<option>…", ANY, |_, it, args| {
@@ -64,7 +64,7 @@ static PEERS: &[&[Keyword<Draft>]] = &[&[
 
 /// Reads a section.
 pub(crate) fn section(section: &Section, name: &str, context: &mut Context<'_>) -> Peers {
-    context.begin("peers", name);
+    context.start_section("peers", name);
     let mut draft = Draft {
         peers: Peers { name: name.to_owned(), ..Peers::default() },
         own: context.local_peer(),
@@ -75,41 +75,41 @@ pub(crate) fn section(section: &Section, name: &str, context: &mut Context<'_>) 
     };
     small_sections::lines(PEERS, section, context, &mut draft);
     let Draft { mut peers, own, bind_options, mut binds, address, .. } = draft;
-    if let Some((address, place)) = address.filter(|_| binds.is_empty()) {
-        binds.push((place, address, bind_options));
+    if let Some((address, span)) = address.filter(|_| binds.is_empty()) {
+        binds.push((span, address, bind_options));
     }
-    for (place, address, mut words) in binds {
+    for (span, address, mut words) in binds {
         words.insert(0, address);
-        let bind = bind::line(context, &mut Args::new("bind", place, &words, Prefix::None));
+        let bind = bind::line(context, &mut Args::new("bind", span, &words, Prefix::None));
         peers.binds.extend(context.keep(bind));
     }
     if peers.local.is_none() {
         let message = format!("Removing incomplete section 'peers {name}' (no peer named '{own}')");
         let finding = Finding::warning(Consistency::Undefined, message);
-        context.findings.push(finding.at(section.head.words[0].place, ""));
+        context.findings.push(finding.at(section.head.words[0].span, ""));
     }
     peers
 }
 
 fn peer(context: &mut Context<'_>, it: &mut Draft, args: &mut Args<'_>) -> Result<(), Fault> {
-    let (place, words) = (args.place, args.rest());
+    let (span, words) = (args.span, args.rest());
     let own = words.first().is_some_and(|name| name.text == it.own);
     if own {
         it.peers.local = Some(it.peers.peers.len());
     }
     let address = words.get(1).filter(|word| !(own && server::is_option(word)));
     if own {
-        it.address = address.map(|address| (address.clone(), place));
+        it.address = address.map(|address| (address.clone(), span));
     }
     let read = if address.is_some() { server::line } else { server::named };
-    let mut line = Args::new(&args.keyword, place, words, args.prefix);
+    let mut line = Args::new(&args.keyword, span, words, args.prefix);
     let server = read(&it.defaults, context, &mut line)?;
     args.warnings.append(&mut line.warnings);
     if server.namespace.is_some() {
-        context.not_acted_on("namespace of a peer", place);
+        context.warn_no_effect("namespace of a peer", span);
     }
     if server.socks4.is_some() {
-        context.not_acted_on("socks4 of a peer", place);
+        context.warn_no_effect("socks4 of a peer", span);
     }
     it.peers.peers.push(server);
     Ok(())

@@ -42,7 +42,7 @@ pub(crate) fn found_files(
             Ok(Err(cause)) => return Err(bad(word, cause.describe(&path))),
         };
         let finding = Finding::warning(Consistency::Certificate, format!("file skipped: {cause}"));
-        context.findings.push(finding.class(HaproxyLevel::Notice).at(word.place, ""));
+        context.findings.push(finding.class(HaproxyLevel::Notice).at(word.span, ""));
     }
     Ok(found)
 }
@@ -51,8 +51,8 @@ pub(crate) fn found_files(
 fn certificate_blocks(pem: &str) -> impl Iterator<Item = &str> {
     const BEGIN: &str = "-----BEGIN ";
     const TAIL: &str = "CERTIFICATE-----";
-    let begins = pem.match_indices(BEGIN).map(|(at, _)| at);
-    begins.filter(|&at| at == 0 || pem[..at].ends_with(['\r', '\n'])).filter_map(|at| {
+    let starts = pem.match_indices(BEGIN).map(|(at, _)| at);
+    starts.filter(|&at| at == 0 || pem[..at].ends_with(['\r', '\n'])).filter_map(|at| {
         let rest = pem[at + BEGIN.len()..].split(BEGIN).next()?;
         let (label, body) = rest.split_once(TAIL).filter(|(label, _)| !label.contains('-'))?;
         let length = body.find(TAIL).map_or(body.len(), |end| end + TAIL.len());
@@ -98,7 +98,7 @@ pub(crate) fn without_damage(pem: &[u8]) -> Option<String> {
     let (whole, damaged): (Vec<&str>, Vec<&str>) =
         text.split(BEGIN).skip(1).partition(|block| is_readable(block));
     // A damaged certificate remains an error: a reload must not replace a complete chain with a half-written one.
-    if damaged.iter().any(|block| begins_certificate(block)) {
+    if damaged.iter().any(|block| starts_certificate(block)) {
         return None;
     }
     let has = |label: &str| whole.iter().any(|block| block.contains(label));
@@ -107,7 +107,7 @@ pub(crate) fn without_damage(pem: &[u8]) -> Option<String> {
 }
 
 /// Whether the text after `-----BEGIN ` starts a non-empty certificate.
-fn begins_certificate(block: &str) -> bool {
+fn starts_certificate(block: &str) -> bool {
     let (first, rest) = block.split_once('\n').unwrap_or((block, ""));
     first.trim_end() == "CERTIFICATE-----" && !rest.trim_start().starts_with("-----END ")
 }

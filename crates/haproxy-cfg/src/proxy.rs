@@ -11,7 +11,7 @@ use crate::arguments::{Args, Fault, bad};
 use crate::context::Context;
 use crate::diagnostics::{Consistency, Finding, Usage};
 use crate::global::joined;
-use crate::keyword::place::{ALL, BACK, FRONT, OWN};
+use crate::keyword::allowed_in::{ALL, BACK, FRONT, OWN};
 use crate::keyword::{Keyword, field_in, ignored, key, reason};
 use crate::lexer::Word;
 use crate::model::proxy::{Capture, Dispatch, EmailAlert, Kind, Mode, ServerState};
@@ -62,7 +62,7 @@ pub(crate) struct Draft {
     /// `use-fcgi-app`
     pub(crate) application: Option<Word>,
     /// Whether `option http-restrict-req-hdr-names` is set explicitly.
-    pub(crate) names_said: bool,
+    pub(crate) restricts_names_explicitly: bool,
     /// Whether this is a proxy without its own `stats` line so far. A `defaults … from` section
     /// extends the inherited page instead.
     pub(crate) inherits_stats: bool,
@@ -109,9 +109,9 @@ impl Draft {
                 "backend '{}' : '{}' directive is ignored in backends",
                 self.proxy.name, args.keyword
             );
-            args.warnings.push(Finding::warning(Usage::Misplaced, message).at(args.place, ""));
+            args.warnings.push(Finding::warning(Usage::Misplaced, message).at(args.span, ""));
         }
-        self.log = Some((format, args.place));
+        self.log = Some((format, args.span));
     }
 
     /// Records a rule's type, and warns if an earlier line is evaluated after this one.
@@ -124,7 +124,7 @@ impl Draft {
             let message = format!(
                 "a '{name}' rule placed after {article} '{later}' rule will still be processed before"
             );
-            args.warnings.push(Finding::warning(Consistency::Order, message).at(args.place, ""));
+            args.warnings.push(Finding::warning(Consistency::Order, message).at(args.span, ""));
         }
         self.phases |= 1 << own;
     }
@@ -142,7 +142,7 @@ macro_rules! rules {
     };
 }
 
-macro_rules! gone {
+macro_rules! removed {
     ($name:literal, $now:literal) => {
         key($name, "", ALL, |_, _: &mut Draft, args| {
             args.rest();
@@ -152,7 +152,7 @@ macro_rules! gone {
                 "' directive is not supported anymore since HAProxy 2.1. Use ",
                 $now
             );
-            Err(Box::new(Finding::error(Usage::Removed, message).at(args.place, "")))
+            Err(Box::new(Finding::error(Usage::Removed, message).at(args.span, "")))
         })
         .with_support(Support::Refused(concat!("HAProxy 2.1 removed it; use ", $now)))
     };
@@ -168,7 +168,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
             "http" => Mode::Http,
             "udp" => Mode::Udp,
             "health" | "haterm" => {
-                context.not_acted_on(&format!("mode {}", word.text), word.place);
+                context.warn_no_effect(&format!("mode {}", word.text), word.span);
                 Mode::Tcp
             }
             _ => {
@@ -232,7 +232,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     rules!("tcp-request connection", "tcp-request", list::CONNECTION, |it| it.connection_rules),
     rules!("tcp-request session", "tcp-request", list::SESSION, |it| it.session_rules),
     rules!("tcp-request content", "tcp-request", list::CONTENT, |it| it.content_rules.0),
-    rules!("tcp-response content", "", list::ANSWER, |it| it.answer_rules.0),
+    rules!("tcp-response content", "", list::TCP_RESPONSE, |it| it.answer_rules.0),
     field_in("tcp-request inspect-delay", ALL, TIME, |it| &mut it.proxy.content_rules.1),
     field_in("tcp-response inspect-delay", BACK, TIME, |it| &mut it.proxy.answer_rules.1),
     key("redirect", rule::REDIRECT, OWN, |context, draft, args| {
@@ -278,7 +278,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
         if draft.proxy.stick_table.is_some() {
             let message = format!("stick-table: '{}' already has a stick table", draft.proxy.name);
             return Err(Box::new(
-                Finding::error(Consistency::Duplicate, message).at(args.place, ""),
+                Finding::error(Consistency::Duplicate, message).at(args.span, ""),
             ));
         }
         set(&mut draft.proxy.stick_table, stick_table::table(context, args))
@@ -292,7 +292,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     ),
     // ---- server selection ---------------------------------------------------------------------
     key("balance", balancing::ARGUMENTS, BACK, |context, draft: &mut Draft, args| {
-        draft.proxy.places.balance = Some(args.place);
+        draft.proxy.places.balance = Some(args.span);
         draft.proxy.balance = balancing::balance(context, args)?;
         Ok(())
     })
@@ -312,7 +312,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     field_in("hash-preserve-affinity", BACK, CHOICE, |it| &mut it.proxy.affinity),
     field_in("hash-balance-factor", BACK, range(0, 100_000), |it| &mut it.proxy.balance_factor),
     key("cookie", balancing::COOKIE, BACK, |context, draft, args| {
-        draft.proxy.places.cookie = Some(args.place);
+        draft.proxy.places.cookie = Some(args.span);
         let before = draft.proxy.cookie.take();
         set(&mut draft.proxy.cookie, balancing::cookie(context, args, before))
     }),
@@ -425,8 +425,8 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     }),
     // ---- error pages --------------------------------------------------------------------------
     key("errorfile", "<status> <file>", ALL, |context, draft, args| {
-        let answer = reply::errorfile(context, args)?;
-        answer.into_iter().for_each(|answer| reply::put(&mut draft.proxy.errors, answer));
+        let page = reply::errorfile(context, args)?;
+        page.into_iter().for_each(|page| reply::put(&mut draft.proxy.errors, page));
         Ok(())
     }),
     key("errorloc", "<status> <url>", ALL, |context, draft, args| {
@@ -487,15 +487,15 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     key("block", "if|unless <condition>", OWN, |context, draft: &mut Draft, args| {
         args.warnings.push(
             Finding::deprecated(Usage::Removed, "The 'block' directive is not supported anymore since HAProxy 2.1. Use 'http-request deny'")
-                .at(args.place, "")
-                .suggest(args.place, "http-request deny"),
+                .at(args.span, "")
+                .suggest(args.span, "http-request deny"),
         );
-        let mut none = Args::new("block", args.place, &[], args.prefix);
+        let mut none = Args::new("block", args.span, &[], args.prefix);
         let reply = reply::words(context, &mut none, 403)?;
         let action = crate::model::action::Action::Deny(Box::new(reply));
         let condition = Some(needed_condition(context, args)?);
         draft.proxy.request_rules.push(crate::model::action::Rule {
-            place: args.place,
+            place: args.span,
             action,
             condition,
             needs: sample::Needs::empty(),
@@ -504,31 +504,31 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
         Ok(())
     })
     .with_support(Support::Deprecated("http-request deny")),
-    gone!(
+    removed!(
         "reqrep",
         "'http-request replace-path', 'http-request replace-uri' or 'http-request replace-header' instead"
     ),
-    gone!("reqirep", "'http-request replace-header' instead"),
-    gone!("reqdel", "'http-request del-header' instead"),
-    gone!("reqidel", "'http-request del-header' instead"),
-    gone!("reqdeny", "'http-request deny' instead"),
-    gone!("reqideny", "'http-request deny' instead"),
-    gone!("reqtarpit", "'http-request tarpit' instead"),
-    gone!("reqitarpit", "'http-request tarpit' instead"),
-    gone!("reqallow", "'http-request allow' instead"),
-    gone!("reqiallow", "'http-request allow' instead"),
-    gone!("reqpass", "'http-request allow' instead"),
-    gone!("reqipass", "'http-request allow' instead"),
-    gone!("reqsetbe", "'use_backend' instead"),
-    gone!("reqisetbe", "'use_backend' instead"),
-    gone!("rsprep", "'http-response replace-header' instead"),
-    gone!("rspirep", "'http-response replace-header' instead"),
-    gone!("rspdel", "'http-response del-header' instead"),
-    gone!("rspidel", "'http-response del-header' instead"),
-    gone!("rspdeny", "'http-response deny' instead"),
-    gone!("rspideny", "'http-response deny' instead"),
+    removed!("reqirep", "'http-request replace-header' instead"),
+    removed!("reqdel", "'http-request del-header' instead"),
+    removed!("reqidel", "'http-request del-header' instead"),
+    removed!("reqdeny", "'http-request deny' instead"),
+    removed!("reqideny", "'http-request deny' instead"),
+    removed!("reqtarpit", "'http-request tarpit' instead"),
+    removed!("reqitarpit", "'http-request tarpit' instead"),
+    removed!("reqallow", "'http-request allow' instead"),
+    removed!("reqiallow", "'http-request allow' instead"),
+    removed!("reqpass", "'http-request allow' instead"),
+    removed!("reqipass", "'http-request allow' instead"),
+    removed!("reqsetbe", "'use_backend' instead"),
+    removed!("reqisetbe", "'use_backend' instead"),
+    removed!("rsprep", "'http-response replace-header' instead"),
+    removed!("rspirep", "'http-response replace-header' instead"),
+    removed!("rspdel", "'http-response del-header' instead"),
+    removed!("rspidel", "'http-response del-header' instead"),
+    removed!("rspdeny", "'http-response deny' instead"),
+    removed!("rspideny", "'http-response deny' instead"),
     key("filter spoe", "[engine <name>] config <file>", OWN, |_, draft, args| {
-        draft.filters.push((spoe::filter(args)?, args.place));
+        draft.filters.push((spoe::filter(args)?, args.span));
         Ok(())
     }),
     field_in("filter compression", OWN, ON, |it: &mut Draft| &mut it.compresses)
@@ -553,7 +553,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
             draft.proxy.script_filters.push(lua_files::filter(context, args, word)?);
         } else if ["comp-req", "opentracing", "trace"].contains(&&*word.text) {
             args.rest();
-            context.not_acted_on("filter", args.place.to(word.place));
+            context.warn_no_effect("filter", args.span.to(word.span));
         } else {
             return Err(bad(word, format!("'filter' : unknown keyword '{}'", word.text)));
         }
@@ -593,7 +593,7 @@ impl Draft {
                 "backend '{}', another server named '{}' was already defined, please use distinct names",
                 self.proxy.name, server.name
             );
-            let finding = Finding::error(Consistency::Duplicate, message).at(args.place, "");
+            let finding = Finding::error(Consistency::Duplicate, message).at(args.span, "");
             return Err(Box::new(finding.also(*first, "here")));
         }
         if server.id == 0 {
@@ -605,7 +605,7 @@ impl Draft {
 }
 
 fn needed(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<When, Fault> {
-    Ok(When { place: args.place, condition: Some(needed_condition(context, args)?) })
+    Ok(When { place: args.span, condition: Some(needed_condition(context, args)?) })
 }
 
 fn needed_condition(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Condition, Fault> {
@@ -628,8 +628,8 @@ fn errorloc(
     args: &mut Args<'_>,
     status: u16,
 ) -> Result<(), Fault> {
-    let answer = reply::errorloc(context, args, status)?;
-    answer.into_iter().for_each(|answer| reply::put(&mut draft.proxy.errors, answer));
+    let page = reply::errorloc(context, args, status)?;
+    page.into_iter().for_each(|page| reply::put(&mut draft.proxy.errors, page));
     Ok(())
 }
 
@@ -647,14 +647,14 @@ fn added(
         "The '{}' directive is not supported anymore since HAProxy 2.1. Use '{now}' instead",
         args.keyword
     );
-    args.warnings.push(Finding::deprecated(Usage::Removed, message).at(args.place, ""));
+    args.warnings.push(Finding::deprecated(Usage::Removed, message).at(args.span, ""));
     let text = args.text("<header> as an argument")?;
     let (name, value) = text.split_once(':').unwrap_or((&text, ""));
     let value = sample::Format::literal(value.trim());
     let action = crate::action::headers::add(name.trim().to_owned(), value)?;
     context.list = list::REQUEST;
     Ok(crate::model::action::Rule {
-        place: args.place,
+        place: args.span,
         action,
         condition: context.condition(args)?,
         needs: sample::Needs::empty(),

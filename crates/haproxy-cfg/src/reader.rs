@@ -61,7 +61,7 @@ pub(crate) struct Branch {
     decided: bool,
     /// Whether `.else` has been seen.
     last: bool,
-    place: Span,
+    span: Span,
 }
 
 /// Whether the lines inside these open branches are in effect.
@@ -156,7 +156,7 @@ fn where_set(finding: Finding, variable: [&str; 2], sections: &[Section]) -> Fin
             && words[1..].iter().map(|it| it.text.as_str()).eq(variable)
     });
     match line {
-        Some([.., value]) => finding.at(value.place, ""),
+        Some([.., value]) => finding.at(value.span, ""),
         _ => finding.help("the value comes from the process environment, not from this file"),
     }
 }
@@ -205,7 +205,7 @@ impl<'a> Reader<'a> {
                 let file = self.sources.add_file(path.to_owned(), text, None);
                 let message = format!("this line contains a NUL byte; {}", NulByte::ADVICE);
                 let finding = Finding::error(Syntax::Unreadable, message);
-                self.findings.push(finding.at(span(file, end - 1, end), ""));
+                self.findings.push(finding.at(file_span(file, end - 1, end), ""));
             }
             Err(error) => {
                 // Tools match on the system's error text.
@@ -225,18 +225,18 @@ impl<'a> Reader<'a> {
     fn text(&mut self, path: &Path, text: &str) {
         if let Err(limit) = self.size.add_bytes(text.len()) {
             let file = self.sources.add_file(path.to_owned(), "", None);
-            return self.findings.push(limit.finding().at(span(file, 0, 0), ""));
+            return self.findings.push(limit.finding().at(file_span(file, 0, 0), ""));
         }
         let file = self.sources.add_file(path.to_owned(), text.to_owned(), None);
         let mut branches: Vec<Branch> = Vec::new();
         let is_literal = pasted::is_literal(text);
         let (first, mut start) = (self.sections.len(), 0);
         for (number, whole) in text.split_inclusive('\n').enumerate() {
-            let place = span(file, start, start + whole.trim_end_matches(['\n', '\r']).len());
+            let span = file_span(file, start, start + whole.trim_end_matches(['\n', '\r']).len());
             start += whole.len();
-            let line = &whole[..(place.end - place.start) as usize];
+            let line = &whole[..(span.end - span.start) as usize];
             if line.len() > MAX_LINE {
-                self.findings.push(Limit::Line(MAX_LINE).finding().at(place.part(0, 1), ""));
+                self.findings.push(Limit::Line(MAX_LINE).finding().at(span.part(0, 1), ""));
             }
             if self.findings.is_stopped() {
                 return;
@@ -246,7 +246,7 @@ impl<'a> Reader<'a> {
                     "Missing LF on last line, file might have been truncated at position {}",
                     whole.len()
                 );
-                self.findings.push(Finding::error(Syntax::NoFinalNewline, message).at(place, ""));
+                self.findings.push(Finding::error(Syntax::NoFinalNewline, message).at(span, ""));
             }
             let trimmed = line.trim_start();
             if trimmed.is_empty() || trimmed.starts_with('#') {
@@ -254,7 +254,7 @@ impl<'a> Reader<'a> {
             }
             let active = is_active(&branches);
             if !active || trimmed.starts_with('.') || line.contains('$') && line.contains('"') {
-                self.uncertain.push(place);
+                self.uncertain.push(span);
             }
             if !active && !trimmed.starts_with('.') {
                 continue;
@@ -272,43 +272,43 @@ impl<'a> Reader<'a> {
             };
             let (line, found) = match is_literal {
                 true => (line.into(), Vec::new()),
-                false => crate::pasted::statement(line, place),
+                false => crate::pasted::statement(line, span),
             };
             self.findings.extend(found);
-            let words = match lexer::split_with_unset(&line, place, &variable) {
+            let words = match lexer::split_with_unset(&line, span, &variable) {
                 Ok((words, unset)) => {
                     let empty = unset.iter().filter_map(|it| crate::unset::secret(&words, it));
                     self.findings.extend(empty);
                     words
                 }
                 Err(_) if self.is_masked => {
-                    self.uncertain.push(place);
-                    line.split_whitespace().map(|it| Word::made(it, place)).collect()
+                    self.uncertain.push(span);
+                    line.split_whitespace().map(|it| Word::synthetic(it, span)).collect()
                 }
                 Err((at, message)) => {
                     let message = format!("{message} at position {}", at + 1);
-                    let place = place.part(at, 1);
-                    self.findings.push(Finding::error(Syntax::Quoting, message).at(place, ""));
+                    let span = span.part(at, 1);
+                    self.findings.push(Finding::error(Syntax::Quoting, message).at(span, ""));
                     continue;
                 }
             };
             if let Err(limit) = self.size.add_words(words.len()) {
-                return self.findings.push(limit.finding().at(place, ""));
+                return self.findings.push(limit.finding().at(span, ""));
             }
             // An unset variable may make the whole line empty.
             let Some(word) = words.first().filter(|word| !word.text.is_empty()) else { continue };
             if word.text.starts_with('.') && trimmed.starts_with('.') {
                 let rest: Vec<&str> = words[1..].iter().map(|word| word.text.as_str()).collect();
                 let (rest, keyword) = (rest.join(" "), word.text.clone());
-                let result = directive(&keyword, &rest, place, &mut branches, &variable);
-                self.findings.extend(result.map(|finding| finding.at(place, "")));
+                let result = directive(&keyword, &rest, span, &mut branches, &variable);
+                self.findings.extend(result.map(|finding| finding.at(span, "")));
                 continue;
             }
             self.line(words, first);
         }
         for branch in branches {
             let message = "'.if' without '.endif'";
-            self.findings.push(Finding::error(Syntax::Conditional, message).at(branch.place, ""));
+            self.findings.push(Finding::error(Syntax::Conditional, message).at(branch.span, ""));
         }
     }
 
@@ -342,11 +342,11 @@ impl<'a> Reader<'a> {
             None => {
                 let message = format!("unknown keyword '{}' out of section", word.text);
                 let mut finding =
-                    Finding::error(Syntax::OutsideSections, message).at(word.place, "");
+                    Finding::error(Syntax::OutsideSections, message).at(word.span, "");
                 if let Some(kind) =
                     findings::meant::guess(&word.text, small_sections::KINDS.iter().copied())
                 {
-                    finding = finding.suggest_guess(word.place, kind);
+                    finding = finding.suggest_guess(word.span, kind);
                 }
                 self.findings.push(finding);
             }
@@ -355,7 +355,7 @@ impl<'a> Reader<'a> {
 }
 
 /// The warning for a condition that depends on the version.
-fn unsure(condition: &str) -> Finding {
+fn version_warning(condition: &str) -> Finding {
     let version = crate::VERSION;
     let message = format!(
         "'{condition}' is evaluated as in HAProxy {version}; later versions select different lines"
@@ -365,7 +365,7 @@ fn unsure(condition: &str) -> Finding {
     ))
 }
 
-fn span(file: FileId, start: usize, end: usize) -> Span {
+fn file_span(file: FileId, start: usize, end: usize) -> Span {
     Span::new(file, findings::source::offset(start), findings::source::offset(end))
 }
 
@@ -373,21 +373,22 @@ fn span(file: FileId, start: usize, end: usize) -> Span {
 pub(crate) fn directive(
     keyword: &str,
     rest: &str,
-    place: Span,
+    span: Span,
     branches: &mut Vec<Branch>,
     variable: &dyn Fn(&str) -> Option<String>,
 ) -> Option<Finding> {
     let wrong = |message: String| Some(Finding::error(Syntax::Conditional, message));
     let active = is_active(branches);
     let evaluate = |keyword: &str| {
-        conditional::holds(rest, variable).map_err(|(at, message)| {
+        conditional::evaluate(rest, variable).map_err(|(at, message)| {
             Box::new(Finding::error(
                 Syntax::Conditional,
                 format!("{message} '{rest}' in '{keyword}' at position {}", at + 1),
             ))
         })
     };
-    let doubt = || conditional::is_unsure(rest, variable).then(|| unsure(rest));
+    let check_version =
+        || conditional::depends_on_version(rest, variable).then(|| version_warning(rest));
     match keyword {
         ".if" if branches.len() == MAX_NESTING => {
             Some(Limit::Nesting("'.if'", MAX_NESTING).finding())
@@ -395,10 +396,10 @@ pub(crate) fn directive(
         ".if" => {
             let (value, problem) = match active.then(|| evaluate(keyword)) {
                 None => (false, None),
-                Some(Ok(value)) => (value, doubt()),
+                Some(Ok(value)) => (value, check_version()),
                 Some(Err(finding)) => (false, Some(*finding)),
             };
-            branches.push(Branch { active: value, decided: value || !active, last: false, place });
+            branches.push(Branch { active: value, decided: value || !active, last: false, span });
             problem
         }
         ".elif" | ".else" => {
@@ -414,10 +415,10 @@ pub(crate) fn directive(
                         Ok(value) => value,
                         Err(finding) => return Some(*finding),
                     });
-            let is_asked = !branch.decided && keyword == ".elif";
+            let is_set = !branch.decided && keyword == ".elif";
             branch.active = value;
             branch.decided |= value;
-            is_asked.then(doubt).flatten()
+            is_set.then(check_version).flatten()
         }
         ".endif" => match branches.pop() {
             Some(_) => None,

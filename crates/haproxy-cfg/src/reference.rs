@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 pub use sample::reference::{Entry, Support};
 
-use crate::keyword::{Handling, Table, place, reason};
+use crate::keyword::{Handling, Table, allowed_in, reason};
 use crate::model::section::Ring;
 use crate::rule::list;
 use crate::small_sections::{HTTP_ERRORS, KINDS, LOG_FORWARD, MAILERS, PROGRAM, RESOLVERS, RING};
@@ -29,17 +29,17 @@ pub struct Group {
 type Contexts = &'static [(u8, &'static str)];
 
 const PROXIES: Contexts = &[
-    (place::DEFAULTS, "defaults"),
-    (place::FRONTEND, "frontend"),
-    (place::LISTEN, "listen"),
-    (place::BACKEND, "backend"),
+    (allowed_in::DEFAULTS, "defaults"),
+    (allowed_in::FRONTEND, "frontend"),
+    (allowed_in::LISTEN, "listen"),
+    (allowed_in::BACKEND, "backend"),
 ];
 
 const RULE_SETS: Contexts = &[
     (list::CONNECTION, "tcp-request connection"),
     (list::SESSION, "tcp-request session"),
     (list::CONTENT, "tcp-request content"),
-    (list::ANSWER, "tcp-response content"),
+    (list::TCP_RESPONSE, "tcp-response content"),
     (list::REQUEST, "http-request"),
     (list::RESPONSE, "http-response"),
     (list::AFTER, "http-after-response"),
@@ -108,7 +108,7 @@ pub(crate) fn entries<T>(table: Table<T>, mut model: Option<T>, contexts: Contex
             (Handling::Field(_, value), None) => value.form(),
             _ => row.arguments.to_owned(),
         };
-        let allowed = contexts.iter().filter(|(bit, _)| row.places & bit != 0);
+        let allowed = contexts.iter().filter(|(bit, _)| row.allowed_in & bit != 0);
         entries.extend(row.names().map(|name| Entry {
             contexts: allowed.clone().map(|(_, name)| *name).collect(),
             ..Entry::new(name, &arguments, row.support)

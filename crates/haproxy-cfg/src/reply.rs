@@ -11,7 +11,7 @@ use crate::context::Context;
 use crate::diagnostics::{Finding, Usage};
 use crate::lexer::Word;
 use crate::model::action::{Content, Reply};
-use crate::rule::{Answer, with_fields};
+use crate::rule::{ErrorPage, split_headers};
 
 /// The usage text of the arguments that define a response.
 pub(crate) const CONTENT: &str = "[status <code>] [content-type <type>] [errorfile|file|lf-file <file> | \
@@ -30,7 +30,7 @@ pub(crate) fn words(
     args: &mut Args<'_>,
     status: u16,
 ) -> Result<Reply, Fault> {
-    let place = args.place;
+    let span = args.span;
     let mut reply =
         Reply { status, content: Content::Empty, content_type: None, headers: Vec::new() };
     // With only `deny_status`, the response is the error page of that status. With `status`, its body is empty.
@@ -61,7 +61,7 @@ pub(crate) fn words(
             "default-errorfiles" => reply.content = Content::Default,
             "errorfile" => {
                 let word = args.need("a file")?;
-                reply.content = Content::Raw(answer(context, word)?);
+                reply.content = Content::Raw(load_response(context, word)?);
             }
             "errorfiles" => {
                 pages = Some(context.http_errors(args.need("an 'http-errors' section")?)?);
@@ -106,14 +106,14 @@ pub(crate) fn words(
     if full && matches!(reply.status, 204 | 304) {
         let message =
             format!("'{}' : no body expected for {} responses", args.keyword, reply.status);
-        return Err(Box::new(Finding::error(Usage::Arguments, message).at(place, "")));
+        return Err(Box::new(Finding::error(Usage::Arguments, message).at(span, "")));
     }
     if full && reply.content_type.is_none() {
         let message = format!(
             "'{}' : a content type must be defined when non-empty payload is configured",
             args.keyword
         );
-        let finding = Finding::error(Usage::Arguments, message).at(place, "");
+        let finding = Finding::error(Usage::Arguments, message).at(span, "");
         return Err(Box::new(finding.help("such as 'content-type text/plain'")));
     }
     Ok(reply)
@@ -121,7 +121,7 @@ pub(crate) fn words(
 
 /// Loads a file with a complete response; if it is empty, nothing is sent. The head is text, and
 /// the body may be binary.
-fn answer(context: &Context<'_>, word: &Word) -> Result<Arc<[u8]>, Fault> {
+fn load_response(context: &Context<'_>, word: &Word) -> Result<Arc<[u8]>, Fault> {
     let (raw, nul) = match textfile::decode(&context.binary_file(word, &word.text)?) {
         Ok(text) => (text, None),
         Err(nul) => {
@@ -165,7 +165,7 @@ fn status(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Option<u16>,
         "{} : status code '{code}' not handled, error customization will be ignored",
         args.keyword
     );
-    context.findings.push(Finding::warning(Usage::Value, message).at(args.place, ""));
+    context.findings.push(Finding::warning(Usage::Value, message).at(args.span, ""));
     Ok(None)
 }
 
@@ -173,7 +173,7 @@ fn status(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Option<u16>,
 pub(crate) fn errorfile(
     context: &mut Context<'_>,
     args: &mut Args<'_>,
-) -> Result<Option<Answer>, Fault> {
+) -> Result<Option<ErrorPage>, Fault> {
     let code = status(context, args)?;
     let word = args.need("<status_code> and <file> as arguments")?;
     let Some(code) = code else { return Ok(None) };
@@ -183,10 +183,10 @@ pub(crate) fn errorfile(
     {
         // Debian's default configuration names these pages, which are removed with the `haproxy` package.
         let message = format!("errorfile : '{path}' does not exist, so the default page is sent");
-        context.findings.push(Finding::warning(Usage::Value, message).at(word.place, ""));
+        context.findings.push(Finding::warning(Usage::Value, message).at(word.span, ""));
         return Ok(None);
     }
-    let text = answer(context, word).map_err(|mut fault| {
+    let text = load_response(context, word).map_err(|mut fault| {
         fault.message = format!("errorfile : {}", fault.message);
         fault
     })?;
@@ -198,18 +198,21 @@ pub(crate) fn errorloc(
     context: &mut Context<'_>,
     args: &mut Args<'_>,
     redirect: u16,
-) -> Result<Option<Answer>, Fault> {
+) -> Result<Option<ErrorPage>, Fault> {
     let code = status(context, args)?;
     let url = args.text("<status_code> and <url> as arguments")?;
-    let (place, fields) = with_fields(&url);
-    let mut reply = reply(redirect, Content::Elsewhere(place.to_owned()));
-    let field = |(name, value): (&str, _)| (name.to_ascii_lowercase(), Format::literal(value));
-    reply.headers = fields.into_iter().map(field).collect();
+    let (location, headers) = split_headers(&url);
+    let mut reply = reply(redirect, Content::Elsewhere(location.to_owned()));
+    let header = |(name, value): (&str, _)| (name.to_ascii_lowercase(), Format::literal(value));
+    reply.headers = headers.into_iter().map(header).collect();
     Ok(code.map(|code| (code, reply)))
 }
 
 /// `http-error status <code> …`
-pub(crate) fn http_error(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Answer, Fault> {
+pub(crate) fn http_error(
+    context: &mut Context<'_>,
+    args: &mut Args<'_>,
+) -> Result<ErrorPage, Fault> {
     let reply = words(context, args, 0)?;
     if reply.status == 0 {
         return Err(args.missing("a status: 'status <code>'"));
@@ -222,25 +225,25 @@ fn reply(status: u16, content: Content) -> Reply {
 }
 
 /// Adds an error page, replacing an earlier one for the same status.
-pub(crate) fn put(list: &mut Vec<Answer>, answer: Answer) {
-    list.retain(|(status, _)| *status != answer.0);
-    list.push(answer);
+pub(crate) fn put(list: &mut Vec<ErrorPage>, page: ErrorPage) {
+    list.retain(|(status, _)| *status != page.0);
+    list.push(page);
 }
 
 /// `errorfiles <section> [<code>…]`
 pub(crate) fn errorfiles(
     context: &mut Context<'_>,
     args: &mut Args<'_>,
-    list: &mut Vec<Answer>,
+    list: &mut Vec<ErrorPage>,
 ) -> Result<(), Fault> {
     let section: &Word = args.need("an 'http-errors' section")?;
     let mut wanted: Vec<u16> = Vec::new();
     while args.peek().is_some() {
         wanted.push(args.number(200..=599)?);
     }
-    for answer in context.http_errors(section)? {
-        if wanted.is_empty() || wanted.contains(&answer.0) {
-            put(list, answer);
+    for page in context.http_errors(section)? {
+        if wanted.is_empty() || wanted.contains(&page.0) {
+            put(list, page);
         }
     }
     Ok(())

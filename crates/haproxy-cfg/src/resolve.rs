@@ -51,7 +51,11 @@ pub(crate) fn mode(mode: Mode) -> &'static str {
 type Backends = BTreeMap<Arc<str>, (usize, Mode, Span)>;
 
 /// Resolves all drafts into proxies.
-pub(crate) fn all(drafts: Vec<Box<Draft>>, context: &mut Context<'_>, config: &mut Config) {
+pub(crate) fn resolve_proxies(
+    drafts: Vec<Box<Draft>>,
+    context: &mut Context<'_>,
+    config: &mut Config,
+) {
     let backends: Backends = drafts
         .iter()
         .enumerate()
@@ -60,13 +64,13 @@ pub(crate) fn all(drafts: Vec<Box<Draft>>, context: &mut Context<'_>, config: &m
             (Arc::clone(&draft.proxy.name), (at, draft.proxy.mode, draft.proxy.place))
         })
         .collect();
-    let used = given_ids(drafts.iter().map(|draft| draft.proxy.id));
+    let used = explicit_ids(drafts.iter().map(|draft| draft.proxy.id));
     let mut next = if config.global.api.is_empty() { 1 } else { 2 };
     for mut draft in drafts {
         let (overlay, folder) = (context.overlay, draft.folder.clone());
-        overlay.within(folder, || one(&mut draft, &backends, context, config));
+        overlay.within(folder, || resolve_proxy(&mut draft, &backends, context, config));
         let proxy = &mut draft.proxy;
-        bandwidth::tie(proxy);
+        bandwidth::link_filters(proxy);
         proxy.id_is_given = proxy.id > 0;
         if !proxy.id_is_given {
             while used.contains_key(&next) {
@@ -79,7 +83,7 @@ pub(crate) fn all(drafts: Vec<Box<Draft>>, context: &mut Context<'_>, config: &m
                 kind(proxy.kind),
                 proxy.name
             );
-            wrong(context, Consistency::Duplicate, proxy.place, message);
+            report_error(context, Consistency::Duplicate, proxy.place, message);
         }
         // A proxy with an explicit `id` also consumes a number.
         next += 1;
@@ -93,18 +97,18 @@ pub(crate) fn all(drafts: Vec<Box<Draft>>, context: &mut Context<'_>, config: &m
 }
 
 /// Counts the uses of each explicit `id`. 0 means no id.
-fn given_ids(ids: impl Iterator<Item = u32>) -> HashMap<u32, usize> {
+fn explicit_ids(ids: impl Iterator<Item = u32>) -> HashMap<u32, usize> {
     let mut counts = HashMap::new();
     ids.filter(|id| *id > 0).for_each(|id| *counts.entry(id).or_default() += 1);
     counts
 }
 
-fn warn(context: &mut Context<'_>, code: Consistency, place: Span, message: String) {
-    context.findings.push(Finding::warning(code, message).at(place, ""));
+fn warn(context: &mut Context<'_>, code: Consistency, span: Span, message: String) {
+    context.findings.push(Finding::warning(code, message).at(span, ""));
 }
 
-fn wrong(context: &mut Context<'_>, code: Consistency, place: Span, message: String) {
-    context.findings.push(Finding::error(code, message).at(place, ""));
+fn report_error(context: &mut Context<'_>, code: Consistency, span: Span, message: String) {
+    context.findings.push(Finding::error(code, message).at(span, ""));
 }
 
 /// Since HAProxy 2.8, a `bind … ssl` without `alpn` offers HTTP/2 and HTTP/1.1.
@@ -118,24 +122,29 @@ fn offer_http2(proxy: &mut Proxy) {
 }
 
 /// Completes the proxy of a draft.
-fn one(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>, config: &Config) {
+fn resolve_proxy(
+    draft: &mut Draft,
+    backends: &Backends,
+    context: &mut Context<'_>,
+    config: &Config,
+) {
     let (what, name) = (kind(draft.proxy.kind), Arc::clone(&draft.proxy.name));
-    let (place, has_bind) = (draft.proxy.place, draft.has_bind);
-    context.begin(what, &name);
-    engines(draft, backends, context);
-    context.begin(what, &name);
+    let (span, has_bind) = (draft.proxy.place, draft.has_bind);
+    context.start_section(what, &name);
+    resolve_filters(draft, backends, context);
+    context.start_section(what, &name);
     context.compiler.swap_acls(&mut draft.acls);
     logs(draft, context, config);
-    switching(draft, backends, context);
+    resolve_switching(draft, backends, context);
     servers(draft, context);
     let http = draft.proxy.mode == Mode::Http;
-    let usually_aborts = http && config.global.written_for.is_at_least(3, 3);
-    draft.proxy.options.abort_on_close = draft.abort_on_close.unwrap_or(usually_aborts);
+    let aborts_by_default = http && config.global.written_for.is_at_least(3, 3);
+    draft.proxy.options.abort_on_close = draft.abort_on_close.unwrap_or(aborts_by_default);
     draft.proxy.timeouts.request_first = config.global.written_for.is_at_least(2, 8);
     if draft.proxy.mode == Mode::Udp {
-        datagrams(&mut draft.proxy, context);
+        resolve_udp(&mut draft.proxy, context);
     } else {
-        quic(&mut draft.proxy, config.global.tune.quic.off, context);
+        check_quic(&mut draft.proxy, config.global.tune.quic.off, context);
     }
     if http && config.global.written_for.is_at_least(2, 8) {
         offer_http2(&mut draft.proxy);
@@ -152,7 +161,7 @@ fn one(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>, config
     match draft.checks.finish() {
         Ok(checks) => draft.proxy.checks = checks,
         Err(message) if draft.proxy.kind.is_backend() && !draft.proxy.disabled => {
-            wrong(context, Consistency::Undefined, place, message);
+            report_error(context, Consistency::Undefined, span, message);
         }
         Err(_) => {}
     }
@@ -171,7 +180,7 @@ fn one(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>, config
             let message = format!(
                 "'cookie … dynamic' of backend '{name}' has no effect without 'dynamic-cookie-key'"
             );
-            let at = draft.proxy.places.cookie.unwrap_or(place);
+            let at = draft.proxy.places.cookie.unwrap_or(span);
             let finding = Finding::warning(Consistency::Undefined, message).at(at, "").unnoticed();
             context.findings.push(finding.help("the runtime API can set one"));
         }
@@ -182,21 +191,21 @@ fn one(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>, config
         return;
     }
     for (at, message) in &draft.unknown_groups {
-        wrong(context, Consistency::Undefined, *at, format!("{what} '{name}': {message}"));
+        report_error(context, Consistency::Undefined, *at, format!("{what} '{name}': {message}"));
     }
     check_ports(&draft.proxy, context);
-    check_authorities(&draft.proxy, context);
+    check_ca_files(&draft.proxy, context);
     fcgi::finish(draft, context);
     let proxy = &mut draft.proxy;
     if !http {
         if proxy.cookie.is_some() && proxy.kind.is_backend() {
-            let at = proxy.places.cookie.unwrap_or(place);
+            let at = proxy.places.cookie.unwrap_or(span);
             let message = format!("cookie will be ignored for {what} '{name}' (needs 'mode http')");
             warn(context, Consistency::NeedsHttp, at, message);
             proxy.cookie = None;
         }
         if proxy.balance.needs_http() && proxy.kind.is_backend() {
-            let at = proxy.places.balance.unwrap_or(place);
+            let at = proxy.places.balance.unwrap_or(span);
             let message = format!(
                 "Layer 7 hash not possible for {what} '{name}' (needs 'mode http'). Falling back to round robin"
             );
@@ -211,34 +220,34 @@ fn one(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>, config
         proxy.options.buffer_request = false;
         without_http(proxy, backends, context);
     }
-    captures(proxy, context);
-    services(proxy, backends, context);
+    check_captures(proxy, context);
+    check_auth_backends(proxy, backends, context);
     for rules in [
         &proxy.request_rules,
         &proxy.response_rules,
         &proxy.connection_rules,
         &proxy.content_rules.0,
     ] {
-        unreachable(rules, context);
+        check_unreachable(rules, context);
     }
     if proxy.kind.is_frontend() && proxy.binds.is_empty() && !has_bind {
         let message = format!(
             "{what} '{name}' has no 'bind' directive. Please declare it as a backend if this was intended"
         );
-        warn(context, Consistency::NoListener, place, message);
+        warn(context, Consistency::NoListener, span, message);
     }
     if proxy.email.as_ref().is_some_and(|mail| !mail.is_complete()) {
         let message = format!(
             "'email-alert' will be ignored for {what} '{name}': it needs 'mailers', 'from' and 'to'"
         );
-        warn(context, Consistency::Undefined, place, message);
+        warn(context, Consistency::Undefined, span, message);
     }
     let serves = proxy.kind.is_backend() && !proxy.servers.is_empty() && !proxy.takes_logs;
     let mut times = proxy.timeouts.clone();
     if !http && times.tunnel.is_some() {
         times.server = times.server.or(times.tunnel);
     }
-    let lacks = option::lacks(&times, proxy.kind.is_frontend(), serves);
+    let lacks = option::missing_timeouts(&times, proxy.kind.is_frontend(), serves);
     if !lacks.is_empty() {
         let message = format!("missing timeouts for {what} '{name}'");
         let lines = [
@@ -246,7 +255,7 @@ fn one(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>, config
             "with such a configuration. To fix this, please ensure that all following",
             "timeouts are set to a non-zero value: 'client', 'connect', 'server'.",
         ];
-        let mut finding = Finding::warning(Consistency::Timeouts, message).at(place, "");
+        let mut finding = Finding::warning(Consistency::Timeouts, message).at(span, "");
         finding.help = lines.map(str::to_owned).to_vec();
         context.findings.push(finding);
     }
@@ -269,26 +278,26 @@ fn without_http(proxy: &mut Proxy, backends: &Backends, context: &mut Context<'_
         return;
     }
     // The proxy's HTTP rules still run if the session continues in an HTTP backend.
-    let goes_on = may_reach_http(proxy, backends);
+    let reaches_http = may_reach_http(proxy, backends);
     // In that case HAProxy 3.0 also applies the other settings, without a warning.
-    if goes_on && context.global.written_for.is_at_least(3, 0) {
+    if reaches_http && context.global.written_for.is_at_least(3, 0) {
         return;
     }
     let forwarded_for = proxy.places.forwarded_for.unwrap_or(proxy.place);
     // Without an HTTP backend these two options change nothing, so they need no warning.
-    let original_to = proxy.options.original_to.take().filter(|_| goes_on);
-    let was_lenient = std::mem::take(&mut proxy.options.accept_invalid_request) && goes_on;
+    let original_to = proxy.options.original_to.take().filter(|_| reaches_http);
+    let was_lenient = std::mem::take(&mut proxy.options.accept_invalid_request) && reaches_http;
     let dropped = [
         ("'stats' statement", proxy.stats.take().map(|_| proxy.place)),
         ("'option forwardfor'", proxy.options.forwarded_for.take().map(|_| forwarded_for)),
         ("'option originalto'", original_to.map(|_| proxy.place)),
         ("'option accept-invalid-http-request'", was_lenient.then_some(proxy.place)),
     ];
-    for (keyword, place) in dropped {
-        let Some(place) = place else { continue };
+    for (keyword, span) in dropped {
+        let Some(span) = span else { continue };
         let message = format!("{keyword} ignored for {what} '{name}' as it requires HTTP mode");
-        let mut finding = Finding::warning(Consistency::NeedsHttp, message).at(place, "");
-        if goes_on {
+        let mut finding = Finding::warning(Consistency::NeedsHttp, message).at(span, "");
+        if reaches_http {
             finding = finding.help(format!(
                 "HAProxy 3.0 applies it: if the file was written for 3.0, add 'setenv {WRITTEN_FOR} 3.0' to 'global'"
             ));
@@ -298,7 +307,7 @@ fn without_http(proxy: &mut Proxy, backends: &Backends, context: &mut Context<'_
     for (keyword, first) in firsts {
         let Some(first) = first else { continue };
         // The file may be for HAProxy 3.0, so `zero-warning` must not count rules that do run.
-        let (message, class) = if goes_on {
+        let (message, class) = if reaches_http {
             let message =
                 format!("'{keyword}' rules of {what} '{name}' run only with backends in HTTP mode");
             (message, HaproxyLevel::Notice)
@@ -325,12 +334,12 @@ fn may_reach_http(proxy: &Proxy, backends: &Backends) -> bool {
 }
 
 /// `mode udp`: converts the listeners to datagram sockets, and rejects settings that need a connection.
-fn datagrams(proxy: &mut Proxy, context: &mut Context<'_>) {
+fn resolve_udp(proxy: &mut Proxy, context: &mut Context<'_>) {
     let (what, name) = (kind(proxy.kind), Arc::clone(&proxy.name));
-    let mut refuse = |place, message: &str| {
+    let mut refuse = |span, message: &str| {
         let message =
             format!("{what} '{name}' is in 'mode udp', which does not support {message}.");
-        wrong(context, Consistency::Modes, place, message);
+        report_error(context, Consistency::Modes, span, message);
     };
     for bind in &mut proxy.binds {
         for endpoint in &mut bind.endpoints {
@@ -369,11 +378,11 @@ fn datagrams(proxy: &mut Proxy, context: &mut Context<'_>) {
 }
 
 /// Checks that QUIC listeners are in `mode http`, and removes them if QUIC is `off`.
-fn quic(proxy: &mut Proxy, off: bool, context: &mut Context<'_>) {
+fn check_quic(proxy: &mut Proxy, off: bool, context: &mut Context<'_>) {
     let Some(bind) = proxy.binds.iter().find(|bind| bind.quic.is_some()) else { return };
     if proxy.mode != Mode::Http {
         let message = format!("Proxy '{}': QUIC addresses need 'mode http'.", proxy.name);
-        wrong(context, Consistency::Modes, bind.place, message);
+        report_error(context, Consistency::Modes, bind.place, message);
     }
     if off {
         proxy.binds.retain(|bind| bind.quic.is_none());
@@ -381,25 +390,25 @@ fn quic(proxy: &mut Proxy, off: bool, context: &mut Context<'_>) {
 }
 
 /// Checks that the backends of `auth-request` exist and are in `mode http`.
-fn services(proxy: &Proxy, backends: &Backends, context: &mut Context<'_>) {
-    let of_page = proxy.stats.iter().flat_map(|page| &page.rules);
-    for rule in proxy.request_rules.iter().chain(of_page) {
-        let Action::AskService(asked) = &rule.action else { continue };
-        let problem = match backends.get(asked.backend.as_str()) {
+fn check_auth_backends(proxy: &Proxy, backends: &Backends, context: &mut Context<'_>) {
+    let stats_rules = proxy.stats.iter().flat_map(|page| &page.rules);
+    for rule in proxy.request_rules.iter().chain(stats_rules) {
+        let Action::AskService(request) = &rule.action else { continue };
+        let problem = match backends.get(request.backend.as_str()) {
             Some((_, Mode::Http, _)) => continue,
             Some(_) => "is not in 'mode http'",
             None => "does not exist",
         };
         let message = format!(
             "Proxy '{}': the backend '{}' of 'http-request auth-request' {problem}.",
-            proxy.name, asked.backend
+            proxy.name, request.backend
         );
-        wrong(context, Consistency::Undefined, rule.place, message);
+        report_error(context, Consistency::Undefined, rule.place, message);
     }
 }
 
 /// Checks that a health check with `connect ssl` has a CA file, as traffic must.
-fn check_authorities(proxy: &Proxy, context: &mut Context<'_>) {
+fn check_ca_files(proxy: &Proxy, context: &mut Context<'_>) {
     for server in &proxy.servers {
         if proxy.checks_of(server).lack_authorities(server, context.verify_servers) {
             let message = format!(
@@ -415,7 +424,7 @@ fn check_authorities(proxy: &Proxy, context: &mut Context<'_>) {
 }
 
 /// Checks that the slots of `capture … id` exist.
-fn captures(proxy: &Proxy, context: &mut Context<'_>) {
+fn check_captures(proxy: &Proxy, context: &mut Context<'_>) {
     if !proxy.kind.is_frontend() {
         // A backend uses the slots of the frontend.
         return;
@@ -432,13 +441,13 @@ fn captures(proxy: &Proxy, context: &mut Context<'_>) {
                 "Proxy '{}': unable to find capture id '{slot}' referenced by {keyword} capture rule.",
                 proxy.name
             );
-            wrong(context, Consistency::Undefined, rule.place, message);
+            report_error(context, Consistency::Undefined, rule.place, message);
         }
     }
 }
 
 /// Reports a rule that follows an unconditional final rule.
-fn unreachable(rules: &[Rule], context: &mut Context<'_>) {
+fn check_unreachable(rules: &[Rule], context: &mut Context<'_>) {
     let ends = |rule: &&Rule| {
         rule.condition.is_none()
             && matches!(
@@ -462,12 +471,12 @@ fn unreachable(rules: &[Rule], context: &mut Context<'_>) {
 }
 
 /// Loads the files of `filter spoe`, and checks the filters and groups that rules refer to.
-fn engines(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>) {
+fn resolve_filters(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>) {
     let proxy = &mut draft.proxy;
-    for (filter, place) in std::mem::take(&mut draft.filters) {
-        if let Some(engine) = spoe::engine(context, &filter, proxy.kind, place) {
+    for (filter, span) in std::mem::take(&mut draft.filters) {
+        if let Some(engine) = spoe::engine(context, &filter, proxy.kind, span) {
             let http = backends.get(&engine.backend).map(|(_, mode, _)| *mode == Mode::Http);
-            spoe::check(context, &engine, http, place);
+            spoe::check(context, &engine, http, span);
             proxy.engines.push(engine);
         }
     }
@@ -479,7 +488,7 @@ fn engines(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>) {
             kind(proxy.kind),
             proxy.name
         );
-        wrong(context, Consistency::Undefined, proxy.place, message);
+        report_error(context, Consistency::Undefined, proxy.place, message);
     }
     for rule in proxy.rules_on_content() {
         let (engine, group) = match &rule.action {
@@ -489,7 +498,7 @@ fn engines(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>) {
             {
                 let message =
                     format!("require an explicit filter declaration to use the cache '{cache}'");
-                wrong(context, Consistency::Undefined, rule.place, message);
+                report_error(context, Consistency::Undefined, rule.place, message);
                 continue;
             }
             _ => continue,
@@ -499,13 +508,13 @@ fn engines(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>) {
             let message = format!(
                 "unable to find SPOE group '{group}' of the engine '{engine}' in this proxy"
             );
-            wrong(context, Consistency::Undefined, rule.place, message);
+            report_error(context, Consistency::Undefined, rule.place, message);
         }
     }
 }
 
 /// `default_backend` and `use_backend`.
-fn switching(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>) {
+fn resolve_switching(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>) {
     let proxy = &mut draft.proxy;
     // The backends of a `disabled` frontend need not exist.
     if !proxy.kind.is_frontend() || proxy.disabled {
@@ -513,7 +522,7 @@ fn switching(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>) 
     }
     let (own, name) = (proxy.mode, Arc::clone(&proxy.name));
     let find = |word: &Word, keyword: &str, role: &str, context: &mut Context<'_>| {
-        let Some((at, other, place)) = backends.get(word.text.as_str()) else {
+        let Some((at, other, span)) = backends.get(word.text.as_str()) else {
             let message =
                 format!("Proxy '{name}': unable to find required {keyword}: '{}'", word.text);
             let known = backends.keys().map(AsRef::as_ref);
@@ -529,19 +538,19 @@ fn switching(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>) 
                 mode(*other),
                 word.text
             );
-            let finding = Finding::error(Consistency::Modes, message).at(word.place, "");
-            context.findings.push(finding.also(*place, format!("is in mode {}", mode(*other))));
+            let finding = Finding::error(Consistency::Modes, message).at(word.span, "");
+            context.findings.push(finding.also(*span, format!("is in mode {}", mode(*other))));
         }
         Some(*at)
     };
     if let Some(word) = draft.default_backend.take() {
-        proxy.places.default_backend = Some(word.place);
+        proxy.places.default_backend = Some(word.span);
         proxy.default_backend = find(&word, "default_backend", "as its default backend", context);
     }
     for (word, when) in std::mem::take(&mut draft.switches) {
         let to = if word.text.contains('%') {
             format_of(context, &word)
-                .inspect(|format| mapped_backends::check(format, word.place, backends, context))
+                .inspect(|format| mapped_backends::check(format, word.span, backends, context))
                 .map(BackendChoice::Named)
         } else {
             find(&word, "use_backend", "in a 'use_backend' rule", context).map(BackendChoice::Known)

@@ -28,7 +28,7 @@ pub(crate) mod list {
     /// `tcp-request content`
     pub(crate) const CONTENT: u8 = 32;
     /// `tcp-response content`
-    pub(crate) const ANSWER: u8 = 64;
+    pub(crate) const TCP_RESPONSE: u8 = 64;
 
     /// All HTTP rule sets.
     pub(crate) const HTTP: u8 = REQUEST | RESPONSE | AFTER;
@@ -37,11 +37,11 @@ pub(crate) mod list {
     /// All `tcp-request` rule sets.
     pub(crate) const TCP: u8 = CONNECTION | SESSION | CONTENT;
     /// All rule sets.
-    pub(crate) const ALL: u8 = HTTP | TCP | ANSWER;
+    pub(crate) const ALL: u8 = HTTP | TCP | TCP_RESPONSE;
     /// All rule sets except `http-after-response`.
-    pub(crate) const COUNTING: u8 = ALL & !AFTER;
+    pub(crate) const ALL_EXCEPT_AFTER: u8 = ALL & !AFTER;
 }
-use list::{AFTER, ANSWER, CONNECTION, RESPONSE, SESSION};
+use list::{AFTER, CONNECTION, RESPONSE, SESSION, TCP_RESPONSE};
 
 type Result<T = ()> = std::result::Result<T, Fault>;
 
@@ -58,8 +58,8 @@ pub(crate) fn rule(
     let keyword = args.keyword.clone();
     let word = args.need("an action")?;
     context.list = list;
-    context.looked_at = Needs::empty();
-    context.taken.clear();
+    context.rule_needs = Needs::empty();
+    context.rule_expressions.clear();
     let (name, inside) = match word.text.split_once('(') {
         Some((name, inside)) => {
             let inside = inside.strip_suffix(')').ok_or_else(|| {
@@ -73,16 +73,17 @@ pub(crate) fn rule(
         },
     };
     let known = |row: &&Row| row.name == name || row.others.contains(&name);
-    let allowed = |row: &&Row| row.places & list != 0;
+    let allowed = |row: &&Row| row.allowed_in & list != 0;
     if name.starts_with("lua.") {
-        args.begin(&format!("{keyword} {name}"), args.place.to(word.place));
+        args.start_keyword(&format!("{keyword} {name}"), args.span.to(word.span));
         let action = lua_files::action(context, args, word)?;
         if !matches!(args.peek(), None | Some("if" | "unless")) {
             args.end(|| "as many arguments as the script has registered".to_owned())?;
         }
         let condition = context.condition(args)?;
-        let (needs, takes) = (context.looked_at, std::mem::take(&mut context.taken));
-        return Ok(Some(Rule { place: args.place, action, condition, needs, takes }));
+        let (needs, expressions) =
+            (context.rule_needs, std::mem::take(&mut context.rule_expressions));
+        return Ok(Some(Rule { place: args.span, action, condition, needs, takes: expressions }));
     }
     let mut rows = ACTIONS.iter().copied().flatten().filter(allowed);
     let Some(row) = rows.clone().find(known) else {
@@ -90,9 +91,9 @@ pub(crate) fn rule(
         let message = format!("'{keyword}' does not support the action '{}'", word.text);
         return Err(Box::new(similar(message, word, names)));
     };
-    args.begin(&format!("{keyword} {name}"), args.place.to(word.place));
+    args.start_keyword(&format!("{keyword} {name}"), args.span.to(word.span));
     context.missing = match list {
-        RESPONSE | AFTER | ANSWER => Needs::REQUEST,
+        RESPONSE | AFTER | TCP_RESPONSE => Needs::REQUEST,
         CONNECTION | SESSION => Needs::REQUEST | Needs::RESPONSE | Needs::PAYLOAD,
         _ => Needs::RESPONSE,
     };
@@ -108,7 +109,7 @@ fn complete(context: &mut Context<'_>, args: &mut Args<'_>, row: &Row) -> Result
     match row.with {
         Handling::Read(read) => read(context, &mut action, args)?,
         Handling::Field(..) | Handling::Ignored | Handling::Done => {
-            context.findings.push(row.warning(&args.keyword, args.place));
+            context.findings.push(row.warning(&args.keyword, args.span));
             args.rest();
             return Ok(None);
         }
@@ -117,8 +118,8 @@ fn complete(context: &mut Context<'_>, args: &mut Args<'_>, row: &Row) -> Result
         args.end(|| row.arguments.to_owned())?;
     }
     let condition = context.condition(args)?;
-    let (needs, takes) = (context.looked_at, std::mem::take(&mut context.taken));
-    Ok(action.map(|action| Rule { place: args.place, action, condition, needs, takes }))
+    let (needs, expressions) = (context.rule_needs, std::mem::take(&mut context.rule_expressions));
+    Ok(action.map(|action| Rule { place: args.span, action, condition, needs, takes: expressions }))
 }
 
 /// Parses the arguments of `quic-initial`.
@@ -178,21 +179,21 @@ pub(crate) fn index(args: &Args<'_>, at: usize) -> Result<usize> {
 pub(crate) fn hexadecimal(
     context: &mut Context<'_>,
     args: &mut Args<'_>,
-    most: u32,
+    max: u32,
 ) -> Result<Expression> {
     let word = args.need("a number, decimal or as 0x…")?;
     // As in C, a leading zero means octal.
     let number = match word.text.as_bytes() {
         [b'0', b'x' | b'X', ..] => u32::from_str_radix(&word.text[2..], 16),
         [b'0', ..] => u32::from_str_radix(&word.text, 8),
-        b"-1" => Ok(most),
+        b"-1" => Ok(max),
         _ => word.text.parse(),
     };
     match number {
-        Ok(number) if number <= most => {
+        Ok(number) if number <= max => {
             context.expression(&word.with_text(format!("int({number})")))
         }
-        Ok(_) => Err(bad(word, format!("'{}' expects a number up to {most}", args.keyword))),
+        Ok(_) => Err(bad(word, format!("'{}' expects a number up to {max}", args.keyword))),
         Err(_) => context.expression(word),
     }
 }
@@ -200,7 +201,7 @@ pub(crate) fn hexadecimal(
 /// A time, or an expression that gives milliseconds.
 pub(crate) fn time(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Expression> {
     let word = args.need("a time or an expression")?;
-    let time = Args::new("time", word.place, std::slice::from_ref(word), args.prefix).time();
+    let time = Args::new("time", word.span, std::slice::from_ref(word), args.prefix).time();
     match time {
         Ok(time) => context.expression(&word.with_text(format!("int({})", time.as_millis()))),
         Err(_) => context.expression(word),
@@ -233,7 +234,7 @@ pub(crate) fn redirect(
         false => Ok(Format::literal(&word.text)),
     };
     let (mut to, mut code, mut keep_query) = (None, 302, false);
-    let mut fields = Vec::new();
+    let mut headers = Vec::new();
     let (mut drop_query, mut append_slash, mut ignore_empty, mut cookie) =
         (false, false, false, None);
     while let Some(text) = args.peek().filter(|text| !matches!(*text, "if" | "unless")) {
@@ -241,12 +242,12 @@ pub(crate) fn redirect(
         match text {
             "location" => {
                 let word = args.need("a location")?;
-                let (place, behind) = with_fields(&word.text);
+                let (location, extra) = split_headers(&word.text);
                 let mut format = |text: &str| target(context, &word.with_text(text.to_owned()));
-                to = Some(RedirectTo::Location(format(place)?));
-                let field =
+                to = Some(RedirectTo::Location(format(location)?));
+                let header =
                     |(name, value): (&str, _)| Ok((name.to_ascii_lowercase(), format(value)?));
-                fields = behind.into_iter().map(field).collect::<Result<_>>()?;
+                headers = extra.into_iter().map(header).collect::<Result<_>>()?;
             }
             "prefix" => to = Some(RedirectTo::Prefix(target(context, args.need("a prefix")?)?)),
             "scheme" => to = Some(RedirectTo::Scheme(target(context, args.need("a scheme")?)?)),
@@ -291,27 +292,36 @@ pub(crate) fn redirect(
     }
     let to =
         to.ok_or_else(|| args.missing("a redirection type ('prefix', 'location', or 'scheme')"))?;
-    Ok(Redirect { to, code, drop_query, keep_query, append_slash, ignore_empty, cookie, fields })
+    Ok(Redirect {
+        to,
+        code,
+        drop_query,
+        keep_query,
+        append_slash,
+        ignore_empty,
+        cookie,
+        fields: headers,
+    })
 }
 
 /// Splits a location from the headers that follow it after `\r\n` or `\n`, which was long the only
 /// way to add headers to a redirect. Framing headers are dropped. If any line is not a header, the
 /// whole text is the location.
-pub(crate) fn with_fields(text: &str) -> (&str, Vec<(&str, &str)>) {
+pub(crate) fn split_headers(text: &str) -> (&str, Vec<(&str, &str)>) {
     let is_name = |name: &str| {
         !name.is_empty()
             && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
     };
     let mut lines = text.lines();
-    let place = lines.next().unwrap_or_default();
-    let fields = lines.map(|line| {
+    let location = lines.next().unwrap_or_default();
+    let headers = lines.map(|line| {
         let (name, value) = line.split_once(':').filter(|(name, _)| is_name(name))?;
         Some((name, value.trim_ascii()))
     });
-    let Some(mut fields) = fields.collect::<Option<Vec<_>>>() else { return (text, Vec::new()) };
+    let Some(mut headers) = headers.collect::<Option<Vec<_>>>() else { return (text, Vec::new()) };
     let framing = ["content-length", "transfer-encoding"];
-    fields.retain(|(name, _)| !framing.iter().any(|it| name.eq_ignore_ascii_case(it)));
-    (place, fields)
+    headers.retain(|(name, _)| !framing.iter().any(|it| name.eq_ignore_ascii_case(it)));
+    (location, headers)
 }
 
 /// The variable scopes that are allowed outside health checks.
@@ -319,4 +329,4 @@ pub(crate) const SCOPES: &[Scope] =
     &[Scope::Process, Scope::Session, Scope::Transaction, Scope::Request, Scope::Response];
 
 /// A status and the response that the proxy generates for it.
-pub(crate) type Answer = (u16, Reply);
+pub(crate) type ErrorPage = (u16, Reply);

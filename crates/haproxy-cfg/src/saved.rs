@@ -68,7 +68,7 @@ fn read(environment: &dyn Environment, file: &Path) -> HashMap<String, IpAddr> {
         let (Some(backend), Some(server)) = (fields.get(1), fields.get(3)) else { continue };
         let Some(ip) = fields.get(4).and_then(|ip| ip.parse().ok()) else { continue };
         // The columns of the FQDN and of the SRV record that led to it.
-        for host in [17, 19].iter().filter_map(|&place| fields.get(place)) {
+        for host in [17, 19].iter().filter_map(|&column| fields.get(column)) {
             addresses.insert(key(backend, server, host), ip);
         }
     }
@@ -151,9 +151,9 @@ impl<'a> States<'a> {
 /// distinguish an operator's value from a configured one that has since been edited.
 pub(crate) fn restore_checks(config: &mut Config) {
     let states = States::of(config);
-    let mut moved = Vec::new();
-    for (at, proxy) in config.proxies.iter().enumerate() {
-        for (place, server) in proxy.servers.iter().enumerate() {
+    let mut changed = Vec::new();
+    for (proxy_index, proxy) in config.proxies.iter().enumerate() {
+        for (index, server) in proxy.servers.iter().enumerate() {
             let Some(line) = states.line(&proxy.name, &server.name) else { continue };
             let port = |column: usize| line.get(column)?.parse().ok().filter(|port| *port > 0);
             let ip = |column: usize| line.get(column)?.parse::<IpAddr>().ok();
@@ -164,16 +164,17 @@ pub(crate) fn restore_checks(config: &mut Config) {
             if let Some(agent) = &mut check.agent {
                 agent.address = agent.address.or(ip(23));
             }
-            let places = |it: &ServerCheck| {
+            let addresses = |it: &ServerCheck| {
                 (it.port, it.address, it.agent.as_ref().map(|agent| agent.address))
             };
-            if places(&check) != places(&server.check) {
-                moved.push((at, place, check));
+            if addresses(&check) != addresses(&server.check) {
+                changed.push((proxy_index, index, check));
             }
         }
     }
-    for (at, place, check) in moved {
-        let server = Arc::make_mut(&mut Arc::make_mut(&mut config.proxies[at]).servers[place]);
+    for (proxy_index, index, check) in changed {
+        let server =
+            Arc::make_mut(&mut Arc::make_mut(&mut config.proxies[proxy_index]).servers[index]);
         server.move_checks(check.port, check.address, config.global.written_for);
         server.check.agent = check.agent;
     }
@@ -182,20 +183,20 @@ pub(crate) fn restore_checks(config: &mut Config) {
 /// The line that passes `publish backend` or `unpublish backend` to the next worker. [`States`] treats it as a comment.
 #[must_use]
 pub fn publication_line(proxy: &Proxy) -> Option<String> {
-    let order = if proxy.is_unpublished { "unpublish" } else { "publish" };
-    proxy.is_publication_ordered.then(|| format!("#{order} {}\n", proxy.name))
+    let command = if proxy.is_unpublished { "unpublish" } else { "publish" };
+    proxy.is_publication_ordered.then(|| format!("#{command} {}\n", proxy.name))
 }
 
 /// Applies each [`publication_line`] of the previous worker. The servers of a backend that it
 /// skipped may be under maintenance.
 pub fn restore_publication(config: &mut Config, states: Option<&str>) {
     for line in states.unwrap_or_default().lines() {
-        let Some((order @ ("#publish" | "#unpublish"), name)) = line.split_once(' ') else {
+        let Some((command @ ("#publish" | "#unpublish"), name)) = line.split_once(' ') else {
             continue;
         };
         let mut backends = config.proxies.iter_mut().filter(|it| it.kind.is_backend());
         if let Some(proxy) = backends.find(|it| &*it.name == name).map(Arc::make_mut) {
-            (proxy.is_unpublished, proxy.is_publication_ordered) = (order == "#unpublish", true);
+            (proxy.is_unpublished, proxy.is_publication_ordered) = (command == "#unpublish", true);
         }
     }
 }
@@ -206,7 +207,7 @@ pub fn restore_publication(config: &mut Config, states: Option<&str>) {
 pub fn restore_tls(config: &mut Config, states: Option<&str>) {
     const COLUMN: usize = 20;
     /// A column that only a master writes. 0: `ssl` came from the configuration of that time, not from an operator.
-    const ORDERED: usize = 28;
+    const OVERRIDDEN: usize = 28;
     let states = states.map_or_else(|| States::of(config), States::parse);
     // As in HAProxy, a server whose line no longer has any TLS option stays in clear text.
     let is_ready = |it: &Server| {
@@ -214,16 +215,17 @@ pub fn restore_tls(config: &mut Config, states: Option<&str>) {
         is_off && (it.had_tls || it.check.tls == Some(true))
     };
     let mut switched = Vec::new();
-    for (at, proxy) in config.proxies.iter().enumerate() {
-        for (place, server) in proxy.servers.iter().enumerate().filter(|(_, it)| is_ready(it)) {
+    for (proxy_index, proxy) in config.proxies.iter().enumerate() {
+        for (index, server) in proxy.servers.iter().enumerate().filter(|(_, it)| is_ready(it)) {
             let line = states.line(&proxy.name, &server.name).unwrap_or_default();
-            if line.get(COLUMN) == Some(&"1") && line.get(ORDERED) != Some(&"0") {
-                switched.push((at, place));
+            if line.get(COLUMN) == Some(&"1") && line.get(OVERRIDDEN) != Some(&"0") {
+                switched.push((proxy_index, index));
             }
         }
     }
-    for (at, place) in switched {
-        let server = Arc::make_mut(&mut Arc::make_mut(&mut config.proxies[at]).servers[place]);
+    for (proxy_index, index) in switched {
+        let server =
+            Arc::make_mut(&mut Arc::make_mut(&mut config.proxies[proxy_index]).servers[index]);
         server.switch_tls(true, config.global.written_for);
     }
 }

@@ -11,7 +11,7 @@ use crate::arguments::Args;
 use crate::context::{Context, ExpressionFiles};
 use crate::defaults::{Defaults, is_unused};
 use crate::diagnostics::{Consistency, Finding, Findings, HaproxyLevel, Usage};
-use crate::keyword::{SectionInfo, apply, place};
+use crate::keyword::{SectionInfo, allowed_in, apply};
 use crate::lexer::Word;
 use crate::model::proxy::Kind;
 use crate::model::section::{LogForward, Mailers, Program, Ring};
@@ -44,10 +44,10 @@ pub(crate) fn configuration(
     (environment, sources): (&Overlay<'_>, &SourceMap),
     findings: &mut Findings,
 ) -> Config {
-    let outside = ExpressionFiles(environment);
-    let mut context = Context::new(environment, &outside, options);
+    let files = ExpressionFiles(environment);
+    let mut context = Context::new(environment, &files, options);
     context.findings = std::mem::take(findings);
-    let file = |section: &Section| sources.file(section.head.words[0].place.file).path();
+    let file = |section: &Section| sources.file(section.head.words[0].span.file).path();
     let mut config = Config::default();
     config.global.strict_limits = true;
     let named = || WrittenFor::named(&|name| environment.variable(name));
@@ -65,7 +65,7 @@ pub(crate) fn configuration(
     let entered = || {
         sections.iter().zip(&origins).map(|(section, origin)| {
             environment.enter(file(section));
-            environment.begin_at(origin.clone());
+            environment.set_origin(origin.clone());
             section
         })
     };
@@ -76,9 +76,9 @@ pub(crate) fn configuration(
     lua_files::load(&mut context, &mut config.global);
     let tls = &mut config.global.tls;
     tls.extras.clone_from(&context.extras);
-    let asks_others =
+    let has_http_client =
         config.global.scripts.is_some() || sections.iter().any(|it| kind(it) == "acme");
-    if asks_others && !tls.trusting_scripts {
+    if has_http_client && !tls.trusting_scripts {
         tls.authorities_of_scripts =
             tls.authorities_of_scripts.take().or_else(|| crate::tls::system(&context));
     }
@@ -91,9 +91,9 @@ pub(crate) fn configuration(
     for section in entered().filter(|it| kind(it) == "crt-store") {
         crt_store::section(section, &mut context);
     }
-    twice(sections, &mut context);
-    for (place, section) in entered().enumerate() {
-        small(section, &sections[place + 1..], &mut context, &mut config);
+    check_duplicate_sections(sections, &mut context);
+    for (index, section) in entered().enumerate() {
+        parse_named_section(section, &sections[index + 1..], &mut context, &mut config);
     }
     // The conditions of `fcgi-app` refer to user lists and maps, so these sections come after those.
     for section in entered().filter(|it| kind(it) == "fcgi-app") {
@@ -105,28 +105,28 @@ pub(crate) fn configuration(
     let mut drafts = Vec::new();
     let mut defaults = Vec::new();
     let mut names = Names::default();
-    for (place, section) in entered().enumerate() {
+    for (index, section) in entered().enumerate() {
         if context.findings.is_stopped() {
             *findings = context.findings;
             return config;
         }
-        let later = &sections[place + 1..];
-        if let Some(draft) = one(section, later, &mut context, &mut defaults, &mut names) {
+        let later = &sections[index + 1..];
+        if let Some(draft) = parse_proxy(section, later, &mut context, &mut defaults, &mut names) {
             drafts.push(draft);
         }
     }
-    crate::log::add_usual_ring(&mut config.rings);
-    crate::log::settle(&mut config.global.logs, &config.rings);
+    crate::log::add_default_ring(&mut config.rings);
+    crate::log::apply_rings(&mut config.global.logs, &config.rings);
     for forward in &mut config.forwards {
-        crate::log::settle(&mut forward.targets, &config.rings);
+        crate::log::apply_rings(&mut forward.targets, &config.rings);
     }
     small_sections::add_default_resolvers(&context, &mut config);
-    let is_usual = config.global.written_for.is_at_least(3, 3);
+    let is_default = config.global.written_for.is_at_least(3, 3);
     for section in &mut config.resolvers {
         section.only_ipv4 = config.global.only_ipv4;
-        section.ipv6_needs_route = config.global.ipv6_needs_route.unwrap_or(is_usual);
+        section.ipv6_needs_route = config.global.ipv6_needs_route.unwrap_or(is_default);
     }
-    resolve::all(drafts, &mut context, &mut config);
+    resolve::resolve_proxies(drafts, &mut context, &mut config);
     acme::finish(&mut context, &mut config);
     config.global.tls.ocsp.issuers.extend(std::mem::take(&mut context.issuers));
     // With `-c`, init functions do not run, because the running proxy may be using what they set
@@ -138,13 +138,13 @@ pub(crate) fn configuration(
     context.compiler.number_lists();
     config.public_keys = context.compiler.keys().clone();
     config.lists = context.compiler.lists().to_vec();
-    config.list_places = std::mem::take(&mut context.list_places);
+    config.list_places = std::mem::take(&mut context.list_spans);
     config.caches = std::mem::take(&mut context.caches);
     config.applications = std::mem::take(&mut context.applications);
     config.default_files = std::mem::take(&mut context.default_files);
     config.named_servers = context.compiler.servers().clone();
     config.named_variables = context.compiler.variables().clone();
-    config.administers_network = context.administers_network;
+    config.administers_network = context.needs_net_admin;
     config.needs = match &config.global.scripts {
         // Scripts may read any input.
         Some(_) => sample::Needs::all(),
@@ -162,10 +162,10 @@ fn kind(section: &Section) -> &str {
 /// Parses a `global` section. Each line sees the variables as the earlier lines left them, because
 /// `env()` and addresses expand them only now.
 fn global_lines(section: &Section, context: &mut Context<'_>, global: &mut Global) {
-    let site = SectionInfo { place: place::ANY, section: "global", name: "" };
+    let info = SectionInfo { bit: allowed_in::ANY, section: "global", name: "" };
     for line in &section.lines {
-        apply(GLOBAL, site, context, global, line);
-        context.said.retain(|keyword| !is_zero(global, keyword));
+        apply(GLOBAL, info, context, global, line);
+        context.seen_keywords.retain(|keyword| !is_zero(global, keyword));
         context.overlay.set(&line.words);
     }
 }
@@ -186,7 +186,7 @@ fn is_zero(global: &Global, keyword: &str) -> bool {
 }
 
 /// Reports sections that others refer to and that have the same type and name.
-fn twice(sections: &[Section], context: &mut Context<'_>) {
+fn check_duplicate_sections(sections: &[Section], context: &mut Context<'_>) {
     let mut seen = BTreeMap::new();
     for head in sections.iter().map(|section| &section.head.words) {
         let [kind, name, ..] = &head[..] else { continue };
@@ -198,12 +198,12 @@ fn twice(sections: &[Section], context: &mut Context<'_>) {
         }
         match seen.entry((kind, name.text.as_str())) {
             Entry::Vacant(free) => {
-                free.insert(name.place);
+                free.insert(name.span);
             }
             Entry::Occupied(first) => {
                 let message =
                     format!("{kind} '{}' has the same name as another {kind} section", name.text);
-                let finding = Finding::error(Consistency::Duplicate, message).at(name.place, "");
+                let finding = Finding::error(Consistency::Duplicate, message).at(name.span, "");
                 context.findings.push(finding.also(*first.get(), "declared here"));
             }
         }
@@ -211,7 +211,12 @@ fn twice(sections: &[Section], context: &mut Context<'_>) {
 }
 
 /// Parses a section that other sections refer to.
-fn small(section: &Section, later: &[Section], context: &mut Context<'_>, config: &mut Config) {
+fn parse_named_section(
+    section: &Section,
+    later: &[Section],
+    context: &mut Context<'_>,
+    config: &mut Config,
+) {
     let head = &section.head.words[0];
     let name = section.head.words.get(1).map_or("", |word| word.text.as_str());
     let needs_name = !matches!(
@@ -220,7 +225,7 @@ fn small(section: &Section, later: &[Section], context: &mut Context<'_>, config
     );
     if needs_name && name.is_empty() {
         let message = format!("missing name for '{}' section", head.text);
-        context.findings.push(Finding::error(Usage::Arguments, message).at(head.place, ""));
+        context.findings.push(Finding::error(Usage::Arguments, message).at(head.span, ""));
         return;
     }
     match head.text.as_str() {
@@ -228,7 +233,7 @@ fn small(section: &Section, later: &[Section], context: &mut Context<'_>, config
             let message = format!("ignoring duplicated userlist '{name}'");
             context
                 .findings
-                .push(Finding::warning(Consistency::Duplicate, message).at(head.place, ""));
+                .push(Finding::warning(Consistency::Duplicate, message).at(head.span, ""));
         }
         "userlist" => {
             let list = Arc::new(users::list(section, later, context));
@@ -236,63 +241,63 @@ fn small(section: &Section, later: &[Section], context: &mut Context<'_>, config
             config.users.push(list);
         }
         "http-errors" => {
-            let mut answers = Vec::new();
-            small_sections::lines(small_sections::HTTP_ERRORS, section, context, &mut answers);
-            context.http_errors.push((name.to_owned(), answers));
+            let mut pages = Vec::new();
+            small_sections::lines(small_sections::HTTP_ERRORS, section, context, &mut pages);
+            context.http_errors.push((name.to_owned(), pages));
         }
         "cache" => cache::section(section, context),
         "resolvers" => {
-            let mut made = small_sections::resolvers(name);
-            small_sections::lines(small_sections::RESOLVERS, section, context, &mut made);
-            config.resolvers.push(made);
+            let mut parsed = small_sections::resolvers(name);
+            small_sections::lines(small_sections::RESOLVERS, section, context, &mut parsed);
+            config.resolvers.push(parsed);
         }
         "peers" => {
-            let made = peers::section(section, name, context);
-            config.peers.push(made);
+            let parsed = peers::section(section, name, context);
+            config.peers.push(parsed);
         }
         "mailers" => {
             let timeout = std::time::Duration::from_secs(10);
-            let mut made = Mailers { name: name.to_owned(), timeout, ..Mailers::default() };
-            small_sections::lines(small_sections::MAILERS, section, context, &mut made);
-            config.mailers.push(made);
+            let mut parsed = Mailers { name: name.to_owned(), timeout, ..Mailers::default() };
+            small_sections::lines(small_sections::MAILERS, section, context, &mut parsed);
+            config.mailers.push(parsed);
         }
         "program" => {
-            let mut made = Program { name: name.to_owned(), ..Program::default() };
-            small_sections::lines(small_sections::PROGRAM, section, context, &mut made);
-            if made.command.is_empty() {
+            let mut parsed = Program { name: name.to_owned(), ..Program::default() };
+            small_sections::lines(small_sections::PROGRAM, section, context, &mut parsed);
+            if parsed.command.is_empty() {
                 let message = format!("program section '{name}' lacks a command to launch.");
                 context
                     .findings
-                    .push(Finding::error(Consistency::Undefined, message).at(head.place, ""));
+                    .push(Finding::error(Consistency::Undefined, message).at(head.span, ""));
             }
-            config.programs.push(made);
+            config.programs.push(parsed);
         }
         "ring" => {
-            let mut made =
+            let mut parsed =
                 Ring { name: name.to_owned(), size: 16384, length: usize::MAX, ..Ring::default() };
-            small_sections::lines(small_sections::RING, section, context, &mut made);
-            config.rings.push(made);
+            small_sections::lines(small_sections::RING, section, context, &mut parsed);
+            config.rings.push(parsed);
         }
         "log-forward" => {
-            let usual =
+            let initial =
                 LogForward { name: name.to_owned(), connections: 10, ..LogForward::default() };
-            let mut made = small_sections::Forward { section: usual, log_global: false };
-            small_sections::lines(small_sections::LOG_FORWARD, section, context, &mut made);
-            if made.log_global {
-                made.section.targets.extend(context.global.logs.iter().cloned());
+            let mut parsed = small_sections::Forward { section: initial, log_global: false };
+            small_sections::lines(small_sections::LOG_FORWARD, section, context, &mut parsed);
+            if parsed.log_global {
+                parsed.section.targets.extend(context.global.logs.iter().cloned());
             }
-            config.forwards.push(made.section);
+            config.forwards.push(parsed.section);
         }
         "acme" => acme::section(section, context, config),
         "global" | "defaults" | "frontend" | "backend" | "listen" | "fcgi-app" | "crt-store"
         | "healthcheck" => {}
-        _ => context.not_acted_on(&head.text, head.place),
+        _ => context.warn_no_effect(&head.text, head.span),
     }
 }
 
 /// Parses a `defaults` or proxy section. Without `from`, a proxy inherits from the last `defaults`.
 /// A draft takes kilobytes, so it is boxed.
-fn one(
+fn parse_proxy(
     section: &Section,
     later: &[Section],
     context: &mut Context<'_>,
@@ -301,25 +306,25 @@ fn one(
 ) -> Option<Box<Draft>> {
     let mut head = Args::new(
         &section.head.words[0].text,
-        section.head.words[0].place,
+        section.head.words[0].span,
         &section.head.words[1..],
         Prefix::None,
     );
     let word = &section.head.words[0];
-    let (place, kind) = match word.text.as_str() {
-        "defaults" => (place::DEFAULTS, None),
-        "frontend" => (place::FRONTEND, Some(Kind::Frontend)),
-        "listen" => (place::LISTEN, Some(Kind::Listen)),
-        "backend" => (place::BACKEND, Some(Kind::Backend)),
+    let (bit, kind) = match word.text.as_str() {
+        "defaults" => (allowed_in::DEFAULTS, None),
+        "frontend" => (allowed_in::FRONTEND, Some(Kind::Frontend)),
+        "listen" => (allowed_in::LISTEN, Some(Kind::Listen)),
+        "backend" => (allowed_in::BACKEND, Some(Kind::Backend)),
         _ => return None,
     };
     let name = if head.peek() == Some("from") && kind.is_none() { None } else { head.word() };
     if kind.is_some() && name.is_none_or(|name| name.text.is_empty()) {
         let message = format!("'{}' expects an <id> argument", word.text);
-        context.findings.push(Finding::error(Usage::Arguments, message).at(word.place, ""));
+        context.findings.push(Finding::error(Usage::Arguments, message).at(word.span, ""));
     }
     if let Some(name) = name {
-        allowed(name, &word.text, context);
+        check_name(name, &word.text, context);
     }
     let addresses = head.until(&["from"]);
     let has_from = head.flag("from");
@@ -327,7 +332,7 @@ fn one(
     // HAProxy accepts `from` without a name in a backend.
     if has_from && from.is_none() && kind.is_some_and(Kind::is_frontend) {
         let message = "'from' expects the name of a defaults section";
-        context.findings.push(Finding::error(Usage::Arguments, message).at(word.place, ""));
+        context.findings.push(Finding::error(Usage::Arguments, message).at(word.span, ""));
     }
     let found = match from {
         None => defaults.last_mut(),
@@ -347,18 +352,18 @@ fn one(
     };
     // A `defaults` section without `from` inherits nothing.
     let found = found.filter(|_| kind.is_some() || from.is_some());
-    let place_of_head = name.map_or(word.place, |name| word.place.to(name.place));
+    let header_span = name.map_or(word.span, |name| word.span.to(name.span));
     let inherited = found.map(|found| {
         if found.users == 0 && !found.is_idle {
             context.findings.extend(found.lacks_table());
         }
-        context.findings.extend(found.used_by(kind, from.is_some(), place_of_head));
+        context.findings.extend(found.used_by(kind, from.is_some(), header_span));
         found.draft.clone()
     });
     let mut draft = inherited.unwrap_or_else(|| {
         let mut draft = Box::new(Draft::new());
-        draft.proxy.maxconn = context.options.proxy_maxconn.filter(|most| *most > 0);
-        draft.proxy.balance = crate::balancing::Balance::usual(context);
+        draft.proxy.maxconn = context.options.proxy_maxconn.filter(|max| *max > 0);
+        draft.proxy.balance = crate::balancing::Balance::default_for(context);
         draft.hides_version = context.global.written_for.is_at_least(3, 4);
         draft
     });
@@ -367,44 +372,44 @@ fn one(
     draft.folder = context.overlay.base();
     let text = name.map_or("", |name| name.text.as_str());
     draft.proxy.name = Arc::from(text);
-    draft.proxy.place = place_of_head;
+    draft.proxy.place = header_span;
     draft.proxy.kind = kind.unwrap_or(Kind::Listen);
-    context.begin(&word.text, text);
+    context.start_section(&word.text, text);
     let proxy = &draft.proxy;
     context.captures = [proxy.captured_request.clone(), proxy.captured_response.clone()];
-    duplicate(&draft.proxy, kind, names, context);
+    check_duplicate_proxy(&draft.proxy, kind, names, context);
     if let Some(first) = addresses.first()
         && kind.is_some_and(Kind::is_frontend)
     {
         let message = "please use the 'bind' keyword for listening addresses";
-        let finding = Finding::deprecated(Usage::Removed, message).at(first.place, "");
+        let finding = Finding::deprecated(Usage::Removed, message).at(first.span, "");
         context
             .findings
             .push(finding.help("an address on the section header is read as a 'bind' line"));
-        let mut args = Args::new("bind", first.place, addresses, Prefix::None);
+        let mut args = Args::new("bind", first.span, addresses, Prefix::None);
         let bind = bind::line(context, &mut args);
         draft.proxy.binds.extend(context.keep(bind));
     } else if let Some(first) = addresses.first() {
         let message = format!("'{}' cannot handle unexpected argument '{}'", word.text, first.text);
         // HAProxy ignores words after the name of a backend or `defaults`.
-        context.findings.push(Finding::warning(Usage::Arguments, message).at(first.place, ""));
+        context.findings.push(Finding::warning(Usage::Arguments, message).at(first.span, ""));
     }
-    let site = SectionInfo { place, section: &word.text, name: text };
+    let info = SectionInfo { bit, section: &word.text, name: text };
     let mentioned = context.mentions.len();
     let is_idle = kind.is_none() && is_unused(text, section, later);
-    let mut lines = acls::together(&section.lines, context);
+    let mut lines = acls::grouped(&section.lines, context);
     lines.sort_by_key(|line| !READ_FIRST.contains(&line.words[0].text.as_str()));
     for line in lines {
         if kind.is_none() && name.is_none() && rules_need_a_name(line) {
             let message =
                 format!("'{}' not allowed in anonymous 'defaults' section", line.words[0].text);
-            let finding = Finding::error(Usage::Misplaced, message).at(line.words[0].place, "");
+            let finding = Finding::error(Usage::Misplaced, message).at(line.words[0].span, "");
             context.findings.push(finding.help("give the section a name: 'defaults <name>'"));
             continue;
         }
         context.is_disabled = is_idle || (kind.is_some() && draft.proxy.disabled);
         context.compiler.set_disabled(context.is_disabled);
-        apply(PROXY, site, context, &mut *draft, line);
+        apply(PROXY, info, context, &mut *draft, line);
     }
     acls::unused(section, context);
     context.certificates.clear();
@@ -415,11 +420,11 @@ fn one(
         context.compiler.swap_acls(&mut draft.acls);
         return Some(draft);
     }
-    let place = draft.proxy.place;
-    let mut made =
-        Defaults { name: name.map(|name| name.text.clone()), place, draft, users: 0, is_idle };
-    made.note_groups(&context.mentions[mentioned..]);
-    defaults.push(made);
+    let span = draft.proxy.place;
+    let mut parsed =
+        Defaults { name: name.map(|name| name.text.clone()), span, draft, users: 0, is_idle };
+    parsed.record_groups(&context.mentions[mentioned..]);
+    defaults.push(parsed);
     None
 }
 
@@ -434,30 +439,35 @@ fn rules_need_a_name(line: &Line) -> bool {
 }
 
 /// Checks the characters of a name. Other characters would break statistics and the runtime API.
-pub(crate) fn allowed(name: &Word, section: &str, context: &mut Context<'_>) {
+pub(crate) fn check_name(name: &Word, section: &str, context: &mut Context<'_>) {
     let wrong = name.text.chars().find(|it| !(it.is_ascii_alphanumeric() || "-_.:".contains(*it)));
     if let Some(wrong) = wrong {
         let message =
             format!("character '{wrong}' is not permitted in '{section}' name '{}'", name.text);
-        let finding = Finding::error(Usage::Value, message).at(name.place, "");
+        let finding = Finding::error(Usage::Value, message).at(name.span, "");
         context.findings.push(finding.class(HaproxyLevel::Alert));
     }
 }
 
 /// Reports a duplicate proxy name. A frontend and a backend may share a name; two proxies with the
 /// same capability may not.
-fn duplicate(proxy: &Proxy, kind: Option<Kind>, names: &mut Names, context: &mut Context<'_>) {
+fn check_duplicate_proxy(
+    proxy: &Proxy,
+    kind: Option<Kind>,
+    names: &mut Names,
+    context: &mut Context<'_>,
+) {
     let Some(kind) = kind else { return };
     let same = names.entry(Arc::clone(&proxy.name)).or_default();
     let first = same.iter().find(|(other, _)| {
         other.is_frontend() && kind.is_frontend() || other.is_backend() && kind.is_backend()
     });
-    if let Some((first, place)) = first {
+    if let Some((first, span)) = first {
         let (own, other) = (context.section.clone(), resolve::kind(*first));
         let message =
             format!("{own} '{}' has the same name as {other} '{}'", proxy.name, proxy.name);
         let finding = Finding::error(Consistency::Duplicate, message).at(proxy.place, "");
-        context.findings.push(finding.also(*place, "declared here"));
+        context.findings.push(finding.also(*span, "declared here"));
     }
     same.push((kind, proxy.place));
 }

@@ -37,7 +37,7 @@ pub(crate) struct Draft {
     /// `check-sni-auto` and `no-check-sni-auto`
     check_auto_sni: Option<bool>,
     /// Whether `ca-file` is set, possibly to the system's CAs.
-    authorities: bool,
+    has_ca_file: bool,
     /// The port in `addr`, which applies if `port` is not set.
     address_port: Option<u16>,
     /// `agent-check`
@@ -53,12 +53,12 @@ pub(crate) struct Draft {
     /// `set-proxy-v2-tlv-fmt`
     proxy_values: Vec<(u8, Format)>,
     /// `init-addr`; empty if not set.
-    first: Vec<First>,
+    init_addr: Vec<InitAddr>,
 }
 
 /// One method of `init-addr`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum First {
+enum InitAddr {
     Last,
     System,
     None,
@@ -278,17 +278,17 @@ static OPTIONS: &[Keyword<Draft>] = &[
     }),
     option("init-addr", "last|libc|none|<ip>[,…]", |_, it, args| {
         if args.blank("the default") {
-            return put(&mut it.first, Vec::new());
+            return put(&mut it.init_addr, Vec::new());
         }
         let word = args.need("'last', 'libc', 'none' or an address")?;
         let list = word.text.split_terminator(',').map(|part| match part {
-            "last" => Some(First::Last),
-            "libc" => Some(First::System),
-            "none" => Some(First::None),
-            _ => part.parse().ok().map(First::Ip),
+            "last" => Some(InitAddr::Last),
+            "libc" => Some(InitAddr::System),
+            "none" => Some(InitAddr::None),
+            _ => part.parse().ok().map(InitAddr::Ip),
         });
-        let list: Option<Vec<First>> = list.collect();
-        it.first =
+        let list: Option<Vec<InitAddr>> = list.collect();
+        it.init_addr =
             list.ok_or_else(|| bad(word, format!("'init-addr' does not accept '{}'", word.text)))?;
         Ok(())
     }),
@@ -307,8 +307,8 @@ static OPTIONS: &[Keyword<Draft>] = &[
     }),
     field("verifyhost", NAME, |it| &mut it.tls.host),
     option("ca-file", "<file>", |context, it, args| {
-        it.tls.authorities = Some(tls::authorities(context, args)?);
-        it.authorities = true;
+        it.tls.authorities = Some(tls::ca_file(context, args)?);
+        it.has_ca_file = true;
         Ok(())
     }),
     field("crl-file", FILE, |it| &mut it.tls.revoked),
@@ -385,7 +385,7 @@ impl Draft {
         let wrong = |message: String| bad(word, format!("{what} : {message}"));
         let address = address::parse(&word.text, context.environment).map_err(wrong)?;
         if address.is_multipath {
-            context.not_acted_on("mptcp@", word.place);
+            context.warn_no_effect("mptcp@", word.span);
         }
         self.server.takes_datagrams =
             address.foreign.as_ref().is_some_and(|it| it.starts_with("udp"));
@@ -427,11 +427,11 @@ impl Draft {
 
     /// The address in the state file, if no `init-addr` method that could resolve the name precedes `last`.
     fn last(&self, context: &mut Context<'_>, host: &str) -> Option<IpAddr> {
-        let place = [&*context.name, &*self.server.name, host];
-        let asked = if host.starts_with('_') { self.first() } else { &self.first()[..1] };
-        asked
-            .contains(&First::Last)
-            .then(|| context.saved.find(context.environment, place))
+        let key = [&*context.name, &*self.server.name, host];
+        let methods = if host.starts_with('_') { self.init_addr() } else { &self.init_addr()[..1] };
+        methods
+            .contains(&InitAddr::Last)
+            .then(|| context.saved.find(context.environment, key))
             .flatten()
     }
 
@@ -451,8 +451,8 @@ impl Draft {
         if server.pool_purge.is_zero() {
             server.pool_max = 0;
         }
-        let own_way = server.check.port.is_some() || server.check.address.is_some();
-        server.check.send_proxy |= server.send_proxy.is_some() && !own_way;
+        let has_own_address = server.check.port.is_some() || server.check.address.is_some();
+        server.check.send_proxy |= server.send_proxy.is_some() && !has_own_address;
         if self.agent {
             let Some(port) = self.agent_port.or(server.check.port) else {
                 return wrong("does not have agent port. Agent check has been disabled");
@@ -470,10 +470,10 @@ impl Draft {
         server.check.port = server.check.port.or(self.address_port);
         let used = self.tls.traffic || server.check.tls == Some(true);
         // Checks may use TLS even if traffic does not.
-        let has_files = self.authorities || self.tls.certificate.is_some();
+        let has_files = self.has_ca_file || self.tls.certificate.is_some();
         if used || server.had_tls || self.verify.is_some() || has_files {
             if !self.tls.versions.settle(&context.server_versions) && used {
-                context.findings.push(tls::overruled(word));
+                context.findings.push(tls::ignored_version_flag(word));
             }
             if used {
                 context.findings.append(&mut context.default_tls_warnings[1]);
@@ -482,7 +482,7 @@ impl Draft {
             let default = if context.verify_servers { Verify::Required } else { Verify::None };
             self.tls.verify = self.verify.unwrap_or(default);
             let verifies = used && self.tls.verify == Verify::Required;
-            if verifies && !self.authorities && !context.is_disabled {
+            if verifies && !self.has_ca_file && !context.is_disabled {
                 let mut fault = bad(
                     word,
                     format!(
@@ -498,24 +498,26 @@ impl Draft {
                 return Err(fault);
             }
             if verifies {
-                tls::seek_root(context, word, &[self.tls.authorities.as_ref()]);
+                tls::check_root_ca(context, word, &[self.tls.authorities.as_ref()]);
             }
-            let is_usual = context.global.written_for.is_at_least(3, 3);
-            if self.auto_sni.unwrap_or(is_usual) {
+            let is_default = context.global.written_for.is_at_least(3, 3);
+            if self.auto_sni.unwrap_or(is_default) {
                 let host = word.with_text("req.hdr(host),field(1,:)");
                 server.auto_sni = Some(context.expression(&host)?);
             }
-            server.check.auto_sni = self.check_auto_sni.unwrap_or(is_usual);
+            server.check.auto_sni = self.check_auto_sni.unwrap_or(is_default);
             server.tls = Some(Box::new(self.tls));
         }
         Ok(self.server)
     }
 
     /// The methods of `init-addr`, or the default ones.
-    fn first(&self) -> &[First] {
-        match &self.first[..] {
-            [] if self.server.resolvers.is_some() => &[First::Last, First::System, First::None],
-            [] => &[First::Last, First::System],
+    fn init_addr(&self) -> &[InitAddr] {
+        match &self.init_addr[..] {
+            [] if self.server.resolvers.is_some() => {
+                &[InitAddr::Last, InitAddr::System, InitAddr::None]
+            }
+            [] => &[InitAddr::Last, InitAddr::System],
             written => written,
         }
     }
@@ -530,36 +532,36 @@ impl Draft {
     ) -> Result<Option<IpAddr>, Fault> {
         let (backend, server) = (&context.name, &self.server.name);
         let message = format!("'server {backend}/{server}' : could not resolve address '{name}'");
-        let first = self.first();
-        let place = [&**backend, &**server, name];
+        let methods = self.init_addr();
+        let key = [&**backend, &**server, name];
         // Only a `resolvers` section can look up SRV records.
         if name.starts_with('_') {
             if self.server.resolvers.is_some() {
                 return Ok(self.last(context, name));
             }
-            let finding = Finding::error(Consistency::Unresolved, message).at(word.place, "");
+            let finding = Finding::error(Consistency::Unresolved, message).at(word.span, "");
             let help =
                 "use a 'resolvers' section: the system resolver does not look up SRV records";
             return Err(Box::new(finding.help(help)));
         }
         let mut failed = false;
-        for first in first {
-            match first {
-                First::Last => {
-                    let saved = context.saved.find(context.environment, place);
+        for method in methods {
+            match method {
+                InitAddr::Last => {
+                    let saved = context.saved.find(context.environment, key);
                     if saved.is_some() {
                         return Ok(saved);
                     }
                 }
-                First::None if failed => {
+                InitAddr::None if failed => {
                     let message = format!("{message}, disabling server");
                     let finding = Finding::warning(Consistency::Unresolved, message);
-                    context.findings.push(finding.at(word.place, ""));
+                    context.findings.push(finding.at(word.span, ""));
                     return Ok(None);
                 }
-                First::None => return Ok(None),
-                First::Ip(ip) => return Ok(Some(*ip)),
-                First::System => {
+                InitAddr::None => return Ok(None),
+                InitAddr::Ip(ip) => return Ok(Some(*ip)),
+                InitAddr::System => {
                     let found = Host::Name(name.to_owned(), v6).ip(context.environment);
                     if found.is_some() {
                         return Ok(found);
@@ -574,10 +576,10 @@ impl Draft {
         if context.options.ignore_unresolved {
             context
                 .findings
-                .push(Finding::warning(Consistency::Unresolved, message).at(word.place, ""));
+                .push(Finding::warning(Consistency::Unresolved, message).at(word.span, ""));
             return Ok(None);
         }
-        let finding = Finding::error(Consistency::Unresolved, message).at(word.place, "");
+        let finding = Finding::error(Consistency::Unresolved, message).at(word.span, "");
         Err(Box::new(
             finding.help("with 'init-addr last,libc,none' the server can start without an address"),
         ))
@@ -590,13 +592,13 @@ pub(crate) fn line(
     context: &mut Context<'_>,
     args: &mut Args<'_>,
 ) -> Result<Server, Fault> {
-    let place = args.place;
+    let span = args.span;
     let name = args.need("<name> and <addr>[:<port>] as arguments")?;
     let address = args.need("<name> and <addr>[:<port>] as arguments")?;
-    crate::sections::allowed(name, "server", context);
+    crate::sections::check_name(name, "server", context);
     let mut draft = defaults.clone();
     draft.server.name = Arc::from(name.text.as_str());
-    draft.server.place = place.to(name.place);
+    draft.server.place = span.to(name.span);
     draft.read(context, args, address)?;
     draft.finish(context, name)
 }
@@ -609,11 +611,11 @@ pub(crate) fn named(
     context: &mut Context<'_>,
     args: &mut Args<'_>,
 ) -> Result<Server, Fault> {
-    let place = args.place;
+    let span = args.span;
     let name = args.need("<name> as argument")?;
     let mut draft = defaults.clone();
     draft.server.name = Arc::from(name.text.as_str());
-    draft.server.place = place.to(name.place);
+    draft.server.place = span.to(name.span);
     options(
         TABLES,
         &format!("'server {}/{}'", context.name, name.text),
@@ -635,7 +637,7 @@ pub(crate) fn template(
     context: &mut Context<'_>,
     args: &mut Args<'_>,
 ) -> Result<Vec<Server>, Fault> {
-    let place = args.place;
+    let span = args.span;
     let what = "<prefix> <nb | range> <addr>[:<port>] as arguments";
     let (prefix, range, address) = (args.need(what)?, args.need(what)?, args.need(what)?);
     let (first, last) = match range.text.split_once('-') {
@@ -654,10 +656,10 @@ pub(crate) fn template(
             format!("wrong number or range '{}' for 'server-template'", range.text),
         ));
     }
-    crate::sections::allowed(prefix, "server", context);
+    crate::sections::check_name(prefix, "server", context);
     let mut draft = defaults.clone();
     draft.server.name = Arc::from(format!("{}{first}", prefix.text).as_str());
-    draft.server.place = place.to(prefix.place);
+    draft.server.place = span.to(prefix.span);
     let family = draft.read(context, args, address)?;
     let model = draft.clone().finish(context, prefix)?;
     // The address of the servers that are not in the state file, once it has been resolved.
@@ -665,7 +667,7 @@ pub(crate) fn template(
         model::Host::Name(host, ip) if draft.last(context, host).is_none() => Some(*ip),
         _ => None,
     };
-    let mut made = Vec::new();
+    let mut servers = Vec::new();
     for number in first..=last {
         draft.server.name = Arc::from(format!("{}{number}", prefix.text).as_str());
         // An explicit `id` applies only to the first server.
@@ -678,7 +680,7 @@ pub(crate) fn template(
                 (None, None) => *common.insert(draft.address(context, host, family, address)?),
             };
         }
-        made.push(server);
+        servers.push(server);
     }
-    Ok(made)
+    Ok(servers)
 }

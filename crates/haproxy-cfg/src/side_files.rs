@@ -12,7 +12,7 @@ use crate::diagnostics::{Finding, HaproxyLevel, Syntax};
 use crate::overlay::Overlay;
 
 /// The most findings of one kind about one file. A generated list may have the same fault on a million lines.
-pub(crate) const MOST_OF_A_KIND: usize = 100;
+pub(crate) const MAX_PER_KIND: usize = 100;
 
 const ENTRY: Quoting = Quoting { quotes: &[], comments: &[] };
 const CRT_LIST: Quoting = Quoting { quotes: &[], comments: &['#'] };
@@ -40,7 +40,7 @@ impl SideFiles {
 }
 
 /// A byte range of a side file.
-pub(crate) fn span(start: usize, length: usize) -> Span {
+pub(crate) fn byte_span(start: usize, length: usize) -> Span {
     Span { start: offset(start), end: offset(start + length), ..Span::NOWHERE }
 }
 
@@ -56,7 +56,7 @@ pub(crate) fn report(
         return;
     }
     let mut files = overlay.side_files.0.borrow_mut();
-    let file = files.entry(overlay.whole(Path::new(name)));
+    let file = files.entry(overlay.resolve(Path::new(name)));
     let (_, known) = file.or_insert_with(|| (text.to_owned(), Vec::new()));
     let kind = |it: &Finding| (it.code, it.severity);
     let identity = |it: &Finding| (kind(it), it.primary.as_ref().map(|label| label.span));
@@ -65,10 +65,10 @@ pub(crate) fn report(
     for mut finding in findings {
         let count = counts.entry(kind(&finding)).or_insert(0);
         *count += 1;
-        if *count == MOST_OF_A_KIND {
+        if *count == MAX_PER_KIND {
             finding = finding.help("further findings of this kind in this file are not listed");
         }
-        if *count <= MOST_OF_A_KIND && seen.insert(identity(&finding)) {
+        if *count <= MAX_PER_KIND && seen.insert(identity(&finding)) {
             known.push(finding);
         }
     }
@@ -84,8 +84,8 @@ pub(crate) fn check_list(overlay: &Overlay<'_>, name: &str, text: &str, layout: 
 /// Checks a `crt-list`, whose parser splits words at all Unicode spaces.
 pub(crate) fn check_crt_list(overlay: &Overlay<'_>, name: &str, text: &str) {
     if !pasted::is_literal(text) {
-        let findings = placed_lines(text).flat_map(|(line, place)| {
-            crate::pasted::findings(&Pasted::new(line, CRT_LIST, |_| Vec::new()), place)
+        let findings = lines_with_spans(text).flat_map(|(line, span)| {
+            crate::pasted::findings(&Pasted::new(line, CRT_LIST, |_| Vec::new()), span)
         });
         report(overlay, name, text, findings);
     }
@@ -97,8 +97,8 @@ pub(crate) fn statements(overlay: &Overlay<'_>, name: &str, text: &str) -> Strin
         return text.to_owned();
     }
     let mut clean = String::with_capacity(text.len());
-    let findings = placed_lines(text).flat_map(|(line, place)| {
-        let (line, findings) = crate::pasted::statement(line, place);
+    let findings = lines_with_spans(text).flat_map(|(line, span)| {
+        let (line, findings) = crate::pasted::statement(line, span);
         clean.extend([&*line, "\n"]);
         findings
     });
@@ -106,13 +106,13 @@ pub(crate) fn statements(overlay: &Overlay<'_>, name: &str, text: &str) -> Strin
     clean
 }
 
-fn placed_lines(text: &str) -> impl Iterator<Item = (&str, Span)> {
+fn lines_with_spans(text: &str) -> impl Iterator<Item = (&str, Span)> {
     text.lines()
-        .map(move |line| (line, span(line.as_ptr().addr() - text.as_ptr().addr(), line.len())))
+        .map(move |line| (line, byte_span(line.as_ptr().addr() - text.as_ptr().addr(), line.len())))
 }
 
 fn entry(line: &Line<'_>) -> Vec<Finding> {
-    let place = span(line.start, line.text.len());
+    let span = byte_span(line.start, line.text.len());
     let last = line.value.as_ref().unwrap_or(&line.key);
     let is_comment = |at: &usize| line.text[last.start..*at].ends_with(pasted::is_blank);
     let mut signs = line.text[last.clone()].match_indices('#').map(|(at, _)| last.start + at);
@@ -128,7 +128,7 @@ fn entry(line: &Line<'_>) -> Vec<Finding> {
         });
         std::iter::once((line.key.clone(), Role::Value)).chain(value).collect()
     });
-    let mut findings = crate::pasted::findings(&pasted, place);
+    let mut findings = crate::pasted::findings(&pasted, span);
     let trimmed = line.key().trim_end_matches([' ', '\t']);
     let (message, help, end) = match comment {
         Some(_) => (
@@ -143,7 +143,7 @@ fn entry(line: &Line<'_>) -> Vec<Finding> {
         ),
         None => return findings,
     };
-    let rest = place.part(end, line.text.len());
+    let rest = span.part(end, line.text.len());
     // HAProxy has no such warning, so `zero-warning` must not count it.
     let finding = Finding::warning(Syntax::EntryEnd, message).class(HaproxyLevel::Notice);
     let help = format!("{help}; if this is intended, add this comment line to the file: {LITERAL}");

@@ -6,7 +6,7 @@ use crate::address;
 use crate::arguments::{Args, Fault, unenforced};
 use crate::context::Context;
 use crate::global::socket;
-use crate::keyword::{Keyword, SectionInfo, apply, done, field, ignored, key, place::ANY};
+use crate::keyword::{Keyword, SectionInfo, allowed_in::ANY, apply, done, field, ignored, key};
 use crate::lexer::Word;
 use crate::model::Config;
 use crate::model::bind::Endpoint;
@@ -16,7 +16,7 @@ use crate::model::section::{
 };
 use crate::model::server::Server;
 use crate::reader::{Prefix, Section};
-use crate::rule::Answer;
+use crate::rule::ErrorPage;
 use crate::value::{AMOUNT, CHOICE, COUNT, SIZE, SWITCH, TIME, TIMEOUT, put, range, set};
 use crate::{bind, log, reply, server};
 
@@ -80,7 +80,7 @@ pub(crate) fn lines<T>(
     let kind = section.head.words[0].text.clone();
     let name = section.head.words.get(1).map_or("", |word| word.text.as_str());
     for line in &section.lines {
-        apply(table, SectionInfo { place: ANY, section: &kind, name }, context, target, line);
+        apply(table, SectionInfo { bit: ANY, section: &kind, name }, context, target, line);
     }
 }
 
@@ -112,19 +112,19 @@ fn name_server(
     args: &mut Args<'_>,
 ) -> Result<(), Fault> {
     let name = args.need("<id> and <addr>[:<port>] as arguments")?;
-    let by_tcp = args.peek().is_some_and(address::is_stream);
+    let over_tcp = args.peek().is_some_and(address::is_stream);
     let address = socket(context, args, Some(53))?;
-    let mut server = NameServer { by_tcp, ..NameServer::new(&name.text, address) };
-    if by_tcp && args.peek().is_some() {
+    let mut server = NameServer { by_tcp: over_tcp, ..NameServer::new(&name.text, address) };
+    if over_tcp && args.peek().is_some() {
         let mut words = vec![name.clone(), name.with_text(address.to_string())];
         words.extend_from_slice(args.rest());
-        context.begin("resolvers", &section.name);
+        context.start_section("resolvers", &section.name);
         let Server { tls, source, .. } = plain_server(context, args, &words, "a nameserver")?;
         server.tls = tls.map(Into::into);
         if let Some(source) = source {
             server.source = source.address.map(|from| from.ip());
             if source.as_client.is_some() || source.interface.is_some() {
-                context.not_acted_on("usesrc or interface of a nameserver", args.place);
+                context.warn_no_effect("usesrc or interface of a nameserver", args.span);
             }
         }
     }
@@ -241,10 +241,10 @@ fn ring_server(
     if let Sink::Tcp(_, own, _) | Sink::UnixStream(_, own) = &mut sink {
         *own = counted;
     }
-    context.begin("ring", &ring.name);
+    context.start_section("ring", &ring.name);
     let Server { tls, source, .. } = plain_server(context, args, &words, "a ring's server")?;
     if source.as_ref().is_some_and(|it| it.as_client.is_some()) {
-        context.not_acted_on("usesrc of a ring's server", args.place);
+        context.warn_no_effect("usesrc of a ring's server", args.span);
     }
     if let Sink::Tcp(.., own) = &mut sink {
         *own = source.map(Box::new);
@@ -261,7 +261,7 @@ fn plain_server(
     words: &[Word],
     whose: &str,
 ) -> Result<Server, Fault> {
-    let mut line = Args::new("server", args.place, words, Prefix::None);
+    let mut line = Args::new("server", args.span, words, Prefix::None);
     let mut server = server::line(&server::Draft::new(), context, &mut line)?;
     args.warnings.append(&mut line.warnings);
     server.tls.take_if(|tls| !tls.traffic);
@@ -275,8 +275,8 @@ fn plain_server(
         ("send-proxy", server.send_proxy.is_some()),
         ("socks4", server.socks4.is_some()),
     ];
-    for (what, _) in others.iter().filter(|(_, is_asked)| *is_asked) {
-        context.not_acted_on(&format!("{what} of {whose}"), args.place);
+    for (what, _) in others.iter().filter(|(_, is_set)| *is_set) {
+        context.warn_no_effect(&format!("{what} of {whose}"), args.span);
     }
     Ok(server)
 }
@@ -317,16 +317,16 @@ pub(crate) static LOG_FORWARD: &[&[Keyword<Forward>]] = &[&[
     field("option dont-parse-log", SWITCH, |it| &mut it.section.unparsed),
     key("option host", "replace|fill|keep|append", ANY, |_, it, args| {
         use SenderAsHost::{Append, Fill, Keep, Replace};
-        let ways = [("replace", Replace), ("fill", Fill), ("keep", Keep), ("append", Append)];
-        put(&mut it.section.host, args.choice(&ways)?)
+        let modes = [("replace", Replace), ("fill", Fill), ("keep", Keep), ("append", Append)];
+        put(&mut it.section.host, args.choice(&modes)?)
     }),
     ignored(&["backlog"], ANY),
 ]];
 
 /// `http-errors`
-pub(crate) static HTTP_ERRORS: &[&[Keyword<Vec<Answer>>]] =
+pub(crate) static HTTP_ERRORS: &[&[Keyword<Vec<ErrorPage>>]] =
     &[&[key("errorfile", "<status> <file>", ANY, |context, it, args| {
-        let answer = reply::errorfile(context, args)?;
-        answer.into_iter().for_each(|answer| reply::put(it, answer));
+        let page = reply::errorfile(context, args)?;
+        page.into_iter().for_each(|page| reply::put(it, page));
         Ok(())
     })]];

@@ -27,7 +27,7 @@ pub(crate) fn source(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<S
     };
     loop {
         if args.flag("usesrc") {
-            context.administers_network = true;
+            context.needs_net_admin = true;
             let word =
                 args.need("'client', 'clientip', 'hdr_ip(<name>)' or an address after 'usesrc'")?;
             source.as_client = Some(match word.text.as_str() {

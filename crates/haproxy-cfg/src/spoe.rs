@@ -12,7 +12,7 @@ use sample::variables::{Name, Scope};
 use crate::arguments::{Args, Fault, bad};
 use crate::context::Context;
 use crate::diagnostics::{Consistency, Finding, HaproxyLevel, Syntax};
-use crate::keyword::{Keyword, SectionInfo, apply, field, ignored, key, place::ANY};
+use crate::keyword::{Keyword, SectionInfo, allowed_in::ANY, apply, field, ignored, key};
 use crate::lexer::{self, Word};
 use crate::log;
 use crate::model::Name as Named;
@@ -128,9 +128,9 @@ static MESSAGE: &[&[Keyword<Message>]] = &[&[
     key("event", "<name> [if|unless <condition>]", ANY, |context, it, args| {
         let names = Event::ALL.map(|event| (event.name(), event));
         let event = args.choice(&names)?;
-        let is_late = matches!(event, Event::TcpResponse | Event::HttpResponse);
-        let gone = if is_late { Needs::REQUEST } else { Needs::empty() };
-        it.event = Some((event, context.condition(args)?.map(|it| it.without(gone))));
+        let is_response = matches!(event, Event::TcpResponse | Event::HttpResponse);
+        let unavailable = if is_response { Needs::REQUEST } else { Needs::empty() };
+        it.event = Some((event, context.condition(args)?.map(|it| it.without(unavailable))));
         Ok(())
     }),
 ]];
@@ -151,7 +151,7 @@ pub(crate) fn engine(
     context: &mut Context<'_>,
     filter: &Filter,
     owner: Kind,
-    place: Span,
+    span: Span,
 ) -> Option<Arc<Engine>> {
     let sections = match sections(context, filter) {
         Ok(sections) => sections,
@@ -162,7 +162,7 @@ pub(crate) fn engine(
     };
     let wrong = |context: &mut Context<'_>, message: String| {
         let message = format!("[{}] {message}", filter.file.text);
-        context.findings.push(Finding::error(Consistency::Undefined, message).at(place, ""));
+        context.findings.push(Finding::error(Consistency::Undefined, message).at(span, ""));
     };
     let (mut agent, mut messages, mut groups) = (None, Vec::new(), Vec::new());
     // An expression that names no table or proxy refers to the filter's proxy.
@@ -172,7 +172,7 @@ pub(crate) fn engine(
         section.lines.sort_by_key(|(_, line)| line.words[0].text != "acl");
         let (kind, name) = (&section.head.1.words[0].text, section.head.1.words.get(1));
         let name = name.map_or("", |name| &name.text);
-        context.begin(kind, &proxy);
+        context.start_section(kind, &proxy);
         match kind.as_str() {
             "spoe-agent" if agent.is_some() => {
                 wrong(context, "only one 'spoe-agent' section is allowed per scope".to_owned());
@@ -281,12 +281,12 @@ fn sections(context: &mut Context<'_>, filter: &Filter) -> Result<Vec<Section>, 
         let Some(first) = words.first() else { continue };
         if is_directive {
             let rest: Vec<&str> = words[1..].iter().map(|word| word.text.as_str()).collect();
-            match directive(&first.text, &rest.join(" "), file.place, &mut branches, &variable) {
-                Some(said) if said.class == HaproxyLevel::Alert => {
-                    return Err(wrong(&said.message));
+            match directive(&first.text, &rest.join(" "), file.span, &mut branches, &variable) {
+                Some(finding) if finding.class == HaproxyLevel::Alert => {
+                    return Err(wrong(&finding.message));
                 }
-                Some(said) if said.code == Syntax::Version.into() => {
-                    context.findings.push(said.at(file.place, ""));
+                Some(finding) if finding.code == Syntax::Version.into() => {
+                    context.findings.push(finding.at(file.span, ""));
                 }
                 _ => {}
             }
@@ -303,9 +303,10 @@ fn sections(context: &mut Context<'_>, filter: &Filter) -> Result<Vec<Section>, 
         if prefix == Prefix::No {
             words.remove(0);
         }
-        let begins = ["spoe-agent", "spoe-message", "spoe-group"].contains(&&*words[0].text);
+        let starts_section =
+            ["spoe-agent", "spoe-message", "spoe-group"].contains(&&*words[0].text);
         let line = (at + 1, Line { words, prefix });
-        if begins {
+        if starts_section {
             if line.1.words.len() < 2 {
                 return Err(wrong("a section without a name"));
             }
@@ -333,7 +334,7 @@ fn lines<T>(
     let (kind, name) = (&section.head.1.words[0].text, &section.head.1.words[1].text);
     for (number, line) in &section.lines {
         let before = context.findings.len();
-        apply(table, SectionInfo { place: ANY, section: kind, name }, context, target, line);
+        apply(table, SectionInfo { bit: ANY, section: kind, name }, context, target, line);
         for finding in &mut context.findings[before..] {
             finding.message = format!("[{}:{number}] {}", filter.file.text, finding.message);
         }
@@ -341,7 +342,7 @@ fn lines<T>(
 }
 
 /// Checks that an agent's backend exists and is not in `mode http`. `http` is `None` if the backend does not exist.
-pub(crate) fn check(context: &mut Context<'_>, engine: &Engine, http: Option<bool>, place: Span) {
+pub(crate) fn check(context: &mut Context<'_>, engine: &Engine, http: Option<bool>, span: Span) {
     let name = &engine.backend;
     let message = match http {
         Some(false) => return,
@@ -351,7 +352,7 @@ pub(crate) fn check(context: &mut Context<'_>, engine: &Engine, http: Option<boo
         None if name.is_empty() => format!("the agent '{}' has no 'use-backend'", engine.agent),
         None => format!("unknown backend '{name}' of the agent '{}'", engine.agent),
     };
-    context.findings.push(Finding::error(Consistency::Undefined, message).at(place, ""));
+    context.findings.push(Finding::error(Consistency::Undefined, message).at(span, ""));
 }
 
 /// The keywords of `spoe-agent`, `spoe-message` and `spoe-group`, for the reference.

@@ -3,7 +3,7 @@
 use crate::arguments::{Args, Fault};
 use crate::diagnostics::{Consistency, Finding, Usage};
 use crate::global::joined;
-use crate::keyword::place::ALL;
+use crate::keyword::allowed_in::ALL;
 use crate::keyword::{Keyword, field_in, ignored, key, reason};
 use crate::model::action::{Action, Rule};
 use crate::model::proxy::{Algorithm, Compression, Stats};
@@ -51,10 +51,10 @@ fn types(draft: &mut Draft, args: &mut Args<'_>) -> Result<(), Fault> {
 }
 
 fn algorithms(draft: &mut Draft, args: &mut Args<'_>) -> Result<(), Fault> {
-    if !args.goes_on() {
+    if !args.has_more() {
         return Err(args.missing("an algorithm"));
     }
-    while args.goes_on() {
+    while args.has_more() {
         let algorithm = args.choice(&[
             ("identity", Algorithm::Identity),
             ("gzip", Algorithm::Gzip),
@@ -81,7 +81,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
         let word = args.need("a user:password account")?;
         let (user, password) = word.text.split_once(':').unwrap_or_else(|| {
             let message = "'stats auth' has no colon: this user can log in with an empty password";
-            args.warnings.push(Finding::warning(Usage::Value, message).at(word.place, ""));
+            args.warnings.push(Finding::warning(Usage::Value, message).at(word.span, ""));
             // The rest may be the password, so no warning may show it.
             args.rest();
             (&word.text, "")
@@ -92,8 +92,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
         let users = &mut stats(draft).users;
         if users.iter().any(|(known, _)| known == user) {
             let message = "'stats auth' : this user already has a password, so the line is ignored";
-            args.warnings
-                .push(Finding::warning(Consistency::Duplicate, message).at(args.place, ""));
+            args.warnings.push(Finding::warning(Consistency::Duplicate, message).at(args.span, ""));
         } else {
             users.push((user.to_owned(), password.to_owned()));
         }
@@ -148,7 +147,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     key("compression offload", "", ALL, |context, draft, args| {
         if context.section == "defaults" {
             let message = "'compression' : 'offload' ignored in 'defaults' section.";
-            args.warnings.push(Finding::warning(Usage::Misplaced, message).at(args.place, ""));
+            args.warnings.push(Finding::warning(Usage::Misplaced, message).at(args.span, ""));
             return Ok(());
         }
         compression(draft).offload = true;
@@ -156,7 +155,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     }),
     key("compression direction", "response", ALL, |context, _, args| {
         if args.choice(&[("response", false), ("request", true), ("both", true)])? {
-            context.not_acted_on("compression direction request", args.place);
+            context.warn_no_effect("compression direction request", args.span);
         }
         Ok(())
     })

@@ -35,13 +35,13 @@ pub(crate) fn table(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<St
                     let store = store(&word.with_text(part), &mut args.warnings)
                         .map_err(|message| bad(word, format!("stick-table: {message}")))?;
                     if matches!(store.data, Data::GlitchCount | Data::GlitchRate) {
-                        context.not_acted_on(&format!("store {part}"), word.place);
+                        context.warn_no_effect(&format!("store {part}"), word.span);
                     }
                     if settings.store.iter().any(|known| known.data == store.data) {
                         let message =
                             format!("stick-table: store option '{part}' already enabled, ignored");
                         args.warnings.push(
-                            Finding::warning(Consistency::Duplicate, message).at(word.place, ""),
+                            Finding::warning(Consistency::Duplicate, message).at(word.span, ""),
                         );
                     } else {
                         settings.store.push(store);
@@ -60,7 +60,7 @@ pub(crate) fn table(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<St
                 settings.by_address = args.choice(&[("addr", true), ("name", false)])?;
             }
             "write-to" => {
-                context.not_acted_on("stick-table write-to", word.place);
+                context.warn_no_effect("stick-table write-to", word.span);
                 args.need("an argument")?;
             }
             "recv-only" => settings.mirrors = true,
@@ -140,7 +140,7 @@ fn store(word: &Word, warnings: &mut Vec<Finding>) -> Result<Store, String> {
     let mut period = Duration::ZERO;
     if data.is_rate() {
         let word = word.with_text(arguments.next().unwrap_or_default());
-        let mut own = Args::new(name, word.place, std::slice::from_ref(&word), Prefix::None);
+        let mut own = Args::new(name, word.span, std::slice::from_ref(&word), Prefix::None);
         let time = own.time().ok().filter(|it| !it.is_zero());
         period = time.ok_or_else(|| format!("'{name}' needs a period, as in '{name}(10s)'"))?;
         warnings.append(&mut own.warnings);

@@ -52,7 +52,7 @@ pub(crate) const fn limits<T: HasVersions>() -> [Keyword<T>; 7] {
             )
         }),
         option("ssl-min-ver", "<version>", |_, it, args| {
-            set(&mut it.limits().least, least_version(args))
+            set(&mut it.limits().least, min_version(args))
         }),
         option("ssl-max-ver", "<version>", |_, it, args| set(&mut it.limits().most, version(args))),
     ]
@@ -109,7 +109,7 @@ static OPTIONS: &[Keyword<OwnTls>] = &[
 ];
 
 /// The extensions of a certificate's extra files, which are not certificates themselves.
-const BESIDE: &[&str] = &["key", "ocsp", "issuer", "sctl"];
+const EXTRA_EXTENSIONS: &[&str] = &["key", "ocsp", "issuer", "sctl"];
 
 /// `ssl-min-ver` and `ssl-max-ver`: 10 to 13.
 pub(crate) fn version(args: &mut Args<'_>) -> Result<u8, Fault> {
@@ -123,14 +123,14 @@ pub(crate) fn version(args: &mut Args<'_>) -> Result<u8, Fault> {
 }
 
 /// `ssl-min-ver`
-pub(crate) fn least_version(args: &mut Args<'_>) -> Result<u8, Fault> {
+pub(crate) fn min_version(args: &mut Args<'_>) -> Result<u8, Fault> {
     let written = args.peek().unwrap_or_default();
-    let least = version(args)?;
-    if least < 12 {
-        let warning = no_effect(&format!("ssl-min-ver {written}"), args.place);
+    let min = version(args)?;
+    if min < 12 {
+        let warning = no_effect(&format!("ssl-min-ver {written}"), args.span);
         args.warnings.push(warning.help("only TLS 1.2 and 1.3 are supported"));
     }
-    Ok(least)
+    Ok(min)
 }
 
 /// Applies `no-sslv3`, `no-tlsv10`, `force-tlsv12` or a similar option. Returns `false` for any other word.
@@ -160,9 +160,9 @@ pub(crate) fn version_flag(versions: &mut Versions, word: &str) -> bool {
 }
 
 /// The warning for an option of a line or of `global` that [`Versions::settle`] has ignored.
-pub(crate) fn overruled(line: &Word) -> Finding {
+pub(crate) fn ignored_version_flag(line: &Word) -> Finding {
     let message = "'no-tlsv12' and 'no-tlsv13' are ignored when combined with 'ssl-min-ver', 'ssl-max-ver' or 'force-tlsv1x'";
-    let finding = Finding::warning(Usage::Arguments, message).at(line.place, "");
+    let finding = Finding::warning(Usage::Arguments, message).at(line.span, "");
     finding.help("use only 'ssl-min-ver' and 'ssl-max-ver', here and in 'global'")
 }
 
@@ -183,7 +183,7 @@ pub fn based(base: Option<&PathBuf>, path: &str) -> PathBuf {
 }
 
 /// The locations of the system's CA bundle on common distributions.
-const SYSTEM_AUTHORITIES: [&str; 5] = [
+const SYSTEM_BUNDLES: [&str; 5] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
     "/etc/pki/tls/certs/ca-bundle.crt",
@@ -209,13 +209,13 @@ pub fn system_authorities(environment: &dyn Environment) -> Option<Vec<u8>> {
     if let Some(all) = read(SYSTEM.as_ref()).or_else(named) {
         return Some(all);
     }
-    let bundle = SYSTEM_AUTHORITIES.into_iter().find_map(|path| read(path.as_ref()));
+    let bundle = SYSTEM_BUNDLES.into_iter().find_map(|path| read(path.as_ref()));
     let mut all = readable_certificates(&bundle.unwrap_or_default());
     let bare = |pem: &str| x509::judge::certificates(pem.as_bytes()).unwrap_or_default();
     let in_bundle: HashSet<_> = bare(&all).into_iter().collect();
     let (mut marked, mut seen) = (String::new(), HashSet::new());
     let entries = environment.folder(Path::new(SYSTEM_FOLDER)).unwrap_or_default();
-    for pem in entries.iter().filter(|entry| is_list(entry)).filter_map(|entry| read(entry)) {
+    for pem in entries.iter().filter(|entry| is_ca_entry(entry)).filter_map(|entry| read(entry)) {
         let pem = String::from_utf8_lossy(&pem);
         let Some(first) = first_certificate(&pem) else { continue };
         let Some(der) = bare(first).pop().filter(|der| seen.insert(der.clone())) else { continue };
@@ -237,21 +237,18 @@ pub(crate) fn system(context: &Context<'_>) -> Option<PemFile> {
 }
 
 /// Loads a `ca-file` or `crl-file`. Lines that name the same file share its content.
-pub(crate) fn authorities(
-    context: &mut Context<'_>,
-    args: &mut Args<'_>,
-) -> Result<PemFile, Fault> {
+pub(crate) fn ca_file(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<PemFile, Fault> {
     let word = args.need("a file path")?;
     let path = based(context.ca_base.as_ref(), &word.text);
-    if let Some(known) = context.authorities.get(&path) {
+    if let Some(known) = context.ca_files.get(&path) {
         return Ok(known.clone());
     }
-    let found = read_authorities(context, word, &path)?;
-    context.authorities.insert(path, found.clone());
+    let found = read_ca_file(context, word, &path)?;
+    context.ca_files.insert(path, found.clone());
     Ok(found)
 }
 
-fn read_authorities(context: &mut Context<'_>, word: &Word, path: &Path) -> Result<PemFile, Fault> {
+fn read_ca_file(context: &mut Context<'_>, word: &Word, path: &Path) -> Result<PemFile, Fault> {
     if word.text == SYSTEM {
         return system(context).ok_or_else(|| {
             let mut fault = bad(word, "this host has no system CA bundle");
@@ -261,7 +258,7 @@ fn read_authorities(context: &mut Context<'_>, word: &Word, path: &Path) -> Resu
     }
     let pem = match context.environment.folder(path) {
         Some(entries) => {
-            let entries = entries.into_iter().filter(|entry| is_list(entry));
+            let entries = entries.into_iter().filter(|entry| is_ca_entry(entry));
             let mut all = pem::found_files(context, word, entries)?;
             all.iter_mut().for_each(|pem| pem.push(b'\n'));
             all.concat()
@@ -272,23 +269,23 @@ fn read_authorities(context: &mut Context<'_>, word: &Word, path: &Path) -> Resu
 }
 
 /// Warns once if a line's CA files contain no root CA. HAProxy gives no warning, and every handshake fails.
-pub(crate) fn seek_root(context: &mut Context<'_>, line: &Word, files: &[Option<&PemFile>]) {
+pub(crate) fn check_root_ca(context: &mut Context<'_>, line: &Word, files: &[Option<&PemFile>]) {
     let paths: Vec<&str> = files.iter().flatten().map(|it| &*it.path).collect();
     let paths = paths.join("' and '");
     let texts: Vec<&[u8]> = files.iter().flatten().map(|it| &*it.pem).collect();
-    if context.sought_roots.insert(paths.clone()) && lacks_root(&texts.join(&b'\n')) {
+    if context.checked_ca_files.insert(paths.clone()) && lacks_root(&texts.join(&b'\n')) {
         let message =
             format!("no root CA in '{paths}': intermediate CAs alone cannot verify a certificate");
-        let finding = Finding::warning(Consistency::Certificate, message).at(line.place, "");
+        let finding = Finding::warning(Consistency::Certificate, message).at(line.span, "");
         let help = "add the root CA, which trusts everything issued under it, or mark an intermediate as trusted with 'openssl x509 -addtrust'";
         context.findings.push(finding.class(HaproxyLevel::Notice).help(help));
     }
 }
 
 /// Whether an entry of a CA directory is loaded. The rule is that of c_rehash.
-fn is_list(entry: &Path) -> bool {
-    let ending = entry.extension().unwrap_or_default();
-    !is_hidden(entry) && ["pem", "crt", "cer", "crl"].iter().any(|it| ending == *it)
+fn is_ca_entry(entry: &Path) -> bool {
+    let extension = entry.extension().unwrap_or_default();
+    !is_hidden(entry) && ["pem", "crt", "cer", "crl"].iter().any(|it| extension == *it)
 }
 
 /// Whether a directory entry is hidden, and therefore skipped.
@@ -310,11 +307,11 @@ pub(crate) fn certificates(
     context: &mut Context<'_>,
     word: &Word,
     names: &[String],
-    wish: &AcmeOptions,
+    acme: &AcmeOptions,
 ) -> Result<Vec<Certificate>, Fault> {
-    let mut found = all_certificates(context, word, names, wish)?;
+    let mut found = all_certificates(context, word, names, acme)?;
     if context.extras.issuers {
-        let beside = found.iter().map(|it| context.extras.beside(&it.path, "issuer"));
+        let beside = found.iter().map(|it| context.extras.extra_file(&it.path, "issuer"));
         let beside: Vec<_> = beside.collect();
         let issuers = pem::found_files(context, word, beside)?;
         context.issuers.extend(issuers.into_iter().map(Arc::from));
@@ -324,14 +321,15 @@ pub(crate) fn certificates(
     }
     // A `crt-store` may have named another file.
     for certificate in found.iter_mut().filter(|it| it.response.is_none()) {
-        let beside = context.extras.beside(&certificate.path, "ocsp");
+        let beside = context.extras.extra_file(&certificate.path, "ocsp");
         let response = context.environment.read(&beside).ok().filter(|der| !der.is_empty());
-        let flaw = response.as_ref().and_then(|der| unfit(context, &certificate.pem, der));
-        if let Some(flaw) = flaw {
+        let problem =
+            response.as_ref().and_then(|der| ocsp_problem(context, &certificate.pem, der));
+        if let Some(problem) = problem {
             let message =
-                format!("OCSP response '{}' {flaw}, so it is not stapled", beside.display());
+                format!("OCSP response '{}' {problem}, so it is not stapled", beside.display());
             let finding = Finding::warning(Consistency::Certificate, message);
-            context.findings.push(finding.at(word.place, ""));
+            context.findings.push(finding.at(word.span, ""));
         }
         certificate.response = response.map(Into::into);
     }
@@ -339,7 +337,7 @@ pub(crate) fn certificates(
 }
 
 /// The reason why clients would reject the certificate with this OCSP response, if any.
-fn unfit(context: &Context<'_>, pem: &[u8], response: &[u8]) -> Option<&'static str> {
+fn ocsp_problem(context: &Context<'_>, pem: &[u8], response: &[u8]) -> Option<&'static str> {
     let Some(response) = ocsp::Response::parse(response) else { return Some("cannot be read") };
     let own = x509::from_pem(pem)?;
     if !response.is_for(&x509::Certificate::parse(&own)?) {
@@ -354,13 +352,14 @@ fn all_certificates(
     context: &mut Context<'_>,
     word: &Word,
     names: &[String],
-    wish: &AcmeOptions,
+    acme: &AcmeOptions,
 ) -> Result<Vec<Certificate>, Fault> {
     let path = based(context.crt_base.as_ref(), &word.text);
     if let Some((mut stored, file)) = crt_store::find(context, &word.text, &path) {
         if let [Certificate { managed: None, path: name, .. }] = &stored[..] {
-            stored =
-                acme::leave(context, word, (name.clone(), &file), wish, |_| Ok(stored.clone()))?;
+            stored = acme::load_or_manage(context, word, (name.clone(), &file), acme, |_| {
+                Ok(stored.clone())
+            })?;
         }
         // A line that names the file gets that name in the runtime API, and the OCSP response next to the file.
         if let [Certificate { managed: None, path: name, .. }] = &mut stored[..]
@@ -369,18 +368,18 @@ fn all_certificates(
         {
             *name = file;
         }
-        let here = |it| Certificate { names: names.to_vec(), place: word.place, ..it };
+        let here = |it| Certificate { names: names.to_vec(), place: word.span, ..it };
         return Ok(stored.into_iter().map(here).collect());
     }
     let Some(entries) = context.environment.folder(&path) else {
         let read = |context: &mut Context<'_>| certificate(context, word, (&path, None), names);
-        let mut found = acme::leave(context, word, (path.clone(), &path), wish, read)?;
+        let mut found = acme::load_or_manage(context, word, (path.clone(), &path), acme, read)?;
         found.iter_mut().for_each(|it| it.names = names.to_vec());
         return Ok(found);
     };
-    if wish.authority.is_some() {
+    if acme.authority.is_some() {
         let message = format!("'acme' has no effect for the directory '{}'", path.display());
-        let finding = Finding::warning(Usage::Arguments, message).at(word.place, "");
+        let finding = Finding::warning(Usage::Arguments, message).at(word.span, "");
         context.findings.push(finding.help("specify a file; it does not have to exist yet"));
     }
     let mut list = Vec::new();
@@ -396,7 +395,7 @@ fn all_certificates(
                 list.push(Certificate {
                     path: entry,
                     names: names.to_vec(),
-                    place: word.place,
+                    place: word.span,
                     ..it
                 });
             }
@@ -411,13 +410,13 @@ fn all_certificates(
 
 /// Whether an entry of a certificate directory is loaded.
 fn is_certificate(context: &Context<'_>, entry: &Path) -> bool {
-    let ending = entry.extension().unwrap_or_default().to_string_lossy();
+    let extension = entry.extension().unwrap_or_default().to_string_lossy();
     let has_one = || context.environment.text(entry).is_ok_and(|it| x509::from_pem(&it).is_some());
     !is_hidden(entry)
-        && !BESIDE.contains(&ending.as_ref())
+        && !EXTRA_EXTENSIONS.contains(&extension.as_ref())
         && context.environment.folder(entry).is_none()
         // A `.dh` file may contain only Diffie-Hellman parameters.
-        && (ending != "dh" || has_one())
+        && (extension != "dh" || has_one())
 }
 
 /// A directory's name in the runtime API, which can add certificates to it as to a `crt-list`.
@@ -432,21 +431,21 @@ pub(crate) fn certificate(
     (path, key): (&Path, Option<&Path>),
     names: &[String],
 ) -> Result<Vec<Certificate>, Fault> {
-    let with = |ending: &str| {
+    let with = |extension: &str| {
         let mut longer = path.as_os_str().to_owned();
-        longer.push(ending);
+        longer.push(extension);
         PathBuf::from(longer)
     };
-    let file = context.overlay.whole(path);
+    let file = context.overlay.resolve(path);
     context.certificate_files.insert(file.clone());
-    let made = |path: PathBuf, pem: Vec<u8>| Certificate {
+    let build = |path: PathBuf, pem: Vec<u8>| Certificate {
         path,
         file,
         pem: pem.into(),
         settings: None,
         names: names.to_vec(),
         is_default: false,
-        place: word.place,
+        place: word.span,
         response: None,
         ocsp_update: None,
         listed: None,
@@ -488,14 +487,14 @@ pub(crate) fn certificate(
     if let Some(rest) = without_damage(&pem) {
         let path = path.display();
         let message = format!("a block in '{path}' cannot be read: the chain may be incomplete");
-        let mut finding = Finding::warning(Consistency::Certificate, message).at(word.place, "");
+        let mut finding = Finding::warning(Consistency::Certificate, message).at(word.span, "");
         finding.class = HaproxyLevel::Notice;
         context.findings.push(finding);
         pem = rest.into_bytes();
     }
-    context.findings.extend(aged(context, word, path, &pem));
+    context.findings.extend(validity_warning(context, word, path, &pem));
     context.issuers.extend(context.extras.skipped(&pem));
-    Ok(vec![made(path.to_owned(), context.extras.complete(pem))])
+    Ok(vec![build(path.to_owned(), context.extras.complete(pem))])
 }
 
 /// The error for an unusable certificate file. It starts with HAProxy's text, which tools match on.
@@ -511,12 +510,12 @@ fn separate_key(
     path: &Path,
     key: Option<&Path>,
 ) -> Result<Vec<u8>, Fault> {
-    let beside = context.extras.beside(path, "key");
+    let beside = context.extras.extra_file(path, "key");
     let named = path.with_extension("key");
     let based = context.key_base.as_ref().and_then(|base| Some(base.join(named.file_name()?)));
-    let usual = [Some(&*beside), based.as_deref()].into_iter().flatten();
+    let defaults = [Some(&*beside), based.as_deref()].into_iter().flatten();
     let mut message = format!("no private key in '{}'", path.display());
-    for file in key.into_iter().chain(usual.filter(|_| context.extras.keys)) {
+    for file in key.into_iter().chain(defaults.filter(|_| context.extras.keys)) {
         if context.environment.read(file) == Err(ReadError::Missing) {
             message += &format!(", nor in '{}'", file.display());
             continue;
@@ -534,7 +533,12 @@ fn separate_key(
 }
 
 /// The warning for a certificate that is expired or not valid yet. HAProxy has no such warning.
-fn aged(context: &Context<'_>, word: &Word, path: &Path, pem: &[u8]) -> Option<Finding> {
+fn validity_warning(
+    context: &Context<'_>,
+    word: &Word,
+    path: &Path,
+    pem: &[u8],
+) -> Option<Finding> {
     let der = x509::from_pem(pem)?;
     let certificate = x509::Certificate::parse(&der)?;
     let now = context.environment.seconds()?;
@@ -547,7 +551,7 @@ fn aged(context: &Context<'_>, word: &Word, path: &Path, pem: &[u8]) -> Option<F
         return None;
     };
     let message = format!("certificate '{}' {text}: clients will refuse it", path.display());
-    let mut finding = Finding::warning(Consistency::Certificate, message).at(word.place, "");
+    let mut finding = Finding::warning(Consistency::Certificate, message).at(word.span, "");
     finding.class = HaproxyLevel::Notice;
     Some(finding)
 }
@@ -564,17 +568,18 @@ pub(crate) fn list(context: &mut Context<'_>, word: &Word) -> Result<Vec<Certifi
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
-        let told = |what: &str| format!("'crt-list' : parsing [{}:{number}]: {what}", word.text);
+        let with_location =
+            |what: &str| format!("'crt-list' : parsing [{}:{number}]: {what}", word.text);
         // As in HAProxy, `#` starts no comment here. Otherwise an SNI filter after it would lose
         // its certificate and the line's `verify`.
         if line.contains(" #") {
-            let message = told(
+            let message = with_location(
                 "'#' does not start a comment here: it and the rest of the line are read as SNI filters",
             );
             let finding = Finding::warning(Usage::Arguments, message).class(HaproxyLevel::Notice);
             context
                 .findings
-                .push(finding.at(word.place, "").help("put comments on their own lines"));
+                .push(finding.at(word.span, "").help("put comments on their own lines"));
         }
         let (path, options, rest) = match line.split_once('[') {
             Some((path, options)) => {
@@ -587,20 +592,23 @@ pub(crate) fn list(context: &mut Context<'_>, word: &Word) -> Result<Vec<Certifi
         if path.is_empty() || rest.contains(['[', ']']) {
             return Err(bad(
                 word,
-                told("expected a file, optional settings in one pair of brackets, and SNI filters"),
+                with_location(
+                    "expected a file, optional settings in one pair of brackets, and SNI filters",
+                ),
             ));
         }
         let (path, early) = path.split_once(' ').unwrap_or((path, ""));
         if !early.is_empty() {
-            let message =
-                told(&format!("SNI filters between the file and the options are ignored: {early}"));
-            context.findings.push(Finding::warning(Usage::Arguments, message).at(word.place, ""));
+            let message = with_location(&format!(
+                "SNI filters between the file and the options are ignored: {early}"
+            ));
+            context.findings.push(Finding::warning(Usage::Arguments, message).at(word.span, ""));
         }
         let words: Vec<_> = options.split_whitespace().map(|part| word.with_text(part)).collect();
         let names: Vec<String> = rest.split_whitespace().map(str::to_lowercase).collect();
         let found = listed(context, (word, number), &word.with_text(path), &words, &names);
         list.extend(found.map_err(|mut fault| {
-            fault.message = told(&fault.message);
+            fault.message = with_location(&fault.message);
             fault
         })?);
     }
@@ -630,7 +638,7 @@ pub(crate) fn of_frontend(context: &mut Context<'_>, args: &mut Args<'_>) -> Res
 /// Loads a certificate whose line names its other files, as a `crt-store` does. Returns the remaining options.
 fn load_parts(context: &mut Context<'_>, file: &Word, words: &[Word]) -> Result<Vec<Word>, Fault> {
     let (mut files, mut options) = (Vec::new(), Vec::new());
-    let mut args = Args::new("load", file.place, words, Prefix::None);
+    let mut args = Args::new("load", file.span, words, Prefix::None);
     while let Some(word) = args.word() {
         match word.text.as_str() {
             "key" | "ocsp" | "issuer" | "sctl" => {
@@ -641,7 +649,7 @@ fn load_parts(context: &mut Context<'_>, file: &Word, words: &[Word]) -> Result<
     }
     if !files.is_empty() {
         files.extend([file.with_text("crt"), file.clone()]);
-        crt_store::unnamed(context, &mut Args::new("load", file.place, &files, Prefix::None))?;
+        crt_store::unnamed(context, &mut Args::new("load", file.span, &files, Prefix::None))?;
     }
     Ok(options)
 }
@@ -659,14 +667,14 @@ fn listed(
         true => None,
         false => {
             let mut own = OwnTls::default();
-            let mut args = Args::new("crt-list", list.place, options, Prefix::None);
+            let mut args = Args::new("crt-list", list.span, options, Prefix::None);
             let what = format!("'crt-list {}'", list.text);
             crate::keyword::options(TABLES, &what, context, &mut own, &mut args)?;
             Some(Arc::new(own))
         }
     };
-    let wish = settings.as_ref().map(|own: &Arc<OwnTls>| own.wish.clone()).unwrap_or_default();
-    let found = certificates(context, file, names, &wish)?;
+    let acme = settings.as_ref().map(|own: &Arc<OwnTls>| own.wish.clone()).unwrap_or_default();
+    let found = certificates(context, file, names, &acme)?;
     let options: Vec<_> = options.iter().map(|word| word.text.as_str()).collect();
     let listed = Listed { list: list.text.as_str().into(), line, options: options.join(" ") };
     let listed = Some(Arc::new(listed));

@@ -24,7 +24,7 @@ pub(crate) fn secret(words: &[Word], unset: &Unset) -> Option<Finding> {
     is_empty.then(|| {
         let message = format!("the secret is empty: the variable {} is unset or empty", unset.name);
         Finding::error(Usage::UnsetSecret, message)
-            .at(unset.word.place, "")
+            .at(unset.word.span, "")
             .help("set it in the environment of the proxy, such as /etc/default/haproxy")
     })
 }

@@ -7,7 +7,7 @@ use sample::users::{Hash, Password, User, UserList};
 use crate::arguments::{Args, Fault};
 use crate::context::Context;
 use crate::diagnostics::{Consistency, Finding, HaproxyLevel, Usage};
-use crate::keyword::{Keyword, key, listed, place::ANY, similar};
+use crate::keyword::{Keyword, allowed_in::ANY, key, listed, similar};
 use crate::lexer::Word;
 use crate::reader::Section;
 use crate::reference::{Entry, entries};
@@ -29,7 +29,7 @@ impl Draft {
     fn duplicate(&self, kind: &str, name: &str, args: &mut Args<'_>) {
         let list = &self.list.name;
         let message = format!("ignoring duplicated {kind} '{name}' in userlist '{list}'");
-        args.warnings.push(Finding::warning(Consistency::Duplicate, message).at(args.place, ""));
+        args.warnings.push(Finding::warning(Consistency::Duplicate, message).at(args.span, ""));
     }
 }
 
@@ -67,7 +67,7 @@ fn user(context: &mut Context<'_>, it: &mut Draft, args: &mut Args<'_>) -> Resul
                     // deliberate way to lock an account.
                     let finding = Finding::warning(Usage::Value, objection)
                         .class(HaproxyLevel::Notice)
-                        .at(hash.place, "");
+                        .at(hash.span, "");
                     context.findings.push(finding);
                 }
                 user.password = Password::Hashed(Hash::new(hash.text.clone()));
@@ -103,7 +103,7 @@ pub(crate) fn empty_password(word: &Word) -> Finding {
         "the password is empty: anyone who knows this user name can log in",
     )
     .class(HaproxyLevel::Notice)
-    .at(word.place, "")
+    .at(word.span, "")
 }
 
 /// Parses a section, and the sections with the same name that follow it before any other
@@ -130,8 +130,8 @@ pub(crate) fn list(section: &Section, later: &[Section], context: &mut Context<'
         .map(|(group, user)| format!("no such user '{user}' specified in group '{group}'"));
     for what in lost.chain(unknown) {
         let message = format!("userlist '{}': {what}", list.name);
-        let place = section.head.words[0].place;
-        context.findings.push(Finding::error(Consistency::Undefined, message).at(place, ""));
+        let span = section.head.words[0].span;
+        context.findings.push(Finding::error(Consistency::Undefined, message).at(span, ""));
     }
     for (group, users) in draft.groups {
         for index in users.iter().filter_map(|name| draft.users.get(name)) {

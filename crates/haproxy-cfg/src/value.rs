@@ -89,8 +89,8 @@ pub(crate) const fn text(form: &'static str, what: &'static str) -> Value {
 }
 
 /// A number from `min` to `max`.
-pub(crate) const fn range(least: i64, most: u64) -> Value {
-    Value::new(Kind::Number(least, most))
+pub(crate) const fn range(min: i64, max: u64) -> Value {
+    Value::new(Kind::Number(min, max))
 }
 
 /// One of these words, each of which means `true` or `false`.
@@ -120,7 +120,7 @@ impl Value {
             Kind::Flag(_) | Kind::Switch => String::new(),
             Kind::Words(words) => words.iter().map(|it| it.0).collect::<Vec<_>>().join("|"),
             Kind::Number(_, u64::MAX) | Kind::Amount | Kind::Unsigned => "<number>".to_owned(),
-            Kind::Number(least, most) => format!("<{least}..{most}>"),
+            Kind::Number(min, max) => format!("<{min}..{max}>"),
             Kind::Size => "<size>".to_owned(),
             Kind::Time | Kind::Delay | Kind::Seconds => "<time>".to_owned(),
             Kind::Text(form, _) | Kind::Own(form) => form.to_owned(),
@@ -207,22 +207,22 @@ macro_rules! numbers {
     ($($type:ty),+) => {$(
         impl Read for $type {
             fn read(_: &mut Context<'_>, args: &mut Args<'_>, value: Value) -> Result<Self, Fault> {
-                let (least, most) = match value.kind {
+                let (min, max) = match value.kind {
                     Kind::Size => {
                         return args.size().map(|size| size.try_into().unwrap_or(Self::MAX));
                     }
                     Kind::Unsigned if args.blank("0") => return Ok(0),
                     Kind::Amount | Kind::Unsigned => {
-                        let most = Self::MAX.try_into().unwrap_or(u64::MAX);
-                        let negative = if matches!(value.kind, Kind::Amount) { 0 } else { most };
-                        let amount = args.amount_or(negative, most)?;
+                        let max = Self::MAX.try_into().unwrap_or(u64::MAX);
+                        let negative = if matches!(value.kind, Kind::Amount) { 0 } else { max };
+                        let amount = args.amount_or(negative, max)?;
                         return Ok(amount.try_into().unwrap_or(Self::MAX));
                     }
-                    Kind::Number(least, most) => (least, most),
+                    Kind::Number(min, max) => (min, max),
                     _ => (i64::MIN, u64::MAX),
                 };
-                let least = Self::try_from(least).unwrap_or(Self::MIN);
-                args.number(least..=Self::try_from(most).unwrap_or(Self::MAX))
+                let min = Self::try_from(min).unwrap_or(Self::MIN);
+                args.number(min..=Self::try_from(max).unwrap_or(Self::MAX))
             }
 
             fn is_zero(&self) -> bool {
@@ -246,11 +246,11 @@ impl Read for bool {
 
 impl Read for Duration {
     fn read(_: &mut Context<'_>, args: &mut Args<'_>, value: Value) -> Result<Self, Fault> {
-        let place = args.place;
+        let span = args.span;
         let time = if matches!(value.kind, Kind::Seconds) { args.seconds() } else { args.time() }?;
         if matches!(value.kind, Kind::Delay) && time.is_zero() {
             let message = format!("'{}' : the delay must be greater than 0", args.keyword);
-            return Err(Box::new(Finding::error(Usage::Value, message).at(place, "")));
+            return Err(Box::new(Finding::error(Usage::Value, message).at(span, "")));
         }
         Ok(time)
     }
@@ -312,7 +312,7 @@ impl Read for Expression {
 /// A CA file or a CRL file.
 impl Read for PemFile {
     fn read(context: &mut Context<'_>, args: &mut Args<'_>, _: Value) -> Result<Self, Fault> {
-        tls::authorities(context, args)
+        tls::ca_file(context, args)
     }
 }
 

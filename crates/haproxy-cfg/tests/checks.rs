@@ -32,27 +32,27 @@ fn sent(option: &str) -> Vec<Vec<u8>> {
 
 /// The status, code and info that a check's expectation at `index` gives for a response. `None`: more input is needed.
 fn judge(
-    (option, place): (&str, usize),
+    (option, index): (&str, usize),
     input: &[u8],
     ended: bool,
 ) -> Option<(Status, i64, String)> {
     let mut steps = steps(option).into_iter().filter_map(|step| match step {
-        Step::Expect(answer) => Some(answer),
+        Step::Expect(expectation) => Some(expectation),
         _ => None,
     });
-    let verdict = steps.nth(place).expect("so many answers").judge(input, ended)?;
+    let verdict = steps.nth(index).expect("so many answers").judge(input, ended)?;
     let verdict = verdict.unwrap_or_else(|verdict| verdict);
     Some((verdict.status, verdict.code, verdict.info))
 }
 
 #[test]
-fn requests_are_haproxys() {
+fn requests_match_haproxy() {
     let hello = sent("ssl-hello-chk").remove(0);
     assert_eq!(hello.len(), 126);
-    let begin =
+    let start =
         b"\x16\x03\x00\x00y\x01\x00\x00u\x03\x00k#\xb1\xfbHAPROXYSSLCHK\nHAPROXYSSLCHK\n\x00\x00N";
-    assert_eq!(&hello[..begin.len()], begin);
-    assert_eq!(&hello[begin.len()..][..4], b"\x00\x01\x00\x02");
+    assert_eq!(&hello[..start.len()], start);
+    assert_eq!(&hello[start.len()..][..4], b"\x00\x01\x00\x02");
     assert_eq!(&hello[120..], b"\x009\x00:\x01\x00");
 
     assert!(sent("mysql-check").is_empty());
@@ -100,7 +100,7 @@ fn packet(number: u8, payload: &[u8]) -> Vec<u8> {
 
 /// Each case has the expected status, code and info. `None`: more input is needed.
 #[test]
-fn answers_mean_what_haproxy_makes_of_them() {
+fn responses_get_the_same_verdicts_as_in_haproxy() {
     let greeting = packet(0, b"\x0a5.7.1\x00and so on");
     let see = "See RFC: http://tools.ietf.org/html/rfc4511#section-4.1.9";
     type Expected<'a> = Option<(Status, i64, &'a str)>;
@@ -166,14 +166,19 @@ fn answers_mean_what_haproxy_makes_of_them() {
         ),
         (SPOP, b"\0\0\0\0", Some((Status::L7Response, 0, "invalid frame received"))),
     ];
-    for (answer, input, expected) in cases {
+    for (expectation, input, expected) in cases {
         let expected = expected.map(|(status, code, info)| (status, code, info.to_owned()));
-        assert_eq!(judge(*answer, input, false), expected, "{answer:?} {}", input.escape_ascii());
+        assert_eq!(
+            judge(*expectation, input, false),
+            expected,
+            "{expectation:?} {}",
+            input.escape_ascii()
+        );
     }
 }
 
 #[test]
-fn no_answer_panics_and_every_end_is_a_verdict() {
+fn no_response_panics_and_every_close_gives_a_verdict() {
     let seeds: [&[u8]; 5] = [
         b"\xff\xff\xff\xff\xff",
         b"0\x84\xff\xff\xff\xff\x02\x01\x01a\x84",
@@ -181,18 +186,19 @@ fn no_answer_panics_and_every_end_is_a_verdict() {
         b"250-\r\n250-\r\n",
         b"\x01\0\0\0\xff\0\0\0\0",
     ];
-    let answers = [TLS, SMTP_GREETING, SMTP_HELLO, MYSQL_GREETING, POSTGRESQL, REDIS, LDAP, SPOP];
-    for answer in answers {
+    let expectations =
+        [TLS, SMTP_GREETING, SMTP_HELLO, MYSQL_GREETING, POSTGRESQL, REDIS, LDAP, SPOP];
+    for expectation in expectations {
         for seed in seeds {
             for length in 0..=seed.len() {
-                assert_ne!(judge(answer, &seed[..length], true), None, "{answer:?}");
+                assert_ne!(judge(expectation, &seed[..length], true), None, "{expectation:?}");
             }
         }
     }
 }
 
 #[test]
-fn an_expectation_alone_is_about_the_request_of_defaults() {
+fn a_lone_expect_keeps_the_uri_of_defaults() {
     for lines in ["option httpchk HEAD /up", "option httpchk HEAD /\n http-check send uri /up"] {
         let text = format!("defaults\n {lines}\nbackend b\n http-check expect status 200\n");
         let files = Memory::new().with("a.cfg", text.as_str());

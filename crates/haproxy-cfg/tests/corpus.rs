@@ -88,11 +88,11 @@ fn verdicts_agree_or_differ_for_a_reason() {
         // Removed keywords that have a replacement still work in Standfast.
         let works = class == "removed-directive-only" && own == 0;
         if own != expected && !works {
-            let said = loaded.findings.iter().filter(|it| it.class == HaproxyLevel::Alert);
-            let said: Vec<&str> = said.map(|it| it.message.as_str()).collect();
+            let messages = loaded.findings.iter().filter(|it| it.class == HaproxyLevel::Alert);
+            let messages: Vec<&str> = messages.map(|it| it.message.as_str()).collect();
             wrong.push(format!(
                 "{file}: {own}, HAProxy {theirs} ({class})\n  we: {}\n  HAProxy: {alerts}",
-                said.join(" | ")
+                messages.join(" | ")
             ));
         }
     }
@@ -101,6 +101,6 @@ fn verdicts_agree_or_differ_for_a_reason() {
 
 /// Runs the fuzz target `haproxy_cfg` over its seeds.
 #[test]
-fn any_text_is_judged() {
+fn the_fuzz_target_passes_on_its_seeds() {
     over_seeds::over_seeds("haproxy_cfg", 8, fuzzed::run);
 }

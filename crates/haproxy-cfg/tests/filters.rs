@@ -15,8 +15,8 @@ fn read(lines: &str, sections: &str, engine: &str) -> Loaded {
         "{PROXIES}frontend web\n bind :80\n default_backend be\n{lines}\nbackend be\n \
          server s 198.51.100.2:80\n{sections}\n"
     );
-    let world = Memory::new().with("a.cfg", front).with("engine", engine);
-    load(&[PathBuf::from("a.cfg")], &Options::default(), &world)
+    let environment = Memory::new().with("a.cfg", front).with("engine", engine);
+    load(&[PathBuf::from("a.cfg")], &Options::default(), &environment)
 }
 
 #[test]
@@ -33,8 +33,8 @@ fn caches_have_the_sizes_of_haproxy() {
 }
 
 #[test]
-fn caches_that_cannot_be_are_refused() {
-    for (lines, sections, said) in [
+fn invalid_caches_are_rejected() {
+    for (lines, sections, expected) in [
         ("", "cache c", "Size not specified for cache 'c'"),
         ("", "cache c\n total-max-size 4096", "must be between 0 and 4095"),
         ("", "cache c\n total-max-size 1\n max-object-size 524289", "limited to an half"),
@@ -43,7 +43,7 @@ fn caches_that_cannot_be_are_refused() {
         (" filter cache c", "", "unable to find the cache 'c'"),
     ] {
         let loaded = read(lines, sections, "");
-        assert!(loaded.lines(1).contains(said), "{said}: {}", loaded.lines(1));
+        assert!(loaded.lines(1).contains(expected), "{expected}: {}", loaded.lines(1));
         assert_eq!(loaded.verdict(), Verdict::Wrong);
     }
     // HAProxy reads the leading digits without a warning.
@@ -59,7 +59,7 @@ const ENGINE: &str = "[one]\nspoe-agent teller\n messages hello\n groups more\n 
      spoe-group more\n messages long\n[two]\nthis is nothing\n";
 
 #[test]
-fn an_engine_is_its_scope_of_the_file() {
+fn an_engine_reads_only_its_scope_of_the_file() {
     let lines = " filter spoe engine one config engine\n http-request send-spoe-group one more";
     let loaded = read(lines, "", ENGINE);
     assert_eq!((loaded.lines(1).as_str(), loaded.verdict()), ("", Verdict::Good));
@@ -77,7 +77,7 @@ fn an_engine_is_its_scope_of_the_file() {
 }
 
 #[test]
-fn the_name_of_an_argument_may_have_any_sign() {
+fn an_argument_name_may_contain_any_character() {
     let engine = ENGINE.replace("from=src path", "tcp:src/ip=src str(a=b)");
     let config = read(" filter spoe engine one config engine", "", &engine).config.unwrap();
     let arguments = &config.proxies[1].engines[0].messages[0].arguments;
@@ -92,15 +92,15 @@ fn the_file_of_an_engine_has_conditional_blocks() {
     let engine = ENGINE.replace("timeout processing 10ms", block);
     let config = read(filter, "", &engine).config.unwrap();
     assert_eq!(config.proxies[1].engines[0].timeouts[2], Some(Duration::from_millis(20)));
-    let said = read(filter, "", &engine.replace(".endif", "")).lines(1);
-    assert!(said.contains("'.if' without '.endif'"), "{said}");
+    let output = read(filter, "", &engine.replace(".endif", "")).lines(1);
+    assert!(output.contains("'.if' without '.endif'"), "{output}");
 }
 
 #[test]
-fn what_is_wrong_with_an_engine_is_told_with_its_line() {
+fn engine_errors_are_reported_with_their_line() {
     let filter = " filter spoe engine one config engine";
     let changed = |from: &str, to: &str| read(filter, "", &ENGINE.replace(from, to)).lines(1);
-    for (from, to, said) in [
+    for (from, to, expected) in [
         ("use-backend agents", "use-backend nobody", "unknown backend 'nobody'"),
         ("use-backend agents", "use-backend be", "must not be in mode http"),
         ("messages hello", "messages nothing", "message 'nothing' is not defined"),
@@ -108,17 +108,20 @@ fn what_is_wrong_with_an_engine_is_told_with_its_line() {
         ("timeout processing", "timeout nothing", "[engine:8]"),
         ("[one]", "[other]", "no 'spoe-agent' section found"),
     ] {
-        assert!(changed(from, to).contains(said), "{said}: {}", changed(from, to));
+        assert!(changed(from, to).contains(expected), "{expected}: {}", changed(from, to));
     }
-    for (lines, said) in [
+    for (lines, expected) in [
         (" filter spoe", "expects config <file>"),
         (" filter spoe config missing", "error opening file 'missing'"),
         (" http-request send-spoe-group one more", "unable to find SPOE group 'more'"),
     ] {
-        let told = read(lines, "", ENGINE).lines(1);
-        assert!(told.contains(said), "{said}: {told}");
+        let output = read(lines, "", ENGINE).lines(1);
+        assert!(output.contains(expected), "{expected}: {output}");
     }
     let both = format!("{filter}\n http-request cache-use c");
-    let told = read(&both, "cache c\n total-max-size 1", ENGINE).lines(1);
-    assert!(told.contains("require an explicit filter declaration to use the cache 'c'"), "{told}");
+    let output = read(&both, "cache c\n total-max-size 1", ENGINE).lines(1);
+    assert!(
+        output.contains("require an explicit filter declaration to use the cache 'c'"),
+        "{output}"
+    );
 }

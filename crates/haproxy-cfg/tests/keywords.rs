@@ -39,7 +39,7 @@ fn registered(line: &str) -> Option<(String, &'static str)> {
 
 /// `haproxy -dKall` prints all registered keywords.
 #[test]
-fn what_haproxy_knows_works_or_has_a_reason() {
+fn every_haproxy_keyword_is_in_the_reference() {
     let program = std::env::var_os("HAPROXY").unwrap_or("/usr/sbin/haproxy".into());
     let printed = Command::new(&program).args(["-dKall", "-c", "-f", "/dev/null"]).output();
     let printed = printed.unwrap_or_else(|error| panic!("{}: {error}", program.display()));

@@ -24,13 +24,13 @@ use haproxy_cfg::model::proxy::Mode;
 use haproxy_cfg::{Loaded, Memory, Options, Verdict, load};
 
 fn read(text: &str) -> Loaded {
-    read_as_it_is(&format!("{text}\n"))
+    read_verbatim(&format!("{text}\n"))
 }
 
-fn read_as_it_is(text: &str) -> Loaded {
-    let world =
+fn read_verbatim(text: &str) -> Loaded {
+    let environment =
         Memory::new().with("a.cfg", text).with_variable("PORT", "8080").with_user("www", 33);
-    load(&[PathBuf::from("a.cfg")], &Options::default(), &world)
+    load(&[PathBuf::from("a.cfg")], &Options::default(), &environment)
 }
 
 /// The proxy that these lines define. They must be valid.
@@ -41,26 +41,26 @@ fn listen(lines: &str) -> Arc<Proxy> {
 }
 
 #[test]
-fn a_window_may_follow_the_algorithm_of_quic() {
+fn quic_cc_algo_accepts_a_window() {
     listen("bind :81 quic-cc-algo cubic(1m)");
     assert!(read("listen a\n bind :81 quic-cc-algo cubix(1m)").config.is_none());
 }
 
 #[test]
-fn adjusting_the_case_renames_no_field() {
-    for (to, is_good) in [("Content-Length", true), ("Content-Length:", false)] {
+fn h1_case_adjust_cannot_rename_a_header() {
+    for (to, is_valid) in [("Content-Length", true), ("Content-Length:", false)] {
         let pair = format!("content-length {to}");
         for line in [&format!("h1-case-adjust {pair}"), "h1-case-adjust-file names"] {
             let files = Memory::new().with("a.cfg", format!("global\n {line}\n"));
             let files = files.with("names", format!("# a b\n{pair}\n"));
             let loaded = load(&["a.cfg".into()], &Options::default(), &files);
-            assert_eq!(loaded.config.is_some(), is_good, "{line}: {to}");
+            assert_eq!(loaded.config.is_some(), is_valid, "{line}: {to}");
         }
     }
 }
 
 #[test]
-fn the_lists_of_compression_are_not_empty() {
+fn empty_compression_lists_are_rejected() {
     for rest in ["type", "type \"$UNSET\"", "algo", "algo \"$UNSET\""] {
         assert!(read(&format!("backend a\n compression {rest}")).config.is_none(), "{rest}");
     }
@@ -73,7 +73,7 @@ fn setcap_ends_at_a_blank() {
 }
 
 #[test]
-fn a_relay_may_take_no_connections_and_a_proxy_for_ocsp_needs_no_port() {
+fn log_forward_accepts_maxconn_0_and_the_ocsp_proxy_needs_no_port() {
     let text = "global\n ocsp-update.httpproxy 192.0.2.1\nlog-forward a\n dgram-bind :514\n maxconn 0\n log stdout local0";
     let config = read(text).config.unwrap();
     assert_eq!(config.forwards[0].connections, 0);
@@ -81,7 +81,7 @@ fn a_relay_may_take_no_connections_and_a_proxy_for_ocsp_needs_no_port() {
 }
 
 #[test]
-fn the_kind_of_a_socket_needs_no_family() {
+fn a_socket_type_prefix_needs_no_family() {
     use haproxy_cfg::model::log::Sink;
     let to = "192.0.2.1:514".parse().unwrap();
     for (address, sink) in [
@@ -98,7 +98,7 @@ fn the_kind_of_a_socket_needs_no_family() {
 }
 
 #[test]
-fn a_file_of_a_tutorial_becomes_a_model() {
+fn a_typical_file_is_parsed_into_the_model() {
     let loaded = read(
         "global\n maxconn 4000\n user www\ndefaults base\n mode http\n timeout client 1m\n \
          timeout connect 5s\n timeout server 1m\n retries 2\ndefaults more from base\n retries 5\n\
@@ -164,7 +164,7 @@ fn messages_have_the_form_that_tools_look_for() {
 }
 
 #[test]
-fn nothing_to_listen_on_is_a_verdict_of_its_own() {
+fn no_listener_has_its_own_verdict() {
     let text = "backend b\n option httplog\n timeout connect 1s\n timeout server 1s\n server s 198.51.100.1:80";
     let loaded = read(text);
     assert_eq!(loaded.verdict().exit_code(), 2);
@@ -175,7 +175,7 @@ fn nothing_to_listen_on_is_a_verdict_of_its_own() {
 
 /// A `balance` line disables `dispatch`, even if it is inherited.
 #[test]
-fn balance_goes_before_dispatch_also_from_defaults() {
+fn an_inherited_balance_overrides_dispatch() {
     let dispatches = |defaults: &str| {
         let text = format!("defaults\n {defaults}\nlisten a\n bind :81\n dispatch 198.51.100.1:80");
         read(&text).config.expect("a configuration").proxies[0].dispatch.is_some()
@@ -184,7 +184,7 @@ fn balance_goes_before_dispatch_also_from_defaults() {
 }
 
 #[test]
-fn servers_take_no_tickets_where_global_says_so() {
+fn servers_inherit_no_tls_tickets_from_global() {
     let loaded = read(
         "global\n ssl-default-server-options no-tls-tickets\nlisten a\n bind :81\n default-server ssl verify none\n \
          server s 198.51.100.1:443\n server t 198.51.100.2:443 tls-tickets",
@@ -196,7 +196,7 @@ fn servers_take_no_tickets_where_global_says_so() {
 }
 
 #[test]
-fn an_id_tells_servers_of_one_name_apart() {
+fn servers_with_the_same_name_are_renamed_by_id() {
     let proxy = listen(
         "server s 198.51.100.1:80\n server s 198.51.100.2:80 id 5\n server s 198.51.100.3:80 id 7\n \
          server s.7 198.51.100.4:80",
@@ -208,7 +208,7 @@ fn an_id_tells_servers_of_one_name_apart() {
 }
 
 #[test]
-fn metrics_are_no_service_of_tcp() {
+fn the_prometheus_service_requires_http() {
     listen("http-request use-service prometheus-exporter");
     let loaded = read("listen a\n bind :80\n tcp-request content use-service prometheus-exporter");
     assert!(loaded.config.is_none());
@@ -216,7 +216,7 @@ fn metrics_are_no_service_of_tcp() {
 }
 
 #[test]
-fn buffers_of_size_0_are_those_of_the_system() {
+fn buffer_size_0_means_the_system_default() {
     let loaded = read(
         "global\n tune.rcvbuf.client 0\n tune.sndbuf.client 0\n tune.rcvbuf.server 0\n tune.sndbuf.server 0\n \
          max-spread-checks 0\nlisten a\n bind :81\n",
@@ -228,7 +228,7 @@ fn buffers_of_size_0_are_those_of_the_system() {
 }
 
 #[test]
-fn odd_arguments_that_haproxy_takes_are_no_error() {
+fn odd_arguments_that_haproxy_accepts_are_valid() {
     for line in [
         "capture request header Host len 0",
         "capture response header Server len 0",
@@ -250,7 +250,7 @@ fn odd_arguments_that_haproxy_takes_are_no_error() {
 }
 
 #[test]
-fn who_serves_only_logs_or_peers_starts() {
+fn a_file_with_only_log_forward_or_peers_is_valid() {
     let peers =
         "peers p\n bind :1024\n server a\n server b 198.51.100.2:1024\n table t type ip size 9";
     let logs = "log-forward l\n dgram-bind :514\n log 198.51.100.9:514 local0";
@@ -264,7 +264,7 @@ fn who_serves_only_logs_or_peers_starts() {
 
 /// The same file may be on both nodes, and be checked on a third machine.
 #[test]
-fn peers_without_an_address_are_no_error() {
+fn peers_without_an_address_are_valid() {
     let loaded = read(
         "peers p\n bind :1024\n server a\n server b\nfrontend f\n mode http\n bind :80\n timeout client 1s",
     );
@@ -273,12 +273,12 @@ fn peers_without_an_address_are_no_error() {
 }
 
 #[test]
-fn a_file_that_was_cut_off_is_refused() {
+fn a_truncated_file_is_rejected() {
     let text = "defaults\n timeout connect 1s\n timeout client 1s\n timeout server 1s\n\
                 listen a\n bind :80\n server s 198.51.100.1:80 maxconn 1";
     assert_eq!(read(text).verdict(), Verdict::Good);
     for end in ["", "\n ", "\n# comment"] {
-        let loaded = read_as_it_is(&format!("{text}{end}"));
+        let loaded = read_verbatim(&format!("{text}{end}"));
         assert_eq!(loaded.verdict().exit_code(), 1);
         assert!(
             loaded.lines(1).contains("Missing LF on last line, file might have been truncated")
@@ -300,7 +300,7 @@ fn conditional_lines_and_variables_of_the_file() {
 }
 
 #[test]
-fn removed_words_work_or_say_their_present_form() {
+fn removed_keywords_work_or_name_their_replacement() {
     let loaded = read("listen l :80\n mode http\n clitimeout 5000\n reqadd X-A:\\ b\n");
     assert_eq!(loaded.verdict(), Verdict::Good, "{}", loaded.lines(1));
     let proxy = &loaded.config.as_ref().unwrap().proxies[0];
@@ -312,7 +312,7 @@ fn removed_words_work_or_say_their_present_form() {
 
 /// The runtime API numbers the lists, so each must appear once.
 #[test]
-fn lists_of_patterns_are_those_of_the_file() {
+fn each_pattern_list_appears_once() {
     let loaded = read(
         "listen l\n bind :80\n mode http\n timeout client 1s\n acl a path /x\n http-request deny if a { src 192.0.2.1 }\n",
     );
@@ -321,7 +321,7 @@ fn lists_of_patterns_are_those_of_the_file() {
 
 /// Loading terminates for every prefix of a file full of unusual syntax.
 #[test]
-fn cut_files_neither_crash_nor_hang() {
+fn truncated_files_neither_crash_nor_hang() {
     let text = "global\n log stdout format raw local0\n.if version_atleast(2.6)\n.endif\nuserlist u\n user a password b groups c\n\
                 defaults\n mode http\n option forwardfor except 127.0.0.0/8\nfrontend f\n bind unix@/x,:1-3 ssl crt \"a b\"\n \
                 http-request set-var(txn.x) src,ipmask(24) if { src 1.2.3.4 } !TRUE\n stick-table type ip size 1m store gpc_rate(2,1m)\n\
@@ -334,7 +334,7 @@ fn cut_files_neither_crash_nor_hang() {
 }
 
 #[test]
-fn an_acl_that_no_rule_names_is_told_here_and_not_by_haproxy() {
+fn an_unused_acl_is_advice_and_not_in_haproxy_output() {
     let unused = |text: &str| {
         let text = format!(
             "defaults\n mode http\n timeout client 1s\n timeout connect 1s\n timeout server 1s\n\
@@ -379,17 +379,21 @@ fn rules_on_new_connections_see_no_payload() {
 }
 
 #[test]
-fn a_method_that_haproxy_forgets_is_told() {
-    let is_told = |acl: &str| {
+fn a_match_method_that_a_converter_cancels_is_reported() {
+    let is_reported = |acl: &str| {
         let loaded = read(&format!("listen l\n mode http\n http-request deny if {{ {acl} /a }}"));
         loaded.findings.iter().any(|it| it.message.contains("compares the whole string"))
     };
-    assert!(is_told("path_beg,url_dec"));
-    assert!(!is_told("path_beg") && !is_told("path,url_dec") && !is_told("path_beg,lower -m beg"));
+    assert!(is_reported("path_beg,url_dec"));
+    assert!(
+        !is_reported("path_beg")
+            && !is_reported("path,url_dec")
+            && !is_reported("path_beg,lower -m beg")
+    );
 }
 
 #[test]
-fn an_answer_without_a_body_gets_none() {
+fn a_204_response_may_not_have_a_body() {
     let start = "frontend f\n mode http\n bind :1\n timeout client 1s\n http-request return status";
     let lines = read(&format!("{start} 204 content-type text/plain string x\n")).lines(1);
     assert!(lines.contains("no body expected for 204 responses"), "{lines}");
@@ -397,7 +401,7 @@ fn an_answer_without_a_body_gets_none() {
 }
 
 #[test]
-fn certificates_of_authorities_need_no_file_yet() {
+fn acme_certificates_need_no_file_yet() {
     let file = |body: &str| {
         read(&format!(
             "global\n expose-experimental-directives\n crt-base /c\ndefaults\n mode http\n \
@@ -423,7 +427,7 @@ fn certificates_of_authorities_need_no_file_yet() {
 
     let bind = "frontend f\n bind :443 ssl crt a.pem acme LE domains";
     let section = "acme LE\n directory https://ca.example/dir\n";
-    for (text, said) in [
+    for (text, expected) in [
         (format!("{bind} a.example\n"), "no 'LE' section exists"),
         (format!("{section}{bind} *.a.example\n"), "needs 'challenge dns-01'"),
         (format!("{section}{bind} a.example crt a.pem acme LE domains b\n"), "has conflicting"),
@@ -431,29 +435,29 @@ fn certificates_of_authorities_need_no_file_yet() {
         ("acme LE\n contact a@b.example\n".to_owned(), "No directory defined"),
     ] {
         let lines = file(&text).lines(1);
-        assert!(lines.contains(said), "{text}{lines}");
+        assert!(lines.contains(expected), "{text}{lines}");
     }
 }
 
 #[test]
-fn quic_is_for_http_and_on_lines_of_its_own() {
-    let said = |mode: &str, global: &str, bind: &str| {
+fn quic_needs_mode_http_and_its_own_bind_line() {
+    let check = |mode: &str, global: &str, bind: &str| {
         let text = format!(
             "global\n{global}\ndefaults\n mode {mode}\n timeout client 1m\n timeout connect 5s\n \
              timeout server 1m\nlisten a\n bind {bind}\n server s 198.51.100.1:80\n"
         );
         let pem = "-----BEGIN CERTIFICATE-----\n-----BEGIN PRIVATE KEY-----\n";
-        let world = Memory::new().with("a.cfg", text.as_str()).with("site.pem", pem);
-        let loaded = load(&[PathBuf::from("a.cfg")], &Options::default(), &world);
+        let environment = Memory::new().with("a.cfg", text.as_str()).with("site.pem", pem);
+        let loaded = load(&[PathBuf::from("a.cfg")], &Options::default(), &environment);
         let binds = loaded.config.as_ref().map(|config| config.proxies[0].binds.len());
         (loaded.lines(1), binds)
     };
     let good = "quic4@:443 crt site.pem alpn h3 quic-cc-algo bbr quic-force-retry";
     if !cfg!(feature = "http3") {
-        return assert!(said("http", "", good).0.contains("built without HTTP/3"));
+        return assert!(check("http", "", good).0.contains("built without HTTP/3"));
     }
-    assert_eq!(said("http", "", good), (String::new(), Some(1)));
-    assert_eq!(said("http", " no-quic", good), (String::new(), Some(0)));
+    assert_eq!(check("http", "", good), (String::new(), Some(1)));
+    assert_eq!(check("http", " no-quic", good), (String::new(), Some(0)));
     for (mode, bind, part) in [
         ("http", ":443,quic4@:443 ssl crt site.pem", "need a 'bind' line of their own"),
         ("http", "quic4@:443 crt site.pem alpn h2", "use 'alpn h3'"),
@@ -462,7 +466,7 @@ fn quic_is_for_http_and_on_lines_of_its_own() {
         ("http", "quic4@:443 crt site.pem quic-cc-algo x", "quic-cc-algo"),
         ("tcp", good, "QUIC addresses need 'mode http'"),
     ] {
-        let (lines, _) = said(mode, "", bind);
+        let (lines, _) = check(mode, "", bind);
         assert!(lines.contains("[ALERT]") && lines.contains(part), "{bind}: {lines}");
     }
 }
@@ -473,22 +477,22 @@ fn a_counter_is_not_stored_under_two_names() {
         let loaded = read(&format!("backend b\n stick-table type ip size 1k store {store}\n"));
         loaded.lines(1)
     };
-    let told = "'gpc0' is an alias for an element of 'gpc'";
+    let expected = "'gpc0' is an alias for an element of 'gpc'";
     for (store, wrong) in [("gpc(2),gpt0", false), ("gpc0,gpc(2)", true)] {
         let lines = table(store);
-        assert_eq!(lines.contains(told), wrong, "{lines}");
+        assert_eq!(lines.contains(expected), wrong, "{lines}");
     }
 }
 
 #[test]
-fn what_the_system_and_its_package_bring_need_not_be_written() {
+fn default_resolvers_and_packaged_error_pages_are_optional() {
     let text = "defaults\n mode http\n timeout client 1m\n timeout connect 5s\n timeout server 1m\n \
                 errorfile 503 /etc/haproxy/errors/503.http\nlisten a\n bind :80\n \
                 server s app.example.com:80 resolvers default init-addr none\n";
     let system = "search example.com\nnameserver 198.51.100.53\n";
     let read = |text: &str| {
-        let world = Memory::new().with("a.cfg", text).with("/etc/resolv.conf", system);
-        load(&[PathBuf::from("a.cfg")], &Options::default(), &world)
+        let environment = Memory::new().with("a.cfg", text).with("/etc/resolv.conf", system);
+        load(&[PathBuf::from("a.cfg")], &Options::default(), &environment)
     };
     let loaded = read(text);
     assert!(loaded.lines(1).contains("the default page is sent"), "{}", loaded.lines(1));
@@ -504,8 +508,8 @@ fn what_the_system_and_its_package_bring_need_not_be_written() {
         .map(|it| it.servers[0].address.port())
         .collect::<Vec<_>>();
     assert_eq!(ports, [5353]);
-    let slip = read(&text.replace("503.http", "50x.http"));
-    assert_eq!(slip.verdict(), Verdict::Wrong, "{}", slip.lines(1));
+    let typo = read(&text.replace("503.http", "50x.http"));
+    assert_eq!(typo.verdict(), Verdict::Wrong, "{}", typo.lines(1));
 }
 
 #[test]
@@ -530,7 +534,7 @@ fn old_and_short_spellings_are_known() {
 }
 
 #[test]
-fn a_log_format_may_ask_for_what_is_not_known_here() {
+fn a_log_format_may_use_fetches_without_effect() {
     for fetch in ["ssl_fc_unique_id,hex", "term_events", "fs.debug_str,when(!normal)", "bs.id"] {
         let loaded = read(&format!("listen a\n mode http\n bind :80\n log-format %[{fetch}]"));
         assert!(loaded.config.is_some(), "{}", loaded.lines(1));
@@ -540,7 +544,7 @@ fn a_log_format_may_ask_for_what_is_not_known_here() {
 }
 
 #[test]
-fn options_that_servers_for_logs_and_names_do_not_take_are_named() {
+fn unsupported_options_of_log_and_name_servers_are_reported() {
     for start in ["ring a\n server", "backend a\n mode log\n server", "resolvers a\n nameserver"] {
         for (name, value) in [("send-proxy", ""), ("socks4", "127.0.0.1:1080"), ("namespace", "n")]
         {
@@ -552,7 +556,7 @@ fn options_that_servers_for_logs_and_names_do_not_take_are_named() {
 }
 
 #[test]
-fn options_that_peers_do_not_take_are_named() {
+fn unsupported_options_of_peers_are_reported() {
     let loaded = read("peers a\n server s 127.0.0.1:1024 namespace n socks4 127.0.0.1:1080");
     let named: Vec<_> = no_effect::named(&loaded).into_iter().map(|(_, what)| what).collect();
     assert_eq!(named, ["namespace of a peer", "socks4 of a peer"]);
@@ -579,7 +583,7 @@ fn an_or_needs_no_acl_before_it() {
 }
 
 #[test]
-fn a_space_may_stand_before_a_converter_of_a_rule() {
+fn a_space_may_precede_a_converter_in_a_rule() {
     listen(
         "stick-table type ip size 1\n stick on src, ipmask(24) table a\n \
          http-request capture hdr(host), lower len 9 if TRUE",
@@ -588,7 +592,7 @@ fn a_space_may_stand_before_a_converter_of_a_rule() {
 }
 
 #[test]
-fn what_a_disabled_proxy_names_may_be_gone() {
+fn references_of_a_disabled_proxy_need_not_exist() {
     for line in [
         "server s gone.example.com:80",
         "server s 198.51.100.1:80 track gone/s",
@@ -645,22 +649,25 @@ fn a_check_may_set_a_variable_of_its_session() {
 }
 
 #[test]
-fn a_line_of_a_list_ends_at_a_return() {
-    let world = Memory::new()
+fn a_list_entry_ends_at_a_carriage_return() {
+    let environment = Memory::new()
         .with("a.cfg", "backend a\n acl a path -f list\n")
         .with("list", "/a\r # note\n/b\r \n");
-    let config = load(&["a.cfg".into()], &Options::default(), &world).config.unwrap();
+    let config = load(&["a.cfg".into()], &Options::default(), &environment).config.unwrap();
     let keys = config.lists[0].entries().into_iter().map(|entry| entry.key.clone());
     assert_eq!(keys.collect::<Vec<_>>(), ["/a", "/b"]);
 }
 
 #[test]
-fn a_tcp_frontend_of_2_6_loses_its_page_and_is_not_told_that_its_rules_are_ignored() {
+fn a_2_6_tcp_frontend_loses_stats_but_its_http_rules_are_not_reported_as_ignored() {
     let loaded = read(
         "frontend a\n bind :81\n stats enable\n http-request deny\n default_backend b\nbackend b\n mode http",
     );
-    let said = loaded.lines(1);
-    assert!(said.contains("HAProxy 3.0 applies it") && !said.contains("rules ignored"), "{said}");
+    let output = loaded.lines(1);
+    assert!(
+        output.contains("HAProxy 3.0 applies it") && !output.contains("rules ignored"),
+        "{output}"
+    );
     assert!(loaded.config.expect("a configuration").proxies[0].stats.is_none());
 }
 
@@ -672,7 +679,7 @@ fn use_server_needs_a_condition() {
 }
 
 #[test]
-fn an_empty_word_takes_no_condition_from_a_rule() {
+fn an_empty_word_does_not_drop_the_condition_of_a_rule() {
     for rule in ["use_backend a", "http-request allow"] {
         listen(&format!("{rule} if TRUE"));
         let loaded = read(&format!("listen a\n bind :81\n mode http\n {rule} '' if TRUE"));

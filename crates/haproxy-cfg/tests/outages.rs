@@ -9,17 +9,17 @@ const DEFAULTS: &str =
 
 /// The names and messages of the outage findings for a text.
 fn found(text: &str) -> Vec<(&'static str, String)> {
-    let world = Memory::new()
+    let environment = Memory::new()
         .with("a.cfg", format!("{DEFAULTS}{text}"))
         .with("/proc/sys/fs/nr_open", "1048576\n");
-    let loaded = load(&[PathBuf::from("a.cfg")], &Options::default(), &world);
+    let loaded = load(&[PathBuf::from("a.cfg")], &Options::default(), &environment);
     assert_eq!(loaded.lines(1), "", "what HAProxy says");
-    let findings = outages::find(&loaded.config.unwrap(), &world);
+    let findings = outages::find(&loaded.config.unwrap(), &environment);
     findings.into_iter().map(|it| (it.code.name(), it.message)).collect()
 }
 
 /// Asserts that the text has exactly this finding, and none after `from` is replaced with `to`.
-fn one(name: &str, words: &str, text: &str, from: &str, to: &str) {
+fn assert_finding(name: &str, words: &str, text: &str, from: &str, to: &str) {
     let all = found(text);
     assert!(matches!(&all[..], [it] if it.0 == name && it.1.contains(words)), "{all:?}");
     assert!(text.contains(from));
@@ -30,20 +30,20 @@ fn one(name: &str, words: &str, text: &str, from: &str, to: &str) {
 fn two_proxies_on_one_address() {
     let text = "listen a\n bind :80\n bind :80\n server s 198.51.100.1:80\n\
                 listen b\n bind :81\n bind :80 name x\n server s 198.51.100.1:80\n";
-    one("same-address", "'b' listens on 0.0.0.0:80", text, ":80 name", ":82 name");
-    one("same-address", "'a'", text, ":80 name", ":80 interface eth1 name");
+    assert_finding("same-address", "'b' listens on 0.0.0.0:80", text, ":80 name", ":82 name");
+    assert_finding("same-address", "'a'", text, ":80 name", ":80 interface eth1 name");
 }
 
 #[test]
-fn a_page_that_loses_the_users_of_defaults() {
+fn a_stats_page_that_drops_inherited_auth() {
     let text = " mode http\n stats auth u:p\nlisten a\n bind :80\n stats uri /\n";
-    one("open-statistics", "'a'", text, "uri /", "uri /\n stats auth u:p");
-    one("open-statistics", "'a'", text, " stats uri /\n", "");
-    one("open-statistics", "'a'", text, "auth u:p", "hide-version");
+    assert_finding("open-statistics", "'a'", text, "uri /", "uri /\n stats auth u:p");
+    assert_finding("open-statistics", "'a'", text, " stats uri /\n", "");
+    assert_finding("open-statistics", "'a'", text, "auth u:p", "hide-version");
 }
 
 #[test]
-fn a_page_that_obeys_everybody() {
+fn a_stats_page_with_open_admin_access() {
     let text = "listen a\n mode http\n bind :80\n stats uri /\n stats admin if TRUE\n";
     for (from, to) in [
         ("TRUE", "LOCALHOST"),
@@ -54,15 +54,15 @@ fn a_page_that_obeys_everybody() {
         ("uri /", "uri /\n http-request deny unless LOCALHOST"),
         ("uri /", "uri /\n tcp-request connection reject unless LOCALHOST"),
     ] {
-        one("open-administration", "'a'", text, from, to);
+        assert_finding("open-administration", "'a'", text, from, to);
     }
 }
 
 #[test]
-fn servers_that_nobody_checks() {
+fn unchecked_servers() {
     let text = "listen a\n bind :80\n server s 198.51.100.1:80 check\n server t 198.51.100.2:80\n";
-    one("unchecked-server", "'t'", text, "2:80", "2:80 check");
-    one("unchecked-server", "'t'", text, "2:80", "2:80 track a/s");
+    assert_finding("unchecked-server", "'t'", text, "2:80", "2:80 check");
+    assert_finding("unchecked-server", "'t'", text, "2:80", "2:80 track a/s");
     // A single server gets all traffic anyway.
     assert_eq!(found("listen a\n bind :80\n server s 198.51.100.1:80\n"), []);
 }
@@ -71,56 +71,62 @@ fn servers_that_nobody_checks() {
 fn more_connections_than_descriptors() {
     let rest = "listen a\n bind :80\n server s 198.51.100.1:80\n";
     let text = format!("global\n maxconn 1000000\n{rest}");
-    one("descriptors", "2000200", &text, "1000000", "500000");
+    assert_finding("descriptors", "2000200", &text, "1000000", "500000");
     let text = format!("global\n maxconn 10000\n ulimit-n 10000\n{rest}");
     assert_eq!(found(&text), []);
     let text = format!("global\n maxconn 4000\n{rest} maxconn 8000\n");
-    one("proxy-limit", "'a' allows 8000", &text, "8000", "4000");
+    assert_finding("proxy-limit", "'a' allows 8000", &text, "8000", "4000");
 }
 
 #[test]
-fn checks_that_databases_take_for_an_attack() {
+fn mysql_checks_without_a_user() {
     let text = "listen a\n bind :3030\n option mysql-check\n server s 198.51.100.1:3306 check\n";
-    one("blocked-checks", "'a'", text, "mysql-check", "mysql-check user haproxy");
+    assert_finding("blocked-checks", "'a'", text, "mysql-check", "mysql-check user haproxy");
 }
 
 #[test]
-fn processes_that_connections_hold() {
+fn fastcgi_processes_held_by_idle_connections() {
     let text = "listen a\n bind :80\n mode http\n use-fcgi-app php\n http-reuse always\n \
                 server s 198.51.100.1:9000 proto fcgi maxconn 5\nfcgi-app php\n docroot /srv\n";
     assert_eq!(found(text), []);
-    one("held-processes", "'s'", &text.replace("maxconn 5", ""), "fcgi ", "fcgi maxconn 5");
+    assert_finding(
+        "held-processes",
+        "'s'",
+        &text.replace("maxconn 5", ""),
+        "fcgi ",
+        "fcgi maxconn 5",
+    );
     let safe = text.replace("always", "safe");
-    one("held-processes", "'php'", &safe, "safe", "always");
-    one("held-processes", "'php'", &safe, "/srv", "/srv\n no option keep-conn");
+    assert_finding("held-processes", "'php'", &safe, "safe", "always");
+    assert_finding("held-processes", "'php'", &safe, "/srv", "/srv\n no option keep-conn");
 }
 
 #[test]
-fn a_writer_that_comes_back() {
+fn a_primary_database_that_recovers() {
     let text = "listen a\n bind :3030\n server s 198.51.100.1:3306 check\n \
                 server t 198.51.100.2:3306 check backup\n";
-    one("returning-writer", "'s' recovers", text, " backup", "");
+    assert_finding("returning-writer", "'s' recovers", text, " backup", "");
     let shut = "1:3306 check on-marked-up shutdown-backup-sessions";
-    one("returning-writer", "'t'", text, "1:3306 check", shut);
+    assert_finding("returning-writer", "'t'", text, "1:3306 check", shut);
     let stick = "bind :3030\n stick-table type ip size 1\n stick on dst";
-    one("returning-writer", "'t'", text, "bind :3030", stick);
+    assert_finding("returning-writer", "'t'", text, "bind :3030", stick);
 }
 
 #[test]
-fn a_backend_that_nobody_is_sent_to() {
+fn an_unused_backend() {
     let text = "frontend f\n bind :80\n default_backend a\n\
                 backend a\n server s 198.51.100.1:80\nbackend b\n server s 198.51.100.2:80\n";
     let rule = "use_backend b if { src 198.51.100.7 }\n default_";
-    one("unused", "'b'", text, "default_", rule);
-    one("unused", "'b'", text, "default_", "use_backend %[src]\n default_");
+    assert_finding("unused", "'b'", text, "default_", rule);
+    assert_finding("unused", "'b'", text, "default_", "use_backend %[src]\n default_");
 }
 
 #[test]
-fn an_address_that_the_machine_does_not_get() {
+fn a_bind_address_that_the_host_lacks() {
     let text =
         format!("{DEFAULTS}listen a\n bind :80,198.51.100.9:80\n server s 198.51.100.1:80\n");
-    let world = Memory::new().with("a.cfg", text.as_str());
-    let config = load(&[PathBuf::from("a.cfg")], &Options::default(), &world).config.unwrap();
+    let environment = Memory::new().with("a.cfg", text.as_str());
+    let config = load(&[PathBuf::from("a.cfg")], &Options::default(), &environment).config.unwrap();
     let absent = outages::absent(&config, |address| address.ip().is_unspecified());
     assert!(
         matches!(&absent[..], [it] if it.message.contains("has the address 198.51.100.9")),
@@ -131,7 +137,7 @@ fn an_address_that_the_machine_does_not_get() {
 
 /// The numbers are those of HAProxy 2.6, except for 256: HAProxy's 114 would leave no room for a reload.
 #[test]
-fn few_descriptors_are_left_to_connections() {
+fn a_low_descriptor_limit_has_a_small_reserve() {
     assert_eq!([16, 256, 1024, 524_288].map(outages::connections), [1, 98, 480, 262_044]);
 }
 
@@ -141,8 +147,8 @@ fn connections_that_fit_into_memory() {
     let within = |megabytes: u64, front: &str, back: &str| {
         let text =
             format!("{DEFAULTS}listen a\n bind :80{front}\n server s 198.51.100.1:80{back}\n");
-        let world = Memory::new().with("a.cfg", text.as_str()).with("pem", pem);
-        let config = load(&[PathBuf::from("a.cfg")], &Options::default(), &world).config;
+        let environment = Memory::new().with("a.cfg", text.as_str()).with("pem", pem);
+        let config = load(&[PathBuf::from("a.cfg")], &Options::default(), &environment).config;
         outages::connections_within(megabytes, &config.expect("a good one"))
     };
     assert_eq!([1024, 384, 256].map(|all| within(all, "", "")), [29000, 11000, 7300]);

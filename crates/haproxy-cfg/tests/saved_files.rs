@@ -98,7 +98,7 @@ fn a_response_body_is_sent_byte_for_byte() {
 }
 
 #[test]
-fn a_state_file_counts_up_to_the_damage_of_a_crash() {
+fn a_damaged_state_file_is_read_up_to_the_damage() {
     let lines = "load-server-state-from-file local\n server-state-file-name saved";
     for (bytes, wanted, warns) in
         [(utf16("\u{feff}1\n# a\n"), "1\n# a\n", false), (b"1\n\0\0".to_vec(), "1\n", true)]

@@ -10,13 +10,13 @@ fn read(text: &str, options: &Options) -> Loaded {
 }
 
 #[test]
-fn a_condition_that_a_later_version_decides_otherwise_is_told_until_the_version_is_named() {
+fn a_version_dependent_condition_warns_unless_the_version_is_set() {
     let file = |global: &str, condition: &str| {
         let text =
             format!("global\n{global}\n{PROXY} bind :80\n.if {condition}\n retries 7\n.endif\n");
         let loaded = read(&text, &Options::default());
-        let told = loaded.lines(1).contains("setenv STANDFAST_HAPROXY_VERSION");
-        (loaded.config.map(|it| it.proxies[0].retries == 7), told)
+        let warned = loaded.lines(1).contains("setenv STANDFAST_HAPROXY_VERSION");
+        (loaded.config.map(|it| it.proxies[0].retries == 7), warned)
     };
     assert_eq!(file("", "version_atleast(2.8)"), (Some(false), true));
     assert_eq!(file("", "version_before(3.0)"), (Some(true), true));
@@ -30,18 +30,18 @@ fn a_condition_that_a_later_version_decides_otherwise_is_told_until_the_version_
 }
 
 #[test]
-fn a_wrong_value_of_our_variables_is_told_with_its_line() {
+fn an_invalid_standfast_variable_is_reported_with_its_line() {
     for name in ["STANDFAST_HAPROXY_VERSION", "STANDFAST_RELOAD"] {
         let text = format!("global\n setenv {name} new\n presetenv {name} 3.2\n{PROXY} bind :80\n");
-        let said = read(&text, &Options::default()).lines(1);
-        assert!(said.contains("[a.cfg:2]"), "{said}");
+        let output = read(&text, &Options::default()).lines(1);
+        assert!(output.contains("[a.cfg:2]"), "{output}");
     }
     let text = format!("global\n setenv STANDFAST_RELOAD ''\n{PROXY} bind :80\n");
     assert!(read(&text, &Options::default()).config.is_some());
 }
 
 #[test]
-fn a_file_of_version_2_6_means_what_it_meant() {
+fn a_2_6_file_keeps_its_meaning() {
     let text =
         format!("global\n zero-warning\n{PROXY} bind :80\n.if version_atleast(2.8)\n.endif\n");
     let loaded = read(&text, &Options::default());

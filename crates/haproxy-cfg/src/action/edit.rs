@@ -87,6 +87,6 @@ pub(crate) fn edit(
 }
 
 /// The number of bytes by which `new` is longer than `old`, or 0.
-pub(super) fn grown(old: &[u8], new: &[u8]) -> usize {
+pub(super) fn growth(old: &[u8], new: &[u8]) -> usize {
     new.len().saturating_sub(old.len())
 }

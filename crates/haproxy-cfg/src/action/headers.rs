@@ -4,7 +4,7 @@ use http::{Head, list, url};
 use sample::Format;
 use sample::pattern::{Regex, TooManySteps};
 
-use super::edit::{Message, Refused, edit, grown};
+use super::edit::{Message, Refused, edit, growth};
 use super::{Action, Row, action};
 use crate::arguments::{Args, Fault};
 use crate::context::Context;
@@ -13,7 +13,7 @@ use crate::rule::list::{HTTP, REQUEST};
 const HEADER: &str = "<name> <format>";
 
 /// The bytes that HAProxy stores per header in addition to its name and value.
-const FIELD: usize = 8;
+const HEADER_OVERHEAD: usize = 8;
 
 pub(super) static ROWS: &[Row] = &[
     action!("add-header", HEADER, HTTP, |context, args| {
@@ -78,7 +78,7 @@ pub(crate) fn add(name: String, format: Format) -> Result<Action, Fault> {
 
 /// Adds a header, if there is room for it.
 fn append(message: &mut dyn Message, name: &str, value: &[u8]) -> Result<(), Refused> {
-    if message.has_room(name.len() + value.len() + FIELD)? {
+    if message.has_room(name.len() + value.len() + HEADER_OVERHEAD)? {
         message.head().add(name.as_bytes(), value);
         url::follow_host(message.head(), name.as_bytes());
     }
@@ -139,8 +139,8 @@ fn replaced(
     with: &[u8],
     parts: bool,
 ) -> Result<Option<(Vec<u8>, usize)>, TooManySteps> {
-    let field = head.fields().nth(index).filter(|(found, _)| found.eq_ignore_ascii_case(name));
-    let Some((_, value)) = field else { return Ok(None) };
+    let header = head.fields().nth(index).filter(|(found, _)| found.eq_ignore_ascii_case(name));
+    let Some((_, value)) = header else { return Ok(None) };
     let new = if parts {
         // As in HAProxy, a replaced element loses its surrounding whitespace.
         let parts = list::parts(value).map(|part| {
@@ -151,7 +151,7 @@ fn replaced(
         regex.replace_all_of(value, with)?
     };
     Ok(new.map(|new| {
-        let more = grown(value, &new);
+        let more = growth(value, &new);
         (new, more)
     }))
 }

@@ -73,7 +73,7 @@ pub(crate) fn find_lists(context: &mut Context<'_>) {
                 format!("no ACL or map uses the file '{}', so the rule has no effect", name.text);
             // Only advice: HAProxy has no such warning, and `zero-warning` would reject the file.
             let finding = Finding::new(Severity::Advice, Consistency::Undefined, message);
-            context.findings.push(finding.class(HaproxyLevel::Notice).at(name.place, ""));
+            context.findings.push(finding.class(HaproxyLevel::Notice).at(name.span, ""));
         }
     }
 }

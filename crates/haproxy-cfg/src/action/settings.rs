@@ -10,7 +10,7 @@ use super::{Action, Row, action};
 use crate::arguments::{Args, Fault};
 use crate::context::Context;
 use crate::rule::list::{
-    ALL, CONNECTION, CONTENT, COUNTING, HTTP, REQUEST, RESPONSE, SESSION, TCP,
+    ALL, ALL_EXCEPT_AFTER, CONNECTION, CONTENT, HTTP, REQUEST, RESPONSE, SESSION, TCP,
 };
 use crate::rule::{hexadecimal, time};
 
@@ -29,7 +29,7 @@ pub(super) static ROWS: &[Row] = &[
             Ok(())
         })
     }),
-    action!("set-tos", "<0..255 or expression>", COUNTING, |context, args| {
+    action!("set-tos", "<0..255 or expression>", ALL_EXCEPT_AFTER, |context, args| {
         let tos = hexadecimal(context, args, 255)?;
         edit(move |message| {
             if let Some(tos) = message.number(&tos) {
@@ -39,8 +39,8 @@ pub(super) static ROWS: &[Row] = &[
         })
     })
     .also(&["set-fc-tos"]),
-    action!("set-mark", NUMBER, COUNTING, |context, args| {
-        context.administers_network = true;
+    action!("set-mark", NUMBER, ALL_EXCEPT_AFTER, |context, args| {
+        context.needs_net_admin = true;
         let mark = hexadecimal(context, args, u32::MAX)?;
         edit(move |message| {
             if let Some(mark) = message.number(&mark) {
@@ -54,7 +54,7 @@ pub(super) static ROWS: &[Row] = &[
         set(hexadecimal(context, args, 255)?, |it, tos| it.server_marks.0 = Some(tos as u8))
     }),
     action!("set-bc-mark", NUMBER, REQUEST | CONTENT, |context, args| {
-        context.administers_network = true;
+        context.needs_net_admin = true;
         let mark = hexadecimal(context, args, u32::MAX)?;
         set(mark, |it, mark| it.server_marks.1 = Some(mark as u32))
     }),
@@ -62,11 +62,16 @@ pub(super) static ROWS: &[Row] = &[
         let retries = context.number(args.need("a number or an expression")?)?;
         set(retries, |it, number| it.retries = number.try_into().ok())
     }),
-    action!("set-nice", "<-1024..1024>", COUNTING & !(CONNECTION | SESSION), |context, args| {
-        args.number(i32::MIN..=i32::MAX)?;
-        context.not_acted_on("set-nice", args.place);
-        edit(|_| Ok(()))
-    })
+    action!(
+        "set-nice",
+        "<-1024..1024>",
+        ALL_EXCEPT_AFTER & !(CONNECTION | SESSION),
+        |context, args| {
+            args.number(i32::MIN..=i32::MAX)?;
+            context.warn_no_effect("set-nice", args.span);
+            edit(|_| Ok(()))
+        }
+    )
     .because("requests have no scheduling priority"),
     action!("set-priority-class", EXPRESSION, REQUEST | CONTENT, |context, args| {
         set(context.next_expression(args)?, |it, number| {

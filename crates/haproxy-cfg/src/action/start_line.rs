@@ -2,7 +2,7 @@
 
 use http::{Head, url};
 
-use super::edit::{Message, Refused, edit, grown};
+use super::edit::{Message, Refused, edit, growth};
 use super::{Action, Row, action};
 use crate::arguments::{Args, Fault};
 use crate::context::Context;
@@ -24,7 +24,7 @@ pub(super) static ROWS: &[Row] = &[
         let format = context.format(args.need("exactly 1 argument <format>")?)?;
         edit(move |message| {
             let method = message.text(&format);
-            let more = grown(message.head().method(), &method);
+            let more = growth(message.head().method(), &method);
             if message.has_room(more)? {
                 message.head().set_method(&method);
             }
@@ -69,7 +69,7 @@ pub(super) static ROWS: &[Row] = &[
         let reason = reason.as_deref().unwrap_or_else(|| http::reason(status));
         let reason = sample::raw::show(reason.as_bytes()).into_owned();
         edit(move |message| {
-            let more = grown(message.head().reason(), &reason);
+            let more = growth(message.head().reason(), &reason);
             if message.has_room(more)? {
                 message.set_status(status, &reason);
             }
@@ -130,7 +130,7 @@ fn put(message: &mut dyn Message, part: Part, new: &[u8]) -> Result<(), Refused>
         Part::PathAndQuery => url::with_path_and_query(request, new),
         Part::Query => url::with_path(request, None, Some(new)),
     };
-    let more = grown(request.target(), &target);
+    let more = growth(request.target(), &target);
     if !message.has_room(more)? {
         return Ok(());
     }

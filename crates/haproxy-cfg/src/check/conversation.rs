@@ -22,7 +22,7 @@ impl Conversation {
         Self { protocol, steps: steps.into(), ends_in_order: false }
     }
 
-    pub(super) fn ending_in_order(self) -> Self {
+    pub(super) fn with_graceful_close(self) -> Self {
         Self { ends_in_order: true, ..self }
     }
 }
@@ -56,12 +56,12 @@ pub enum Step {
 
 /// The evaluation of a response: `Ok` if it is the expected one, `Err` otherwise, and `None` if
 /// more bytes are needed. An `Ok` verdict is final only after the last step.
-pub(super) type Judgement = Option<Result<Verdict, Verdict>>;
+pub(super) type Evaluation = Option<Result<Verdict, Verdict>>;
 
 /// An expected response.
 #[derive(Clone, Copy)]
 pub struct Answer {
-    judge: fn(&[u8], bool) -> Judgement,
+    evaluate: fn(&[u8], bool) -> Evaluation,
     /// The status if the server closes the connection before a complete response.
     pub refused: Status,
     /// The status if the server does not respond in time.
@@ -76,9 +76,9 @@ impl fmt::Debug for Answer {
 
 impl Answer {
     /// Evaluates the input since the last step that sent data. `ended`: the server has closed the connection.
-    pub fn judge(&self, input: &[u8], ended: bool) -> Judgement {
+    pub fn judge(&self, input: &[u8], ended: bool) -> Evaluation {
         let unfinished = || ended.then(|| Err(Verdict::new(self.refused)));
-        (self.judge)(input, ended).or_else(unfinished)
+        (self.evaluate)(input, ended).or_else(unfinished)
     }
 }
 
@@ -87,28 +87,29 @@ pub(super) fn send(bytes: &[u8]) -> Step {
 }
 
 /// Expects a response that `evaluate` accepts.
-pub(super) fn expect(judge: fn(&[u8], bool) -> Judgement) -> Step {
-    expect_or(Status::L7Response, judge)
+pub(super) fn expect(evaluate: fn(&[u8], bool) -> Evaluation) -> Step {
+    expect_or(Status::L7Response, evaluate)
 }
 
 /// Like [`expect`], with the status to report if the server closes the connection instead.
-pub(super) fn expect_or(refused: Status, judge: fn(&[u8], bool) -> Judgement) -> Step {
-    let late = if refused == Status::L6Response { Status::L6Timeout } else { Status::L7Timeout };
-    Step::Expect(Answer { judge, refused, late })
+pub(super) fn expect_or(on_close: Status, evaluate: fn(&[u8], bool) -> Evaluation) -> Step {
+    let on_timeout =
+        if on_close == Status::L6Response { Status::L6Timeout } else { Status::L7Timeout };
+    Step::Expect(Answer { evaluate, refused: on_close, late: on_timeout })
 }
 
 /// The expected response.
-pub(super) fn good(info: impl Into<String>) -> Judgement {
+pub(super) fn pass(info: impl Into<String>) -> Evaluation {
     Some(Ok(Verdict::new(Status::L7Ok).quote(&info.into())))
 }
 
 /// A valid response that reports a failure.
-pub(super) fn refusal(info: impl Into<String>) -> Judgement {
+pub(super) fn failed(info: impl Into<String>) -> Evaluation {
     Some(Err(Verdict::new(Status::L7Status).quote(&info.into())))
 }
 
 /// A response in another protocol, or an unusable one.
-pub(super) fn invalid(info: impl Into<String>) -> Judgement {
+pub(super) fn invalid(info: impl Into<String>) -> Evaluation {
     Some(Err(Verdict::new(Status::L7Response).quote(&info.into())))
 }
 

@@ -5,7 +5,7 @@
 
 use balance::health::{Status, Verdict};
 
-use super::conversation::{Conversation, Judgement, Step, expect, first_line, good};
+use super::conversation::{Conversation, Evaluation, Step, expect, first_line, pass};
 use crate::arguments::{Args, Fault};
 
 /// The first byte of a packet's payload.
@@ -36,7 +36,7 @@ pub(super) fn check(args: &mut Args<'_>) -> Result<Conversation, Fault> {
             && args.choice(&[("post-41", false), ("pre-41", true), ("post-80", false)])?;
         steps.push(Step::MysqlLogin(MysqlLogin { user, pre_41, handshake: None }));
     }
-    Ok(Conversation::new("mysql", steps).ending_in_order())
+    Ok(Conversation::new("mysql", steps).with_graceful_close())
 }
 
 /// Whether the check disconnects without a login, which the server counts as a connection error.
@@ -170,9 +170,9 @@ fn encode(sequence: u8, payload: &[u8]) -> Vec<u8> {
     [&[a, b, c, sequence], payload].concat()
 }
 
-fn greeting(input: &[u8], _ended: bool) -> Judgement {
+fn greeting(input: &[u8], _ended: bool) -> Evaluation {
     let payload = Packet::read(input)?.payload;
-    failure(payload).map(Err).or_else(|| good(version(payload)))
+    failure(payload).map(Err).or_else(|| pass(version(payload)))
 }
 
 /// The verdict for an error packet or an empty one.

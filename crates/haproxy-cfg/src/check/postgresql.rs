@@ -1,15 +1,15 @@
 //! `option pgsql-check`: checks that the database responds with an authentication request.
 
 use super::conversation::{
-    Conversation, Judgement, expect, first_line, good, invalid, refusal, send,
+    Conversation, Evaluation, expect, failed, first_line, invalid, pass, send,
 };
 use crate::arguments::{Args, Fault};
 
 /// `user <name>`
 pub(super) fn check(args: &mut Args<'_>) -> Result<Conversation, Fault> {
     args.choice(&[("user", ())])?;
-    let steps = [send(&start(&args.text("a username")?)), expect(answer)];
-    Ok(Conversation::new("pgsql", steps).ending_in_order())
+    let steps = [send(&start(&args.text("a username")?)), expect(response)];
+    Ok(Conversation::new("pgsql", steps).with_graceful_close())
 }
 
 fn start(user: &str) -> Vec<u8> {
@@ -21,7 +21,7 @@ fn start(user: &str) -> Vec<u8> {
     start
 }
 
-fn answer(input: &[u8], _ended: bool) -> Judgement {
+fn response(input: &[u8], _ended: bool) -> Evaluation {
     match input {
         // The severity follows the message length and the type of the first field.
         [b'E', _, _, _, _, _, severity @ ..] if severity.contains(&0) => {
@@ -29,7 +29,7 @@ fn answer(input: &[u8], _ended: bool) -> Judgement {
         }
         [b'E', ..] => None,
         _ if input.len() < 9 => None,
-        [b'R', ..] => good("PostgreSQL server is ok"),
-        _ => refusal("PostgreSQL unknown error"),
+        [b'R', ..] => pass("PostgreSQL server is ok"),
+        _ => failed("PostgreSQL unknown error"),
     }
 }

@@ -2,18 +2,18 @@
 
 use balance::health::Status;
 
-use super::conversation::{Conversation, Judgement, expect_or, first_line, good, refusal, send};
+use super::conversation::{Conversation, Evaluation, expect_or, failed, first_line, pass, send};
 use crate::arguments::{Args, Fault};
 
 pub(super) fn check(_: &mut Args<'_>) -> Result<Conversation, Fault> {
-    let steps = [send(b"*1\r\n$4\r\nPING\r\n"), expect_or(Status::L7Status, answer)];
+    let steps = [send(b"*1\r\n$4\r\nPING\r\n"), expect_or(Status::L7Status, response)];
     Ok(Conversation::new("redis", steps))
 }
 
-fn answer(input: &[u8], ended: bool) -> Judgement {
+fn response(input: &[u8], ended: bool) -> Evaluation {
     match input.contains(&b'\n') {
-        _ if input.starts_with(b"+PONG\r\n") => good("Redis server is ok"),
+        _ if input.starts_with(b"+PONG\r\n") => pass("Redis server is ok"),
         false if !ended => None,
-        _ => refusal(first_line(input)),
+        _ => failed(first_line(input)),
     }
 }

@@ -24,7 +24,7 @@ pub(crate) fn http_check(
         "disable-on-404" => it.disable_on_404 = true,
         "send-state" => it.send_state = true,
         _ => {
-            it.begin_http();
+            it.start_http();
             return http_step(context, it, args, word);
         }
     }
@@ -60,7 +60,7 @@ pub(crate) fn tcp_check(
     args: &mut Args<'_>,
 ) -> Result<(), Fault> {
     let word = args.need("an action")?;
-    it.begin_tcp();
+    it.start_tcp();
     let action = match word.text.as_str() {
         "send" => StepAction::Send(string(args)?),
         "send-lf" => StepAction::SendFormat(context.value_format(args.need("a format")?)?, false),
@@ -171,7 +171,7 @@ fn unknown(args: &Args<'_>, word: &Word, http: bool) -> Fault {
 
 fn request(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<(Step, bool), Fault> {
     let mut has_uri = false;
-    let mut made = HttpRequest {
+    let mut parsed = HttpRequest {
         method: String::new(),
         uri: sample::Format::literal("/"),
         version: String::new(),
@@ -181,22 +181,22 @@ fn request(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<(Step, bool
     let mut comment = None;
     while let Some(word) = args.word() {
         match word.text.as_str() {
-            "meth" => made.method = args.text("a method")?,
+            "meth" => parsed.method = args.text("a method")?,
             "uri" => {
-                made.uri = sample::Format::literal(&args.text("a URI")?);
+                parsed.uri = sample::Format::literal(&args.text("a URI")?);
                 has_uri = true;
             }
             "uri-lf" => {
-                made.uri = context.format(args.need("a format")?)?;
+                parsed.uri = context.format(args.need("a format")?)?;
                 has_uri = true;
             }
-            "ver" => made.version = args.text("a version")?,
+            "ver" => parsed.version = args.text("a version")?,
             "hdr" => {
                 let name = args.text("<name> and <format>")?;
-                made.headers.push((name, context.format(args.need("<name> and <format>")?)?));
+                parsed.headers.push((name, context.format(args.need("<name> and <format>")?)?));
             }
-            "body" => made.body = Some(sample::Format::literal(&args.text("a string")?)),
-            "body-lf" => made.body = Some(context.value_format(args.need("a format")?)?),
+            "body" => parsed.body = Some(sample::Format::literal(&args.text("a string")?)),
+            "body-lf" => parsed.body = Some(context.value_format(args.need("a format")?)?),
             "comment" => comment = Some(args.text("a comment")?),
             _ => {
                 let known = ["meth", "uri", "uri-lf", "ver", "hdr", "body", "body-lf", "comment"];
@@ -209,7 +209,7 @@ fn request(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<(Step, bool
             }
         }
     }
-    Ok((Step { action: StepAction::Request(Box::new(made)), comment }, has_uri))
+    Ok((Step { action: StepAction::Request(Box::new(parsed)), comment }, has_uri))
 }
 
 /// `connect` of a check, with its comment.
@@ -242,27 +242,27 @@ fn connect(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Step, Fault
 fn options(
     context: &mut Context<'_>,
     args: &mut Args<'_>,
-    made: &mut Expect,
+    parsed: &mut Expect,
     comment: &mut Option<String>,
 ) -> Result<(), Fault> {
     loop {
         if args.flag("min-recv") {
             let number: i64 = args.number(-1..=i64::from(i32::MAX))?;
-            made.least = usize::try_from(number).ok();
+            parsed.least = usize::try_from(number).ok();
         } else if args.flag("comment") {
             *comment = Some(args.text("a comment")?);
         } else if args.flag("ok-status") {
-            made.statuses.0 = Some(args.text("a status")?.to_uppercase());
+            parsed.statuses.0 = Some(args.text("a status")?.to_uppercase());
         } else if args.flag("error-status") {
-            made.statuses.1 = Some(args.text("a status")?.to_uppercase());
+            parsed.statuses.1 = Some(args.text("a status")?.to_uppercase());
         } else if args.flag("tout-status") {
-            made.statuses.2 = Some(args.text("a status")?.to_uppercase());
+            parsed.statuses.2 = Some(args.text("a status")?.to_uppercase());
         } else if args.flag("on-success") {
-            made.texts.0 = Some(context.format(args.need("a format")?)?);
+            parsed.texts.0 = Some(context.format(args.need("a format")?)?);
         } else if args.flag("on-error") {
-            made.texts.1 = Some(context.format(args.need("a format")?)?);
+            parsed.texts.1 = Some(context.format(args.need("a format")?)?);
         } else if args.flag("status-code") {
-            made.code = Some(context.expression(args.need("an expression")?)?);
+            parsed.code = Some(context.expression(args.need("an expression")?)?);
         } else {
             return Ok(());
         }
@@ -271,18 +271,18 @@ fn options(
 
 /// `expect [<option>…] [!] <match> <pattern> [<option>…]`
 fn expected(context: &mut Context<'_>, args: &mut Args<'_>, http: bool) -> Result<Step, Fault> {
-    let (mut made, mut comment) = (expect(Expected::Status(Vec::new())), None);
-    options(context, args, &mut made, &mut comment)?;
-    made.negated = args.flag("!");
+    let (mut parsed, mut comment) = (expect(Expected::Status(Vec::new())), None);
+    options(context, args, &mut parsed, &mut comment)?;
+    parsed.negated = args.flag("!");
     let word = args.need("a match such as 'string'")?;
     let kind = match word.text.strip_prefix('!') {
         Some(kind) => {
-            made.negated = true;
+            parsed.negated = true;
             kind
         }
         None => word.text.as_str(),
     };
-    made.what = match kind {
+    parsed.what = match kind {
         "string" => Expected::Contains(string(args)?),
         "string-lf" => {
             Expected::ContainsFormat(context.value_format(args.need("a format")?)?, false)
@@ -314,8 +314,8 @@ fn expected(context: &mut Context<'_>, args: &mut Args<'_>, http: bool) -> Resul
             return Err(Box::new(crate::keyword::similar(message, word, known.iter().copied())));
         }
     };
-    options(context, args, &mut made, &mut comment)?;
-    Ok(Step { action: StepAction::Expect(Box::new(made)), comment })
+    options(context, args, &mut parsed, &mut comment)?;
+    Ok(Step { action: StepAction::Expect(Box::new(parsed)), comment })
 }
 
 /// `200,300-399`

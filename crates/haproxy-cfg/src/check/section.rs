@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{CheckKind, OPTIONS, http_check, tcp_check};
 use crate::arguments::{Args, Fault, bad};
 use crate::context::Context;
-use crate::keyword::place::ANY;
+use crate::keyword::allowed_in::ANY;
 use crate::keyword::{Keyword, SectionInfo, Table, apply, key};
 use crate::model::check::Checks;
 use crate::proxy::Draft;
@@ -27,8 +27,8 @@ static STEPS: &[Keyword<Draft>] = &[
 pub(crate) fn read(section: &Section, context: &mut Context<'_>) {
     // A missing name has already been reported.
     let Some(name) = section.head.words.get(1) else { return };
-    context.begin("healthcheck", &name.text);
-    let site = SectionInfo { place: ANY, section: "healthcheck", name: &name.text };
+    context.start_section("healthcheck", &name.text);
+    let info = SectionInfo { bit: ANY, section: "healthcheck", name: &name.text };
     let mut draft = Draft::new();
     for line in &section.lines {
         // `type httpchk` is `option httpchk` of a backend.
@@ -36,7 +36,7 @@ pub(crate) fn read(section: &Section, context: &mut Context<'_>) {
         if words[0].text == "type" {
             words[0] = words[0].with_text("option");
         }
-        apply(TABLES, site, context, &mut draft, &Line { words, prefix: line.prefix });
+        apply(TABLES, info, context, &mut draft, &Line { words, prefix: line.prefix });
     }
     let checks = draft.checks.finish().unwrap_or_default();
     if matches!(checks.kind, CheckKind::Connect) {

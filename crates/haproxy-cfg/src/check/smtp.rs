@@ -2,7 +2,7 @@
 
 use balance::health::{Status, Verdict};
 
-use super::conversation::{Conversation, Judgement, expect, expect_or, first_line, invalid, send};
+use super::conversation::{Conversation, Evaluation, expect, expect_or, first_line, invalid, send};
 use crate::arguments::{Args, Fault};
 use crate::diagnostics::{Finding, Usage};
 
@@ -16,7 +16,7 @@ pub(super) fn check(args: &mut Args<'_>) -> Result<Conversation, Fault> {
         },
         Some(word) => {
             let message = "'option smtpchk' supports only 'HELO' and 'EHLO': the check sends 'HELO localhost'";
-            args.warnings.push(Finding::warning(Usage::Value, message).at(word.place, ""));
+            args.warnings.push(Finding::warning(Usage::Value, message).at(word.span, ""));
             args.word();
             HELLO.to_owned()
         }
@@ -24,18 +24,18 @@ pub(super) fn check(args: &mut Args<'_>) -> Result<Conversation, Fault> {
     };
     let steps = [
         // As in HAProxy, a multi-line greeting fails the check. The response to EHLO may have several lines.
-        expect(|input, ended| answer(input, ended, false)),
+        expect(|input, ended| response(input, ended, false)),
         send(hello.as_bytes()),
-        expect_or(Status::L7Status, |input, ended| answer(input, ended, true)),
+        expect_or(Status::L7Status, |input, ended| response(input, ended, true)),
         send(b"QUIT\r\n"),
-        expect_or(Status::L7Status, |input, ended| answer(input, ended, true)),
+        expect_or(Status::L7Status, |input, ended| response(input, ended, true)),
     ];
-    Ok(Conversation::new("smtp", steps).ending_in_order())
+    Ok(Conversation::new("smtp", steps).with_graceful_close())
 }
 
 /// Evaluates a reply. If `HELO` is refused and the connection stays open, HAProxy waits for the
 /// timeout; this check fails at once, with the reply code.
-fn answer(mut input: &[u8], ended: bool, several_lines: bool) -> Judgement {
+fn response(mut input: &[u8], ended: bool, several_lines: bool) -> Evaluation {
     loop {
         let end = input.iter().position(|byte| *byte == b'\n');
         let line = &input[..end.unwrap_or(input.len())];

@@ -1,6 +1,6 @@
 //! `option spop-check`: checks that an SPOE agent responds to a hello frame.
 
-use super::conversation::{Conversation, Judgement, expect, good, invalid, send};
+use super::conversation::{Conversation, Evaluation, expect, invalid, pass, send};
 use crate::arguments::{Args, Fault};
 
 /// A HAPROXY-HELLO frame. Its `healthcheck` item marks the connection as a health check.
@@ -11,10 +11,10 @@ const HELLO: &[u8] = b"\0\0\0\x4e\x01\0\0\0\x01\0\0\
     \x0bhealthcheck\x11";
 
 pub(super) fn check(_: &mut Args<'_>) -> Result<Conversation, Fault> {
-    Ok(Conversation::new("spop", [send(HELLO), expect(answer)]))
+    Ok(Conversation::new("spop", [send(HELLO), expect(response)]))
 }
 
-fn answer(input: &[u8], _ended: bool) -> Judgement {
+fn response(input: &[u8], _ended: bool) -> Evaluation {
     let (length, rest) = input.split_first_chunk::<4>()?;
     let length = u32::from_be_bytes(*length) as usize;
     if length < 7 {
@@ -35,7 +35,7 @@ fn answer(input: &[u8], _ended: bool) -> Judgement {
                 _ if !values.windows(name.len()).any(|part| part == name) => {
                     invalid("max-frame-size value not found")
                 }
-                Some(_) => good("SPOA server is ok"),
+                Some(_) => pass("SPOA server is ok"),
                 None => invalid("version value not found"),
             }
         }

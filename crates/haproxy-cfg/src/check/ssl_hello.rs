@@ -2,7 +2,7 @@
 
 use balance::health::{Status, Verdict};
 
-use super::conversation::{Conversation, Judgement, Step, expect_or};
+use super::conversation::{Conversation, Evaluation, Step, expect_or};
 use crate::arguments::{Args, Fault};
 
 pub(super) fn check(_: &mut Args<'_>) -> Result<Conversation, Fault> {
@@ -22,7 +22,7 @@ fn hello(seconds: u32) -> Vec<u8> {
 }
 
 /// Accepts a TLS handshake or alert record.
-fn record(input: &[u8], _ended: bool) -> Judgement {
+fn record(input: &[u8], _ended: bool) -> Evaluation {
     Some(match input.first()? {
         0x15 | 0x16 => Ok(Verdict::new(Status::L6Ok)),
         _ => Err(Verdict::new(Status::L6Response)),

@@ -1,6 +1,6 @@
 //! `global` keywords of HAProxy 1.5 to 3.x that are accepted but have no effect.
 
-use crate::keyword::{Keyword, done, ignored, place::ANY, reason};
+use crate::keyword::{Keyword, allowed_in::ANY, done, ignored, reason};
 use crate::model::Global;
 
 /// One row for each reason.

@@ -88,8 +88,8 @@ pub type Permissions = (Option<u32>, Option<u32>, Option<u32>);
 
 impl Bind {
     /// A listener with default options and no address yet.
-    pub fn new(place: Span, permissions: Permissions) -> Self {
-        Self { place, permissions, ..Self::default() }
+    pub fn new(span: Span, permissions: Permissions) -> Self {
+        Self { place: span, permissions, ..Self::default() }
     }
 
     /// An admin-level runtime API listener that no configuration line declares, such as the master CLI.
@@ -237,7 +237,7 @@ impl ServerTls {
         } = self;
         // Thousands of lines may name the same large file, so compare each file once.
         let mut files = BTreeMap::new();
-        let (mut asking, mut speaking) = (Vec::new(), Vec::new());
+        let (mut verification, mut negotiation) = (Vec::new(), Vec::new());
         for it in certificates {
             let Some(OwnTls {
                 verify,
@@ -257,16 +257,16 @@ impl ServerTls {
             files.extend(named.into_iter().flatten().map(|file| (&file.path, &file.pem)));
             let paths = named.map(|file| file.as_ref().map(|file| &file.path));
             if verify.is_some() || paths.iter().any(Option::is_some) {
-                asking.push((&it.path, &it.names, verify, paths));
+                verification.push((&it.path, &it.names, verify, paths));
             }
             if alpn.is_some() || *versions != Versions::default() {
-                speaking.push((&it.path, &it.names, versions, alpn));
+                negotiation.push((&it.path, &it.names, versions, alpn));
             }
         }
         let named = [authorities, unnamed_authorities, revoked];
         (
-            (verify, named, ignored_errors, ignored_ca_errors, asking, files),
-            (versions, alpn, strict_sni, captured, speaking),
+            (verify, named, ignored_errors, ignored_ca_errors, verification, files),
+            (versions, alpn, strict_sni, captured, negotiation),
         )
     }
 }
@@ -346,13 +346,13 @@ impl Certificate {
     /// weeks. certbot renews when a third of the lifetime is left, and Standfast at the latest when
     /// a sixth is left.
     pub fn overdue(&self, config: &Config) -> Option<Range<i64>> {
-        const LONGEST: i64 = 14 * 86_400;
+        const MAX_PERIOD: i64 = 14 * 86_400;
         let der = x509::from_pem(&self.pem)?;
         let own = x509::Certificate::parse(&der)?;
         let until = x509::seconds(own.not_after)?;
         let part = if config.renews(self) { 8 } else { 4 };
-        let time = x509::seconds(own.not_before).map_or(LONGEST, |from| (until - from) / part);
-        Some(until - time.clamp(0, LONGEST)..until)
+        let time = x509::seconds(own.not_before).map_or(MAX_PERIOD, |from| (until - from) / part);
+        Some(until - time.clamp(0, MAX_PERIOD)..until)
     }
 }
 

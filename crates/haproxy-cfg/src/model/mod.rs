@@ -120,8 +120,8 @@ pub struct Config {
 
 impl Config {
     /// Whether rules that select the backend at this index are skipped, unless `force-be-switch` matches.
-    pub fn passes_over(&self, place: ProxyIndex) -> bool {
-        self.proxies.get(place).is_some_and(|back| {
+    pub fn passes_over(&self, index: ProxyIndex) -> bool {
+        self.proxies.get(index).is_some_and(|back| {
             back.is_unpublished || back.disabled && self.global.written_for.is_at_least(3, 4)
         })
     }

@@ -217,19 +217,19 @@ impl Proxy {
             ServerChoice::Named(name) => when.needs() | name.needs(),
         });
         let rules = self.stick_rules.iter().filter(|rule| rule.kind != StickKind::StoreResponse);
-        let stuck = rules.map(|rule| rule.when.needs() | rule.key.needs());
+        let sticky = rules.map(|rule| rule.when.needs() | rule.key.needs());
         let persisting = self.persistence.iter().map(|(_, when)| when.needs());
-        let desktop = self.desktop_cookie.iter().map(Expression::needs);
+        let rdp = self.desktop_cookie.iter().map(Expression::needs);
         named
-            .chain(stuck)
+            .chain(sticky)
             .chain(persisting)
-            .chain(desktop)
+            .chain(rdp)
             .fold(self.balance.needs, |all, needs| all | needs)
     }
 
     /// Whether the proxy is useful without `server` lines, because it connects elsewhere or responds by itself.
     pub fn works_without_servers(&self) -> bool {
-        let answers = |rule: &Rule| {
+        let responds = |rule: &Rule| {
             rule.condition.is_none()
                 && matches!(
                     rule.action,
@@ -242,7 +242,7 @@ impl Proxy {
         self.dispatch.is_some()
             || self.stats.is_some()
             || self.redirects.iter().any(|(_, when)| when.condition.is_none())
-            || self.request_rules.iter().chain(&self.content_rules.0).any(answers)
+            || self.request_rules.iter().chain(&self.content_rules.0).any(responds)
     }
 
     /// Whether the proxy has `compression` or a cache rule.
@@ -254,8 +254,8 @@ impl Proxy {
 
     /// The rules that run at the stages where filters apply: on HTTP messages and on TCP content.
     pub(crate) fn rules_on_content(&self) -> impl Iterator<Item = &Rule> {
-        let of_requests = self.request_rules.iter().chain(&self.response_rules);
-        of_requests.chain(&self.content_rules.0).chain(&self.answer_rules.0)
+        let http_rules = self.request_rules.iter().chain(&self.response_rules);
+        http_rules.chain(&self.content_rules.0).chain(&self.answer_rules.0)
     }
 }
 

@@ -145,7 +145,7 @@ impl Server {
     }
 
     /// Before HAProxy 3.2, runtime commands do not change whether checks use TLS.
-    fn keep_tls_of_checks(&mut self, version: WrittenFor) {
+    fn pin_check_tls(&mut self, version: WrittenFor) {
         if !version.is_at_least(3, 2) {
             self.check.tls = Some(self.is_checked_by_tls());
         }
@@ -169,7 +169,7 @@ impl Server {
 
     /// `set server … check-port` and `check-addr`
     pub fn move_checks(&mut self, port: Option<u16>, address: Option<IpAddr>, version: WrittenFor) {
-        self.keep_tls_of_checks(version);
+        self.pin_check_tls(version);
         self.check.moved_from.get_or_insert((self.check.port, self.check.address));
         (self.check.port, self.check.address) = (port, address);
     }
@@ -183,7 +183,7 @@ impl Server {
 
     /// `set server … ssl on` and `off`
     pub fn switch_tls(&mut self, on: bool, version: WrittenFor) {
-        self.keep_tls_of_checks(version);
+        self.pin_check_tls(version);
         (self.no_tls, self.is_tls_ordered) = (false, true);
         self.tls.iter_mut().for_each(|tls| tls.traffic = on);
     }
@@ -360,12 +360,12 @@ pub struct ClientTls {
 impl ClientTls {
     /// Whether both can share one TLS connector. `sni` does not affect the connector.
     pub fn is_same(&self, other: &Self) -> bool {
-        self.of_connector() == other.of_connector()
+        self.connector_settings() == other.connector_settings()
     }
 
     /// The settings that a connector depends on. The pattern lists every field, so that a new field
     /// forces a decision here.
-    fn of_connector(&self) -> impl PartialEq {
+    fn connector_settings(&self) -> impl PartialEq {
         let Self {
             verify,
             authorities,

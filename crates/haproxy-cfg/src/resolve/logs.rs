@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use sample::{Format, Makes};
 
-use super::{kind, warn, wrong};
+use super::{kind, report_error, warn};
 use crate::context::Context;
 use crate::diagnostics::Consistency;
 use crate::lexer::Word;
@@ -37,7 +37,7 @@ pub(super) fn logs(draft: &mut Draft, context: &mut Context<'_>, config: &Config
     if draft.log_global {
         proxy.logs.targets.extend(config.global.logs.iter().cloned());
     }
-    crate::log::settle(&mut proxy.logs.targets, &config.rings);
+    crate::log::apply_rings(&mut proxy.logs.targets, &config.rings);
     if proxy.logs.tag.is_none() {
         proxy.logs.tag.clone_from(&config.global.log_tag);
     }
@@ -51,8 +51,8 @@ pub(super) fn logs(draft: &mut Draft, context: &mut Context<'_>, config: &Config
         draft.error_log.take().and_then(|word| log_format_of(context, &word, Makes::Line));
     proxy.logs.structured =
         draft.structured_log.take().and_then(|word| log_format_of(context, &word, Makes::Line));
-    let Some((format, place)) = draft.log.take() else { return };
-    let word = |text: &str| Word::made(text, place);
+    let Some((format, span)) = draft.log.take() else { return };
+    let word = |text: &str| Word::synthetic(text, span);
     let format = match format {
         LogFormat::Http | LogFormat::Https | LogFormat::HttpClf
             if proxy.mode != Mode::Http && !proxy.disabled =>
@@ -61,7 +61,7 @@ pub(super) fn logs(draft: &mut Draft, context: &mut Context<'_>, config: &Config
             let message = format!(
                 "'option {option}' not usable with {what} '{name}' (needs 'mode http'). Falling back to 'option tcplog'"
             );
-            warn(context, Consistency::NeedsHttp, place, message);
+            warn(context, Consistency::NeedsHttp, span, message);
             word(small_sections::TCP_LOG)
         }
         LogFormat::Http => word(small_sections::HTTP_LOG),
@@ -74,7 +74,7 @@ pub(super) fn logs(draft: &mut Draft, context: &mut Context<'_>, config: &Config
     proxy.logs.format = log_format_of(context, &format, Makes::Line);
     if proxy.logs.targets.is_empty() && !proxy.disabled {
         let message = format!("log format ignored for {what} '{name}' since it has no log address");
-        warn(context, Consistency::NoLog, place, message);
+        warn(context, Consistency::NoLog, span, message);
     }
 }
 
@@ -92,23 +92,23 @@ pub(super) fn backends(context: &mut Context<'_>, config: &Config) {
     for word in std::mem::take(&mut context.log_backends) {
         if !config.proxies.iter().any(|it| it.takes_logs && *it.name == word.text) {
             let message = format!("there is no backend '{}' with 'mode log'", word.text);
-            wrong(context, Consistency::Undefined, word.place, message);
+            report_error(context, Consistency::Undefined, word.span, message);
         }
     }
     for proxy in &config.proxies {
         if proxy.balance.name == "sticky" && !proxy.takes_logs {
-            let place = proxy.places.balance.unwrap_or(proxy.place);
-            context.not_acted_on("balance sticky (it is 'first')", place);
+            let span = proxy.places.balance.unwrap_or(proxy.place);
+            context.warn_no_effect("balance sticky (it is 'first')", span);
         }
         for server in &proxy.servers {
             if proxy.takes_logs && server.send_proxy.is_some() {
-                context.not_acted_on("send-proxy in 'mode log'", server.place);
+                context.warn_no_effect("send-proxy in 'mode log'", server.place);
             }
             if proxy.takes_logs && server.socks4.is_some() {
-                context.not_acted_on("socks4 in 'mode log'", server.place);
+                context.warn_no_effect("socks4 in 'mode log'", server.place);
             }
             if proxy.takes_logs && server.namespace.is_some() {
-                context.not_acted_on("namespace in 'mode log'", server.place);
+                context.warn_no_effect("namespace in 'mode log'", server.place);
             }
             let is_ip = matches!(server.address.host, Host::Ip(_) | Host::Name(..));
             let why = match proxy.takes_logs {
@@ -122,7 +122,7 @@ pub(super) fn backends(context: &mut Context<'_>, config: &Config) {
                 _ => continue,
             };
             let message = format!("'server {}/{}' : {why}", proxy.name, server.name);
-            wrong(context, Consistency::Modes, server.place, message);
+            report_error(context, Consistency::Modes, server.place, message);
         }
     }
 }

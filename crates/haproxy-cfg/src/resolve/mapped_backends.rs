@@ -10,11 +10,11 @@ use sample::{Files as _, Format, raw};
 use super::Backends;
 use crate::context::{Context, ExpressionFiles};
 use crate::diagnostics::{Consistency, Finding, HaproxyLevel};
-use crate::side_files::{self, MOST_OF_A_KIND};
+use crate::side_files::{self, MAX_PER_KIND};
 
 /// Warns of each name that `format` can produce and no backend has. It is no error: several proxies may share the
 /// map, and the runtime API can change it.
-pub(super) fn check(format: &Format, place: Span, backends: &Backends, context: &mut Context<'_>) {
+pub(super) fn check(format: &Format, span: Span, backends: &Backends, context: &mut Context<'_>) {
     let Some(lookup) = format.lookup() else { return };
     let name_of = |value: &[u8]| raw::hide(&[lookup.before, value, lookup.after].concat());
     // An empty value deliberately selects no backend.
@@ -31,7 +31,7 @@ pub(super) fn check(format: &Format, place: Span, backends: &Backends, context: 
         finding
     };
     if let Some(default) = lookup.default.filter(|it| is_missing(it)) {
-        context.findings.push(warning("the default value of this map", default).at(place, ""));
+        context.findings.push(warning("the default value of this map", default).at(span, ""));
     }
     if !lookup.map.entries().iter().filter_map(|entry| entry.value()).any(|it| is_missing(&it)) {
         return;
@@ -44,9 +44,9 @@ pub(super) fn check(format: &Format, place: Span, backends: &Backends, context: 
         let (written, start) = (line.value()?, line.start + line.value.as_ref()?.start);
         let value = raw::show(written.as_bytes());
         (is_missing(&value) && seen.insert(written)).then(|| {
-            let finding = warning("this entry", &value).also(place, "uses the map");
-            finding.at(side_files::span(start, written.len()), "")
+            let finding = warning("this entry", &value).also(span, "uses the map");
+            finding.at(side_files::byte_span(start, written.len()), "")
         })
     });
-    side_files::report(context.overlay, path, &text, findings.take(MOST_OF_A_KIND));
+    side_files::report(context.overlay, path, &text, findings.take(MAX_PER_KIND));
 }

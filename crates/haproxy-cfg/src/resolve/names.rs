@@ -6,7 +6,7 @@ use balance::stick::KeyType;
 use findings::source::Span;
 use sample::{Expression, Mention, Type};
 
-use super::wrong;
+use super::report_error;
 use crate::arguments::no_effect;
 use crate::context::Context;
 use crate::diagnostics::{Consistency, Finding, HaproxyLevel, Usage};
@@ -24,23 +24,23 @@ pub(super) fn check(context: &mut Context<'_>, config: &Config) {
     }
     let named = |name: &str| proxies.get(name).into_iter().flatten();
     let has_proxy = |name: &str, fits: fn(Kind) -> bool| named(name).any(|it| fits(it.kind));
-    if let Some((name, place)) = &config.global.own_resolvers
+    if let Some((name, span)) = &config.global.own_resolvers
         && name != "default"
         && config.resolvers_of_own_requests().is_none()
     {
         let message = format!("unable to find required resolvers '{name}'");
-        wrong(context, Consistency::Undefined, *place, message);
+        report_error(context, Consistency::Undefined, *span, message);
     }
     for word in std::mem::take(&mut context.tables) {
         if !has(&word.text) {
             let message = format!("unable to find stick-table '{}'", word.text);
-            wrong(context, Consistency::Undefined, word.place, message);
+            report_error(context, Consistency::Undefined, word.span, message);
         }
     }
-    for (place, mention) in std::mem::take(&mut context.mentions) {
-        let (is_there, what) = match &mention {
+    for (span, mention) in std::mem::take(&mut context.mentions) {
+        let (exists, what) = match &mention {
             Mention::NoEffect(name, reason) => {
-                context.findings.push(no_effect(name, place).help(*reason));
+                context.findings.push(no_effect(name, span).help(*reason));
                 continue;
             }
             Mention::ForgottenMethod(criterion) => {
@@ -48,12 +48,12 @@ pub(super) fn check(context: &mut Context<'_>, config: &Config) {
                     "'{criterion}' uses the match method in its name; after a converter, \
                      HAProxy compares the whole string unless '-m' specifies the method"
                 );
-                context.findings.push(Finding::advice(Usage::Value, message).at(place, ""));
+                context.findings.push(Finding::advice(Usage::Value, message).at(span, ""));
                 continue;
             }
             Mention::NoPattern(keyword) => {
                 let message = format!("no pattern follows '{keyword}', so it will never match");
-                let finding = Finding::warning(Usage::Arguments, message).at(place, "");
+                let finding = Finding::warning(Usage::Arguments, message).at(span, "");
                 context.findings.push(finding.help("if this is intended, end the line with '--'"));
                 continue;
             }
@@ -61,7 +61,7 @@ pub(super) fn check(context: &mut Context<'_>, config: &Config) {
                 // HAProxy has no such warning, so `zero-warning` must not count it.
                 let finding =
                     Finding::warning(Usage::Value, doubt.clone()).class(HaproxyLevel::Notice);
-                context.findings.push(finding.at(place, ""));
+                context.findings.push(finding.at(span, ""));
                 continue;
             }
             Mention::Ring(name) => {
@@ -71,7 +71,7 @@ pub(super) fn check(context: &mut Context<'_>, config: &Config) {
                         "unknown ring named '{name}': its log lines are only kept in memory"
                     );
                     let finding = Finding::warning(Consistency::Undefined, message);
-                    context.findings.push(finding.class(HaproxyLevel::Notice).at(place, ""));
+                    context.findings.push(finding.class(HaproxyLevel::Notice).at(span, ""));
                 }
                 continue;
             }
@@ -90,8 +90,8 @@ pub(super) fn check(context: &mut Context<'_>, config: &Config) {
                 (found, format!("server '{backend}/{name}'"))
             }
         };
-        if !is_there {
-            wrong(context, Consistency::Undefined, place, format!("unable to find {what}"));
+        if !exists {
+            report_error(context, Consistency::Undefined, span, format!("unable to find {what}"));
         }
     }
     let lacks_resolvers =
@@ -101,7 +101,7 @@ pub(super) fn check(context: &mut Context<'_>, config: &Config) {
         if without && proxy.stick_rules.iter().any(|rule| rule.table.is_none()) {
             let message =
                 format!("Proxy '{}': unable to find stick-table '{}'.", proxy.name, proxy.name);
-            wrong(context, Consistency::Undefined, proxy.place, message);
+            report_error(context, Consistency::Undefined, proxy.place, message);
         }
         for rule in &proxy.stick_rules {
             check_key(context, config, proxy, &rule.key, rule.table.as_deref(), proxy.place);
@@ -112,20 +112,20 @@ pub(super) fn check(context: &mut Context<'_>, config: &Config) {
                     "backend '{}', server '{}': unable to find required resolvers '{name}'",
                     proxy.name, server.name
                 );
-                wrong(context, Consistency::Undefined, server.place, message);
+                report_error(context, Consistency::Undefined, server.place, message);
             }
         }
         let peers = proxy.stick_table.as_ref().and_then(|table| table.peers.as_ref());
         if let Some(name) = peers.filter(|name| config.peers.iter().all(|it| it.name != **name)) {
             let message = format!("Proxy '{}': unable to find sync peers '{name}'.", proxy.name);
-            wrong(context, Consistency::Undefined, proxy.place, message);
+            report_error(context, Consistency::Undefined, proxy.place, message);
         }
         if let Some(mail) = proxy.email.as_ref().filter(|it| it.is_complete())
             && config.mailers.iter().all(|it| it.name != mail.mailers)
         {
             let message =
                 format!("Proxy '{}': unable to find mailers '{}'.", proxy.name, mail.mailers);
-            wrong(context, Consistency::Undefined, proxy.place, message);
+            report_error(context, Consistency::Undefined, proxy.place, message);
         }
         let rules = proxy
             .request_rules
@@ -139,7 +139,7 @@ pub(super) fn check(context: &mut Context<'_>, config: &Config) {
                 && lacks_resolvers(resolvers)
             {
                 let message = format!("unable to find resolvers '{resolvers}' for 'do-resolve'");
-                wrong(context, Consistency::Undefined, rule.place, message);
+                report_error(context, Consistency::Undefined, rule.place, message);
             }
             if let Action::Track { counter, key, table } = &rule.action {
                 if table.is_none() && proxy.stick_table.is_none() {
@@ -147,7 +147,7 @@ pub(super) fn check(context: &mut Context<'_>, config: &Config) {
                         "Proxy '{}': unable to find table '{}' referenced by a 'track-sc' rule",
                         proxy.name, proxy.name
                     );
-                    wrong(context, Consistency::Undefined, rule.place, message);
+                    report_error(context, Consistency::Undefined, rule.place, message);
                 }
                 check_counter(context, config, *counter, rule.place);
                 check_key(context, config, proxy, key, table.as_deref(), rule.place);
@@ -167,11 +167,11 @@ fn table_named<'a>(config: &'a Config, name: &str) -> Option<&'a StickTable> {
 }
 
 /// Checks that a sticky counter exists. One that is out of range tracks nothing, so limits based on it never match.
-fn check_counter(context: &mut Context<'_>, config: &Config, counter: usize, place: Span) {
-    let most = config.global.tune.stick_counters;
-    if counter >= most {
-        let message = format!("'track-sc{counter}' is out of range: there are {most} counters");
-        let finding = Finding::error(Consistency::Undefined, message).at(place, "");
+fn check_counter(context: &mut Context<'_>, config: &Config, counter: usize, span: Span) {
+    let max = config.global.tune.stick_counters;
+    if counter >= max {
+        let message = format!("'track-sc{counter}' is out of range: there are {max} counters");
+        let finding = Finding::error(Consistency::Undefined, message).at(span, "");
         let wanted = counter.saturating_add(1);
         context
             .findings
@@ -187,7 +187,7 @@ fn check_key(
     proxy: &Proxy,
     key: &Expression,
     table: Option<&str>,
-    place: Span,
+    span: Span,
 ) {
     if key.kind() != Type::Binary {
         return;
@@ -200,7 +200,7 @@ fn check_key(
             proxy.name,
             kind.word()
         );
-        let finding = Finding::warning(Usage::Value, message).at(place, "");
+        let finding = Finding::warning(Usage::Value, message).at(span, "");
         context.findings.push(finding.help("binary keys need 'type binary len <n>'"));
     }
 }

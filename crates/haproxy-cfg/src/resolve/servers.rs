@@ -7,7 +7,7 @@ use std::sync::Arc;
 use findings::files::ReadError;
 
 use super::logs::format_of;
-use super::wrong;
+use super::report_error;
 use crate::context::Context;
 use crate::diagnostics::{Consistency, Finding, HaproxyLevel, Usage};
 use crate::model::check::CheckKind;
@@ -42,7 +42,7 @@ pub(super) fn check_ports(proxy: &Proxy, context: &mut Context<'_>) {
                     _ => " nor tcp_check rule 'connect' with port information",
                 }
             );
-            wrong(context, Consistency::Undefined, server.place, message);
+            report_error(context, Consistency::Undefined, server.place, message);
         }
     }
 }
@@ -50,7 +50,7 @@ pub(super) fn check_ports(proxy: &Proxy, context: &mut Context<'_>) {
 /// Assigns server ids, and resolves `use-server` rules.
 pub(super) fn servers(draft: &mut Draft, context: &mut Context<'_>) {
     let proxy = &mut draft.proxy;
-    let used = super::given_ids(proxy.servers.iter().map(|it| it.id));
+    let used = super::explicit_ids(proxy.servers.iter().map(|it| it.id));
     let mut next = 1;
     for server in &mut proxy.servers {
         let server = Arc::make_mut(server);
@@ -65,12 +65,12 @@ pub(super) fn servers(draft: &mut Draft, context: &mut Context<'_>) {
                 "'server {}/{}' : custom id {} already used",
                 proxy.name, server.name, server.id
             );
-            wrong(context, Consistency::Duplicate, server.place, message);
+            report_error(context, Consistency::Duplicate, server.place, message);
         }
         // A server with an explicit `id` also consumes a number.
         next += 1;
     }
-    rename_namesakes(proxy, context);
+    rename_duplicates(proxy, context);
     for (word, when) in std::mem::take(&mut draft.use_servers) {
         let choice = if word.text.contains('%') {
             format_of(context, &word).map(ServerChoice::Named)
@@ -81,7 +81,7 @@ pub(super) fn servers(draft: &mut Draft, context: &mut Context<'_>) {
                     "unable to find server '{}' in proxy '{}' referenced in a 'use-server' rule",
                     word.text, proxy.name
                 );
-                wrong(context, Consistency::Undefined, word.place, message);
+                report_error(context, Consistency::Undefined, word.span, message);
             }
             found.map(ServerChoice::Known)
         };
@@ -91,7 +91,7 @@ pub(super) fn servers(draft: &mut Draft, context: &mut Context<'_>) {
 
 /// Renames all but the first of the servers that share a name. Reloads, state files and stick
 /// tables identify a server by its name.
-fn rename_namesakes(proxy: &mut Proxy, context: &mut Context<'_>) {
+fn rename_duplicates(proxy: &mut Proxy, context: &mut Context<'_>) {
     let mut taken: HashSet<_> = proxy.servers.iter().map(|it| Arc::clone(&it.name)).collect();
     let mut seen = HashSet::new();
     for server in proxy.servers.iter_mut().filter(|it| !seen.insert(Arc::clone(&it.name))) {
@@ -111,7 +111,7 @@ fn rename_namesakes(proxy: &mut Proxy, context: &mut Context<'_>) {
 }
 
 /// The reason why a server's `track` chain never reaches a checked server, if it does not.
-fn lost<'a>(config: &'a Config, server: &'a Server) -> Option<&'static str> {
+fn tracking_problem<'a>(config: &'a Config, server: &'a Server) -> Option<&'static str> {
     let (mut at, mut steps) = (server, 0);
     while let Some((backend, name)) = &at.track {
         let all = config.proxies.iter().filter(|it| it.name == *backend);
@@ -139,7 +139,7 @@ pub(super) fn tracked(context: &mut Context<'_>, config: &Config) {
                 format!("unable to find required server '{backend}/{name}' for tracking")
             } else if server.check.enabled {
                 "unable to enable checks and tracking at the same time!".to_owned()
-            } else if let Some(problem) = lost(config, server) {
+            } else if let Some(problem) = tracking_problem(config, server) {
                 format!("unable to track {backend}/{name} as {problem}")
             } else if !other.is_some_and(like) {
                 format!(
@@ -150,7 +150,7 @@ pub(super) fn tracked(context: &mut Context<'_>, config: &Config) {
                 continue;
             };
             let message = format!("'server {}/{}' : {problem}", proxy.name, server.name);
-            wrong(context, Consistency::Undefined, server.place, message);
+            report_error(context, Consistency::Undefined, server.place, message);
         }
         if let CheckKind::External { .. } = proxy.checks.kind
             && let Some(keyword) = config.global.missing_for_external_checks()

@@ -41,7 +41,7 @@ fn a_restriction_that_is_not_enforced_is_an_error() {
 }
 
 #[test]
-fn what_always_holds_is_accepted_without_a_warning() {
+fn settings_that_always_apply_give_no_warning() {
     let loaded = read(&format!(
         "global\n ssl-security-level 2\n nosplice\n no busy-polling\n tune.lua.openlibs all\n\
          ssl-default-bind-options ssl-min-ver TLSv1.2 no-sslv3\n{TIMEOUTS}\n\

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn numbers_end_where_their_digits_do() {
+fn text_after_the_digits_of_a_number_is_ignored() {
     let loaded = read(
         "global\n maxconn 400;\ndefaults\n timeout connect 1s\n timeout client 1s\n timeout server 1s\n\
          listen a\n bind :81;\n retries 2,\n server s 198.51.100.1:80 weight 5; check fall 3, port 82;",
@@ -40,18 +40,18 @@ fn a_negative_limit_is_none_and_a_negative_user_is_not_root() {
 }
 
 #[test]
-fn zero_stands_for_the_default_of_fullconn_and_of_the_life_of_tls_sessions() {
+fn zero_means_the_default_for_fullconn_and_tls_session_lifetime() {
     let loaded = read("global\n tune.ssl.lifetime 0\nlisten a\n bind :81\n fullconn 0");
     let config = loaded.config.expect("a configuration");
     assert_eq!((config.global.tls.lifetime, config.proxies[0].fullconn), (None, None));
 }
 
 #[test]
-fn only_a_number_tells_servers_of_one_name_apart() {
-    for (first, second, is_good) in [("", "", false), ("id 7", "", true), ("", "id 7", true)] {
+fn servers_with_the_same_name_need_an_id() {
+    for (first, second, is_valid) in [("", "", false), ("id 7", "", true), ("", "id 7", true)] {
         let server = "server s 198.51.100.1:80";
         let loaded = read(&format!("listen a\n bind :81\n {server} {first}\n {server} {second}"));
-        assert_eq!(loaded.config.is_some(), is_good, "{first}, {second}");
+        assert_eq!(loaded.config.is_some(), is_valid, "{first}, {second}");
     }
 }
 

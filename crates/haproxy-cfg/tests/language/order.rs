@@ -3,10 +3,10 @@
 use super::*;
 
 #[test]
-fn relative_paths_are_those_of_their_own_line() {
+fn relative_paths_use_the_default_path_of_their_line() {
     let first = "global\n default-path config\n lua-load lua\nbackend agents\n\
                  listen a\n acl a path -f list\n filter spoe config spoe\n";
-    let world = Memory::new()
+    let environment = Memory::new()
         .with("/a/cfg", first)
         .with("/a/lua", "")
         .with("/a/list", "/a\n")
@@ -14,7 +14,7 @@ fn relative_paths_are_those_of_their_own_line() {
         .with("/b/cfg", "global\n default-path origin /c\nlisten b\n acl a path -f other\n")
         .with("/c/list", "/c\n")
         .with("/c/other", "");
-    let loaded = load(&["/a/cfg".into(), "/b/cfg".into()], &Options::default(), &world);
+    let loaded = load(&["/a/cfg".into(), "/b/cfg".into()], &Options::default(), &environment);
     let config = loaded.config.as_ref().unwrap_or_else(|| panic!("{}", loaded.lines(1)));
     assert_eq!(config.lists[0].entries()[0].key, "/a");
 }
@@ -28,7 +28,7 @@ fn a_line_of_global_sees_a_variable_that_a_later_one_removes() {
 }
 
 #[test]
-fn a_user_of_the_statistics_has_only_the_first_password() {
+fn the_first_stats_auth_password_of_a_user_wins() {
     let proxy = listen("stats auth admin:secret\n stats auth admin:admin");
     assert_eq!(proxy.stats.as_ref().unwrap().users, [("admin".into(), "secret".into())]);
 }
@@ -50,7 +50,7 @@ fn a_connect_line_alone_replaces_the_request_of_defaults() {
 }
 
 #[test]
-fn an_expect_line_alone_judges_the_request_of_defaults() {
+fn a_lone_expect_keeps_the_request_of_defaults() {
     let method = |own: &str| {
         let text = format!("defaults\n option httpchk GET /up\nbackend b\n {own}");
         let config = read(&text).config.unwrap();
@@ -73,7 +73,7 @@ fn defaults_add_to_the_statistics_page_of_other_defaults() {
 }
 
 #[test]
-fn the_first_user_or_limit_that_is_not_zero_counts() {
+fn the_first_nonzero_user_or_limit_wins() {
     let text = "global\n uid 0\n gid 0\n maxconn 0\n\
                 global\n user www\n gid 5\n maxconn 60\n\
                 global\n uid 0\n gid 6\n maxconn 70";
@@ -88,8 +88,8 @@ fn a_later_default_option_of_tls_undoes_an_earlier_one() {
                 ssl-default-bind-options no-strict-sni tls-tickets\n\
                 frontend f\n bind :443 ssl crt /a.pem\n";
     let pem = "-----BEGIN CERTIFICATE-----\n-----BEGIN PRIVATE KEY-----\n";
-    let world = Memory::new().with("/cfg", text).with("/a.pem", pem);
-    let config = load(&["/cfg".into()], &Options::default(), &world).config.unwrap();
+    let environment = Memory::new().with("/cfg", text).with("/a.pem", pem);
+    let config = load(&["/cfg".into()], &Options::default(), &environment).config.unwrap();
     let tls = config.proxies[0].binds[0].tls.as_ref().unwrap();
     assert!(!tls.strict_sni && !tls.no_tickets);
 }
@@ -97,18 +97,18 @@ fn a_later_default_option_of_tls_undoes_an_earlier_one() {
 #[test]
 fn only_defaults_that_are_used_need_their_tables() {
     for table in ["", "table gone"] {
-        for (from, is_good) in [("a", false), ("b", true), ("a\n disabled", true)] {
+        for (from, is_valid) in [("a", false), ("b", true), ("a\n disabled", true)] {
             let text = format!(
                 "defaults a\n mode http\n http-request track-sc0 src {table}\ndefaults b\n\
                  frontend f from {from}\n bind :80\n stick-table type ip size 1"
             );
-            assert_eq!(read(&text).config.is_some(), is_good, "{text}");
+            assert_eq!(read(&text).config.is_some(), is_valid, "{text}");
         }
     }
 }
 
 #[test]
-fn what_unused_defaults_name_may_be_gone() {
+fn references_of_unused_defaults_need_not_exist() {
     for line in [
         "http-request deny if { nbsrv(gone) 0 }",
         "http-request deny if { src_conn_cnt(gone) 0 }",
@@ -116,7 +116,7 @@ fn what_unused_defaults_name_may_be_gone() {
         "http-request cache-use gone",
         "errorfiles gone",
     ] {
-        for (later, is_good) in [
+        for (later, is_valid) in [
             ("defaults\nbackend c", true),
             ("backend c from a", true),
             ("backend c", false),
@@ -129,7 +129,7 @@ fn what_unused_defaults_name_may_be_gone() {
             ("defaults from b\nbackend c", false),
         ] {
             let text = format!("defaults a\ndefaults b\n mode http\n {line}\n{later}");
-            assert_eq!(read(&text).config.is_some(), is_good, "{text}");
+            assert_eq!(read(&text).config.is_some(), is_valid, "{text}");
         }
     }
 }

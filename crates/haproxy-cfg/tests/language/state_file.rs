@@ -8,7 +8,7 @@ use super::*;
 
 /// Name servers may be unreachable when the proxy restarts.
 #[test]
-fn servers_begin_where_they_were() {
+fn servers_start_with_their_saved_addresses() {
     let state = "1\n# header\n\
         2 b 1 one 198.51.100.1 2 0 1 1 9 1 0 2 0 0 0 0 one.invalid 80 - 0 0 - - 0\n\
         2 b 2 two 198.51.100.2 2 0 1 1 9 1 0 2 0 0 0 0 old.invalid 80 - 0 0 - - 0\n\
@@ -28,7 +28,7 @@ fn servers_begin_where_they_were() {
 }
 
 #[test]
-fn servers_that_the_state_file_does_not_know_are_looked_up() {
+fn servers_missing_from_the_state_file_are_resolved() {
     let state = "1\n2 b 1 t1 198.51.100.1 2 0 1 1 9 1 0 2 0 0 0 0 t.invalid 80 - 0 0 - - 0\n";
     let backend = "load-server-state-from-file global\n\
         server-template t 1-3 t.invalid:80 init-addr last,198.51.100.9\n";
@@ -38,9 +38,9 @@ fn servers_that_the_state_file_does_not_know_are_looked_up() {
 #[test]
 fn the_state_file_may_be_named_below_the_servers() {
     let state = "1\n2 b 1 s 198.51.100.1 2 0 1 1 9 1 0 2 0 0 0 0 s.invalid 80 - 0 0 - - 0\n";
-    for place in ["global", "local\nserver-state-file-name state"] {
-        let backend = format!("server s s.invalid:80\nload-server-state-from-file {place}\n");
-        assert_eq!(last_octets(&backend, state), [1], "{place}");
+    for scope in ["global", "local\nserver-state-file-name state"] {
+        let backend = format!("server s s.invalid:80\nload-server-state-from-file {scope}\n");
+        assert_eq!(last_octets(&backend, state), [1], "{scope}");
     }
 }
 

@@ -3,12 +3,12 @@
 use haproxy_cfg::{Loaded, Memory, Options, load};
 
 fn read(text: &str, version: &str, word: Option<&str>) -> Loaded {
-    let mut world = Memory::new().with("a.cfg", format!("{text}\n"));
-    world = world.with_variable("STANDFAST_HAPROXY_VERSION", version);
+    let mut environment = Memory::new().with("a.cfg", format!("{text}\n"));
+    environment = environment.with_variable("STANDFAST_HAPROXY_VERSION", version);
     if let Some(word) = word {
-        world = world.with_variable("WORD", word);
+        environment = environment.with_variable("WORD", word);
     }
-    load(&["a.cfg".into()], &Options::default(), &world)
+    load(&["a.cfg".into()], &Options::default(), &environment)
 }
 
 #[test]
@@ -40,7 +40,7 @@ fn the_error_names_the_line_and_the_variable() {
 }
 
 #[test]
-fn an_unset_variable_beside_a_secret_is_no_error() {
+fn an_unset_variable_next_to_a_secret_is_valid() {
     for text in [
         "defaults\n stats auth \"admin${WORD}:secret\"",
         "defaults\n stats auth \"admin:secret${WORD}\"",
