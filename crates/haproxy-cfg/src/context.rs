@@ -28,7 +28,7 @@ use crate::model::server::DefaultFiles;
 use crate::model::{Global, When};
 use crate::overlay::{Overlay, Snapshot};
 use crate::rule::{ErrorPage, SCOPES, list};
-use crate::saved::SavedAddresses;
+use crate::state_file::SavedAddresses;
 use crate::{Environment, Options};
 
 pub(crate) struct Context<'a> {

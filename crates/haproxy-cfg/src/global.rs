@@ -1,7 +1,5 @@
 //! The keywords of `global`.
 
-pub(crate) mod without_effect;
-
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -12,7 +10,8 @@ use crate::algorithms::{self, List};
 use crate::arguments::{Args, Fault, bad, unenforced};
 use crate::context::Context;
 use crate::diagnostics::{Finding, Usage};
-use crate::keyword::{Keyword, allowed_in::ANY, done, field, key, listed};
+use crate::keyword::{Keyword, allowed_in::ANY, done, field, ignored, key, listed, reason};
+use crate::lexer::Word;
 use crate::model::Global;
 use crate::model::action::Set;
 use crate::model::bind::Versions;
@@ -24,7 +23,7 @@ use crate::value::{
     AMOUNT, COUNT, Choice as _, DELAY, FILE, FOLDER, LIMIT, NAME, NUMBER, ON, ON_OFF, SECONDS,
     SIZE, SWITCH, TIME, TIMEOUT, UNSIGNED, Value, push, put, range, set, text, words,
 };
-use crate::{address, bind, header_case, log, tls};
+use crate::{address, bind, log, tls};
 
 /// The size of an HTTP/2 flow-control window.
 const WINDOW: Value = range(0, i32::MAX as u64);
@@ -187,10 +186,10 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     field("h1-accept-payload-with-any-method", ON, |it| &mut it.any_payload),
     key("h1-case-adjust", "<from> <to>", ANY, |_, it, args| {
         let (from, to) = (args.need("<from> and <to>")?, args.need("<from> and <to>")?);
-        push(&mut it.header_case, header_case::pair(&from.text, &to.text, to))
+        push(&mut it.header_case, case_adjustment(&from.text, &to.text, to))
     }),
     key("h1-case-adjust-file", "<file>", ANY, |context, it, args| {
-        it.header_case.extend(header_case::file(context, args.need("a file")?)?);
+        it.header_case.extend(case_adjustments(context, args.need("a file")?)?);
         Ok(())
     }),
     key("set-var", "<name> <expression>", ANY, |context, it, args| {
@@ -509,6 +508,251 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     done(&["setenv", "presetenv", "unsetenv", "resetenv"], ANY),
 ];
 
+/// The keywords of HAProxy 1.5 to 3.x that are accepted but have no effect, with one row for each reason.
+pub(crate) static WITHOUT_EFFECT: &[Keyword<Global>] = &[
+    done(
+        &[
+            "nosplice",
+            "noktls",
+            "nopoll",
+            "noevports",
+            "nokqueue",
+            "limited-quic",
+            "expose-experimental-directives",
+            "expose-deprecated-directives",
+        ],
+        ANY,
+    )
+    .negatable()
+    .note("not needed: Standfast always behaves this way"),
+    ignored(
+        &[
+            "51degrees-allow-unmatched",
+            "51degrees-cache-size",
+            "51degrees-data-file",
+            "51degrees-difference",
+            "51degrees-drift",
+            "51degrees-property-name-list",
+            "51degrees-property-separator",
+            "51degrees-use-performance-graph",
+            "51degrees-use-predictive-graph",
+            "deviceatlas-json-file",
+            "deviceatlas-log-level",
+            "deviceatlas-properties-cookie",
+            "deviceatlas-separator",
+            "wurfl-cache-size",
+            "wurfl-data-file",
+            "wurfl-information-list",
+            "wurfl-information-list-separator",
+            "wurfl-patch-file",
+        ],
+        ANY,
+    )
+    .because("device detection is not supported"),
+    ignored(
+        &[
+            "cpu-affinity",
+            "cpu-policy",
+            "cpu-set",
+            "max-threads-per-group",
+            "numa-cpu-mapping",
+            "thread-group",
+            "thread-groups",
+            "thread-hard-limit",
+        ],
+        ANY,
+    )
+    .because("threads are configured only by nbthread and cpu-map"),
+    ignored(&["stats bind-process"], ANY).because(reason::ONE_PROCESS),
+    ignored(&["shm-stats-file", "shm-stats-file-max-objects", "stats-file"], ANY)
+        .because("statistics are not saved; a reload with -W keeps the counters"),
+    ignored(
+        &[
+            "anonkey",
+            "debug",
+            "force-cfg-parser-pause",
+            "profiling.memory",
+            "stress-level",
+            "trace",
+            "tune.fail-alloc",
+            "warn-blocked-traffic-after",
+        ],
+        ANY,
+    )
+    .because("it belongs to HAProxy's debugging tools"),
+    ignored(
+        &[
+            "tune.glitches.kill.cpu-usage",
+            "tune.h1.be.glitches-threshold",
+            "tune.h1.fe.glitches-threshold",
+            "tune.h2.be.glitches-threshold",
+            "tune.h2.fe.glitches-threshold",
+            "tune.quic.be.sec.glitches-threshold",
+            "tune.quic.fe.sec.glitches-threshold",
+            "tune.quic.frontend.glitches-threshold",
+        ],
+        ANY,
+    )
+    .because("protocol glitches are not counted; the limits against floods are fixed"),
+    ignored(&["ssl-dh-param-file", "tune.ssl.default-dh-param"], ANY)
+        .because("DHE ciphers are not supported, only ECDHE"),
+    ignored(&["ssl-passphrase-cmd"], ANY).because("encrypted private keys are not supported"),
+    ignored(
+        &[
+            "ssl-engine",
+            "ssl-mode-async",
+            "ssl-provider-path",
+            "tune.ssl.certificate-compression",
+            "tune.ssl.force-private-cache",
+            "tune.ssl.keyupdate-rate-limit",
+            "tune.ssl.keyupdate-threshold",
+            "tune.ssl.ssl-ctx-cache-size",
+        ],
+        ANY,
+    )
+    .because("it configures OpenSSL, which Standfast does not use"),
+    ignored(
+        &[
+            "tune.quic.be.cc.cubic-min-losses",
+            "tune.quic.be.cc.hystart",
+            "tune.quic.be.cc.max-frame-loss",
+            "tune.quic.be.cc.max-win-size",
+            "tune.quic.be.cc.reorder-ratio",
+            "tune.quic.be.max-idle-timeout",
+            "tune.quic.be.stream.data-ratio",
+            "tune.quic.be.stream.max-concurrent",
+            "tune.quic.be.stream.rxbuf",
+            "tune.quic.be.tx.pacing",
+            "tune.quic.be.tx.udp-gso",
+        ],
+        ANY,
+    )
+    .because("HTTP/3 to servers is not supported"),
+    ignored(
+        &[
+            "tune.quic.cc-hystart",
+            "tune.quic.cc.cubic.min-losses",
+            "tune.quic.disable-tx-pacing",
+            "tune.quic.fe.cc.cubic-min-losses",
+            "tune.quic.fe.cc.hystart",
+            "tune.quic.fe.cc.max-frame-loss",
+            "tune.quic.fe.cc.max-win-size",
+            "tune.quic.fe.cc.reorder-ratio",
+            "tune.quic.fe.sock-per-conn",
+            "tune.quic.fe.stream.data-ratio",
+            "tune.quic.fe.stream.max-total",
+            "tune.quic.fe.tx.pacing",
+            "tune.quic.frontend.default-max-window-size",
+            "tune.quic.frontend.max-tx-mem",
+            "tune.quic.frontend.max-window-size",
+            "tune.quic.frontend.stream-data-ratio",
+            "tune.quic.max-frame-loss",
+            "tune.quic.mem.tx-max",
+            "tune.quic.reorder-ratio",
+            "tune.quic.socket-owner",
+            "tune.quic.zero-copy-fwd-send",
+        ],
+        ANY,
+    )
+    .because("Standfast's QUIC library is not tuned by it"),
+    ignored(
+        &[
+            "maxpipes",
+            "tune.applet.zero-copy-forwarding",
+            "tune.disable-fast-forward",
+            "tune.disable-zero-copy-forwarding",
+            "tune.h1.zero-copy-fwd-recv",
+            "tune.h1.zero-copy-fwd-send",
+            "tune.h2.zero-copy-fwd-send",
+            "tune.pipesize",
+            "tune.pt.zero-copy-forwarding",
+        ],
+        ANY,
+    )
+    .because("it tunes HAProxy's splicing and zero-copy forwarding"),
+    ignored(
+        &[
+            "tune.h2.be.max-frames-at-once",
+            "tune.h2.be.rxbuf",
+            "tune.h2.fe.max-frames-at-once",
+            "tune.h2.fe.max-rst-at-once",
+            "tune.h2.fe.max-total-streams",
+            "tune.h2.fe.rxbuf",
+            "tune.h2.log-errors",
+        ],
+        ANY,
+    )
+    .because("Standfast's HTTP/2 implementation has no such setting"),
+    ignored(&["tune.zlib.memlevel", "tune.zlib.windowsize"], ANY)
+        .because("gzip and deflate keep no per-response memory to limit"),
+    ignored(&["tune.pool-high-fd-ratio", "tune.pool-low-fd-ratio"], ANY)
+        .because("idle server connections are closed when 7/8 of the file descriptors are in use"),
+    ignored(
+        &[
+            "tune.notsent-lowat.client",
+            "tune.notsent-lowat.server",
+            "tune.rcvbuf.backend",
+            "tune.sndbuf.backend",
+            "tune.sndbuf.frontend",
+        ],
+        ANY,
+    )
+    .because("only the .client and .server forms of tune.rcvbuf and tune.sndbuf apply to TCP"),
+    ignored(&["tune.lua.burst-timeout", "tune.lua.log.loggers", "tune.lua.log.stderr"], ANY)
+        .because("Standfast's Lua runtime has no such setting"),
+    ignored(&["tune.renice.runtime", "tune.renice.startup"], ANY)
+        .because("the process priority is not changed; use Nice= in the systemd unit"),
+    ignored(
+        &[
+            "mworker-prealloc",
+            "no-memory-trimming",
+            "prealloc-fd",
+            "tune.buffers.limit",
+            "tune.buffers.reserve",
+            "tune.bufsize.small",
+            "tune.defaults.purge",
+            "tune.memory.hot-size",
+            "tune.pattern.cache-size",
+        ],
+        ANY,
+    )
+    .because("it tunes HAProxy's memory management"),
+    ignored(
+        &[
+            "busy-polling",
+            "noepoll",
+            "tune.epoll.mask-events",
+            "tune.events.max-events-at-once",
+            "tune.fd.edge-triggered",
+            "tune.idletimer",
+            "tune.listener.default-shards",
+            "tune.listener.multi-queue",
+            "tune.max-checks-per-thread",
+            "tune.max-rules-at-once",
+            "tune.maxaccept",
+            "tune.maxpollevents",
+            "tune.peers.max-updates-at-once",
+            "tune.recv_enough",
+            "tune.ring.queues",
+            "tune.runqueue-depth",
+            "tune.sched.low-latency",
+            "tune.streams-elasticity",
+            "tune.takeover-other-tg-connections",
+        ],
+        ANY,
+    )
+    .because("it tunes HAProxy's event loop and scheduler"),
+    ignored(
+        &[
+            "h1-do-not-close-on-insecure-transfer-encoding",
+            "httpclient.resolvers.disabled",
+            "stats calculate-max-counters",
+            "tune.cli.max-payload-size",
+        ],
+        ANY,
+    ),
+];
+
 /// The variable of `set-var`, with its conditions.
 fn variable(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<(Name, Conditions), Fault> {
     let word = args.need("a variable such as proc.name")?;
@@ -610,4 +854,25 @@ fn lenient(field: &mut bool, args: &mut Args<'_>) -> Result<(), Fault> {
             Ok(())
         }
     }
+}
+
+/// `h1-case-adjust`: a header name in lower case, and the spelling to send. A typo must not rename
+/// a header, because that header may be `Content-Length`.
+fn case_adjustment(from: &str, to: &str, word: &Word) -> Result<(String, String), Fault> {
+    if !from.eq_ignore_ascii_case(to) {
+        return Err(bad(word, format!("'{from}' and '{to}' must differ only in case")));
+    }
+    Ok((from.to_ascii_lowercase(), to.to_owned()))
+}
+
+/// `h1-case-adjust-file`: one pair of names on each line.
+fn case_adjustments(context: &Context<'_>, word: &Word) -> Result<Vec<(String, String)>, Fault> {
+    let text = context.file(word, &word.text)?;
+    let text = String::from_utf8_lossy(&text);
+    let pairs = text.lines().filter_map(|line| {
+        let mut words = line.split_whitespace();
+        let from = words.next().filter(|from| !from.starts_with('#'))?;
+        Some(case_adjustment(from, words.next()?, word))
+    });
+    pairs.collect()
 }

@@ -22,7 +22,7 @@
 //! | shared parser state: expressions, files, users | `context` |
 //! | `acme` and `crt-store` | `acme`, `crt_store` |
 //! | the lines of an ACL | `acls` |
-//! | `source` of proxies and servers | `source` |
+//! | server state files | `state_file` |
 //! | Lua files | `lua_files` |
 //! | the order in which sections are read | `sections` |
 //! | name resolution and consistency checks | `resolve` |
@@ -51,7 +51,6 @@ pub mod diagnostics;
 mod environment;
 mod fcgi;
 mod global;
-mod header_case;
 mod keyword;
 mod lexer;
 mod log;
@@ -71,13 +70,12 @@ pub mod reference;
 mod reply;
 mod resolve;
 mod rule;
-mod saved;
 mod sections;
 mod server;
 mod side_files;
 mod small_sections;
-mod source;
 mod spoe;
+mod state_file;
 mod stats;
 mod stick_table;
 mod tls;
@@ -99,7 +97,7 @@ pub use environment::{Environment, Memory, System};
 pub use lua_files::{change_list as change_list_for_scripts, proxies as proxies_for_scripts};
 pub use model::Config;
 pub use outline::Outline;
-pub use saved::{States, publication_line, restore_publication, restore_tls};
+pub use state_file::{States, publication_line, restore_publication, restore_tls};
 pub use tls::{based, system_authorities};
 
 /// The HAProxy version that Standfast reports. `version_atleast()` compares with it, unless the file specifies another.

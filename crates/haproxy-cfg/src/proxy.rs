@@ -18,7 +18,6 @@ use crate::model::proxy::{Capture, Dispatch, EmailAlert, Kind, Mode, ServerState
 use crate::model::{Name, Proxy, When};
 use crate::reference::Support;
 use crate::rule::{self, list};
-use crate::source::source;
 use crate::value::{
     AMOUNT, CHOICE, LIMIT, NAME, OFF, ON, SECONDS, TIME, UNSIGNED, push, put, range, set, text,
 };
@@ -345,7 +344,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
         "source",
         "<address>[:<port>] [usesrc …] [interface <name>]",
         BACK,
-        |context, draft, args| set(&mut draft.proxy.source, source(context, args)),
+        |context, draft, args| set(&mut draft.proxy.source, server::source(context, args)),
     ),
     key("http-send-name-header", "[<name>]", BACK, |_, draft, args| {
         put(&mut draft.proxy.name_header, args.word().map(|word| word.text.to_lowercase()))

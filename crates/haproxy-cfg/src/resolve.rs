@@ -1,33 +1,33 @@
 //! The pass over all proxies: resolves names to indexes, compiles formats and reports inconsistencies.
 
-mod logs;
-mod mapped_backends;
-mod names;
-mod servers;
-
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::path::Path;
 use std::sync::Arc;
 
+use balance::stick::KeyType;
+use findings::files::ReadError;
+use findings::meant;
 use findings::source::Span;
-use sample::Makes;
+use sample::pattern::file::{self, Layout};
+use sample::{Expression, Files as _, Format, Makes, Mention, Type, raw};
 
-use crate::bandwidth;
+use crate::arguments::no_effect;
 use crate::conditional::WRITTEN_FOR;
-use crate::context::Context;
+use crate::context::{Context, ExpressionFiles};
 use crate::diagnostics::{Consistency, Finding, HaproxyLevel, Usage};
-use crate::fcgi;
 use crate::lexer::Word;
 use crate::model::action::{Action, Rule};
 use crate::model::bind::Endpoint;
-use crate::model::proxy::{BackendChoice, Balance, Dispatch, Kind, Mode, Switch};
-use crate::model::server::Host;
+use crate::model::check::CheckKind;
+use crate::model::proxy::{
+    BackendChoice, Balance, Dispatch, Kind, Mode, ServerChoice, ServerState, Switch,
+};
+use crate::model::server::{Host, Port, Server};
+use crate::model::stick::StickTable;
 use crate::model::{Config, Proxy};
-use crate::option;
-use crate::proxy::Draft;
-use crate::spoe;
-
-use logs::{format_of, log_format_of, logs};
-use servers::{check_ports, servers, state, tracked};
+use crate::proxy::{Draft, LogFormat};
+use crate::side_files::{self, MAX_PER_KIND};
+use crate::{bandwidth, fcgi, option, small_sections, spoe, state_file};
 
 /// The name of a proxy type in HAProxy's messages.
 pub(crate) fn kind(kind: Kind) -> &'static str {
@@ -89,11 +89,11 @@ pub(crate) fn resolve_proxies(
         next += 1;
         config.proxies.push(Arc::new(draft.proxy));
     }
-    names::check(context, config);
-    logs::backends(context, config);
+    check_references(context, config);
+    check_log_backends(context, config);
     bandwidth::check(context, config);
-    tracked(context, config);
-    state(context, config);
+    check_tracking(context, config);
+    load_server_states(context, config);
 }
 
 /// Counts the uses of each explicit `id`. 0 means no id.
@@ -134,9 +134,9 @@ fn resolve_proxy(
     resolve_filters(draft, backends, context);
     context.start_section(what, &name);
     context.compiler.swap_acls(&mut draft.acls);
-    logs(draft, context, config);
+    resolve_logs(draft, context, config);
     resolve_switching(draft, backends, context);
-    servers(draft, context);
+    resolve_servers(draft, context);
     let http = draft.proxy.mode == Mode::Http;
     let aborts_by_default = http && config.global.written_for.is_at_least(3, 3);
     draft.proxy.options.abort_on_close = draft.abort_on_close.unwrap_or(aborts_by_default);
@@ -157,7 +157,7 @@ fn resolve_proxy(
         draft.proxy.unique_id =
             log_format_of(context, &format, Makes::Id).map(|format| (Arc::new(format), header));
     }
-    draft.proxy.options.log_early |= logs::is_early(&draft.proxy);
+    draft.proxy.options.log_early |= logs_early(&draft.proxy);
     match draft.checks.finish() {
         Ok(checks) => draft.proxy.checks = checks,
         Err(message) if draft.proxy.kind.is_backend() && !draft.proxy.disabled => {
@@ -550,11 +550,548 @@ fn resolve_switching(draft: &mut Draft, backends: &Backends, context: &mut Conte
     for (word, when) in std::mem::take(&mut draft.switches) {
         let to = if word.text.contains('%') {
             format_of(context, &word)
-                .inspect(|format| mapped_backends::check(format, word.span, backends, context))
+                .inspect(|format| check_mapped_backends(format, word.span, backends, context))
                 .map(BackendChoice::Named)
         } else {
             find(&word, "use_backend", "in a 'use_backend' rule", context).map(BackendChoice::Known)
         };
         proxy.switching.extend(to.map(|to| Switch { to, when }));
+    }
+}
+
+/// Warns about each name that a `use_backend` map can produce and no backend has. It is not an
+/// error: several proxies may share the map, and the runtime API can change it.
+fn check_mapped_backends(
+    format: &Format,
+    span: Span,
+    backends: &Backends,
+    context: &mut Context<'_>,
+) {
+    let Some(lookup) = format.lookup() else { return };
+    let name_of = |value: &[u8]| raw::hide(&[lookup.before, value, lookup.after].concat());
+    // An empty value deliberately selects no backend.
+    let is_missing = |value: &[u8]| !value.is_empty() && !backends.contains_key(&*name_of(value));
+    let warning = |source: &str, value: &[u8]| {
+        let name = name_of(value);
+        let message = format!("{source} selects the backend '{name}', which does not exist");
+        let similar = meant::closest(&name, backends.keys().map(AsRef::as_ref));
+        // HAProxy has no such warning, so `zero-warning` must not count it.
+        let mut finding = Finding::warning(Consistency::Undefined, message)
+            .class(HaproxyLevel::Notice)
+            .help("these requests go to the default backend, or get a 503 if there is none");
+        finding.help.extend(similar.map(|it| format!("did you mean '{it}'?")));
+        finding
+    };
+    if let Some(default) = lookup.default.filter(|it| is_missing(it)) {
+        context.findings.push(warning("the default value of this map", default).at(span, ""));
+    }
+    if !lookup.map.entries().iter().filter_map(|entry| entry.value()).any(|it| is_missing(&it)) {
+        return;
+    }
+    // Entries do not keep their line numbers.
+    let Some(path) = &lookup.map.file else { return };
+    let Ok(text) = ExpressionFiles(context.overlay).read(path) else { return };
+    let mut seen = HashSet::new();
+    let findings = file::lines(&text, Layout::Map).filter_map(|line| {
+        let (written, start) = (line.value()?, line.start + line.value.as_ref()?.start);
+        let value = raw::show(written.as_bytes());
+        (is_missing(&value) && seen.insert(written)).then(|| {
+            let finding = warning("this entry", &value).also(span, "uses the map");
+            finding.at(side_files::byte_span(start, written.len()), "")
+        })
+    });
+    side_files::report(context.overlay, path, &text, findings.take(MAX_PER_KIND));
+}
+
+/// Compiles a format that is not a log format.
+fn format_of(context: &mut Context<'_>, word: &Word) -> Option<Format> {
+    let format = context.format(word);
+    context.keep(format)
+}
+
+/// Compiles a log format.
+fn log_format_of(context: &mut Context<'_>, word: &Word, makes: Makes) -> Option<Format> {
+    let format = context.log_format(word, makes);
+    context.keep(format)
+}
+
+/// Resolves a proxy's log targets and formats.
+fn resolve_logs(draft: &mut Draft, context: &mut Context<'_>, config: &Config) {
+    let proxy = &mut draft.proxy;
+    let (what, name) = (kind(proxy.kind), Arc::clone(&proxy.name));
+    if draft.log_global {
+        proxy.logs.targets.extend(config.global.logs.iter().cloned());
+    }
+    crate::log::apply_rings(&mut proxy.logs.targets, &config.rings);
+    if proxy.logs.tag.is_none() {
+        proxy.logs.tag.clone_from(&config.global.log_tag);
+    }
+    if proxy.kind == Kind::Backend {
+        return;
+    }
+    if let Some((_, _, length)) = &mut proxy.captured_cookie {
+        *length = config.global.tune.captured_cookie.min(*length);
+    }
+    proxy.logs.error_format =
+        draft.error_log.take().and_then(|word| log_format_of(context, &word, Makes::Line));
+    proxy.logs.structured =
+        draft.structured_log.take().and_then(|word| log_format_of(context, &word, Makes::Line));
+    let Some((format, span)) = draft.log.take() else { return };
+    let word = |text: &str| Word::synthetic(text, span);
+    let format = match format {
+        LogFormat::Http | LogFormat::Https | LogFormat::HttpClf
+            if proxy.mode != Mode::Http && !proxy.disabled =>
+        {
+            let option = if matches!(format, LogFormat::Https) { "httpslog" } else { "httplog" };
+            let message = format!(
+                "'option {option}' not usable with {what} '{name}' (needs 'mode http'). Falling back to 'option tcplog'"
+            );
+            warn(context, Consistency::NeedsHttp, span, message);
+            word(small_sections::TCP_LOG)
+        }
+        LogFormat::Http => word(small_sections::HTTP_LOG),
+        LogFormat::Https => word(small_sections::HTTPS_LOG),
+        LogFormat::HttpClf => word(small_sections::HTTP_CLF_LOG),
+        LogFormat::Tcp => word(small_sections::TCP_LOG),
+        LogFormat::TcpClf => word(small_sections::TCP_CLF_LOG),
+        LogFormat::Text(word) => word,
+    };
+    proxy.logs.format = log_format_of(context, &format, Makes::Line);
+    if proxy.logs.targets.is_empty() && !proxy.disabled {
+        let message = format!("log format ignored for {what} '{name}' since it has no log address");
+        warn(context, Consistency::NoLog, span, message);
+    }
+}
+
+/// Whether a TCP proxy logs as soon as it connects. Connections may last for days, so as in
+/// HAProxy, a line is logged at once if no format needs the end of the session. The error and
+/// unique id formats count too.
+fn logs_early(proxy: &Proxy) -> bool {
+    let (logs, id) = (&proxy.logs, proxy.unique_id.as_ref().map(|(format, _)| &**format));
+    let own = [&logs.format, &logs.structured, &logs.error_format].into_iter().flatten();
+    proxy.mode == Mode::Tcp && logs.format.is_some() && !own.chain(id).any(Format::waits_for_end)
+}
+
+/// Checks that `log backend@…` names `mode log` backends, and that only these use log-specific settings.
+fn check_log_backends(context: &mut Context<'_>, config: &Config) {
+    for word in std::mem::take(&mut context.log_backends) {
+        if !config.proxies.iter().any(|it| it.takes_logs && *it.name == word.text) {
+            let message = format!("there is no backend '{}' with 'mode log'", word.text);
+            report_error(context, Consistency::Undefined, word.span, message);
+        }
+    }
+    for proxy in &config.proxies {
+        if proxy.balance.name == "sticky" && !proxy.takes_logs {
+            let span = proxy.places.balance.unwrap_or(proxy.place);
+            context.warn_no_effect("balance sticky (it is 'first')", span);
+        }
+        for server in &proxy.servers {
+            if proxy.takes_logs && server.send_proxy.is_some() {
+                context.warn_no_effect("send-proxy in 'mode log'", server.place);
+            }
+            if proxy.takes_logs && server.socks4.is_some() {
+                context.warn_no_effect("socks4 in 'mode log'", server.place);
+            }
+            if proxy.takes_logs && server.namespace.is_some() {
+                context.warn_no_effect("namespace in 'mode log'", server.place);
+            }
+            let is_ip = matches!(server.address.host, Host::Ip(_) | Host::Name(..));
+            let why = match proxy.takes_logs {
+                true if !is_ip => "'mode log' needs an IP address or a host name",
+                true if server.takes_datagrams
+                    && server.tls.as_ref().is_some_and(|it| it.traffic) =>
+                {
+                    "'ssl' is not supported with 'udp@'"
+                }
+                false if server.takes_datagrams => "'udp@' is supported only in 'mode log'",
+                _ => continue,
+            };
+            let message = format!("'server {}/{}' : {why}", proxy.name, server.name);
+            report_error(context, Consistency::Modes, server.place, message);
+        }
+    }
+}
+
+/// Reports servers that have a health check but no port for it.
+fn check_ports(proxy: &Proxy, context: &mut Context<'_>) {
+    if context.options.checks_name_ports {
+        return;
+    }
+    for server in &proxy.servers {
+        let checks = proxy.checks_of(server);
+        // A host name may be a service name, whose SRV records supply the port.
+        let lacks = matches!(server.address.host, Host::Ip(_))
+            && matches!(server.address.port, Port::Offset(_))
+            && server.check.port.is_none()
+            && !checks.name_all_ports();
+        if lacks && server.check.enabled && server.track.is_none() {
+            let message = format!(
+                "'server {}/{}' : has neither service port nor check port{}",
+                proxy.name,
+                server.name,
+                match &checks.kind {
+                    CheckKind::Connect | CheckKind::External { .. } => "",
+                    _ if checks.named_ports().any(|is_named| is_named) => {
+                        ", and a tcp_check rule 'connect' with no port information"
+                    }
+                    _ => " nor tcp_check rule 'connect' with port information",
+                }
+            );
+            report_error(context, Consistency::Undefined, server.place, message);
+        }
+    }
+}
+
+/// Assigns server ids, and resolves `use-server` rules.
+fn resolve_servers(draft: &mut Draft, context: &mut Context<'_>) {
+    let proxy = &mut draft.proxy;
+    let used = explicit_ids(proxy.servers.iter().map(|it| it.id));
+    let mut next = 1;
+    for server in &mut proxy.servers {
+        let server = Arc::make_mut(server);
+        server.id_is_given = server.id > 0;
+        if !server.id_is_given {
+            while used.contains_key(&next) {
+                next += 1;
+            }
+            server.id = next;
+        } else if used.get(&server.id).is_some_and(|count| *count > 1) {
+            let message = format!(
+                "'server {}/{}' : custom id {} already used",
+                proxy.name, server.name, server.id
+            );
+            report_error(context, Consistency::Duplicate, server.place, message);
+        }
+        // A server with an explicit `id` also consumes a number.
+        next += 1;
+    }
+    rename_duplicates(proxy, context);
+    for (word, when) in std::mem::take(&mut draft.use_servers) {
+        let choice = if word.text.contains('%') {
+            format_of(context, &word).map(ServerChoice::Named)
+        } else {
+            let found = proxy.servers.iter().position(|it| *it.name == *word.text);
+            if found.is_none() && !proxy.disabled {
+                let message = format!(
+                    "unable to find server '{}' in proxy '{}' referenced in a 'use-server' rule",
+                    word.text, proxy.name
+                );
+                report_error(context, Consistency::Undefined, word.span, message);
+            }
+            found.map(ServerChoice::Known)
+        };
+        proxy.use_server.extend(choice.map(|choice| (choice, when)));
+    }
+}
+
+/// Renames all but the first of the servers that share a name. Reloads, state files and stick
+/// tables identify a server by its name.
+fn rename_duplicates(proxy: &mut Proxy, context: &mut Context<'_>) {
+    let mut taken: HashSet<_> = proxy.servers.iter().map(|it| Arc::clone(&it.name)).collect();
+    let mut seen = HashSet::new();
+    for server in proxy.servers.iter_mut().filter(|it| !seen.insert(Arc::clone(&it.name))) {
+        let mut name = Arc::clone(&server.name);
+        while !taken.insert(Arc::clone(&name)) {
+            name = format!("{name}.{}", server.id).into();
+        }
+        let message = format!(
+            "backend '{}', another server named '{}' was already defined: this one is renamed to '{name}'",
+            proxy.name, server.name
+        );
+        context
+            .findings
+            .push(Finding::warning(Consistency::Duplicate, message).at(server.place, ""));
+        Arc::make_mut(server).name = name;
+    }
+}
+
+/// The reason why a server's `track` chain never reaches a checked server, if it does not.
+fn tracking_problem<'a>(config: &'a Config, server: &'a Server) -> Option<&'static str> {
+    let (mut at, mut steps) = (server, 0);
+    while let Some((backend, name)) = &at.track {
+        let all = config.proxies.iter().filter(|it| it.name == *backend);
+        at = all.flat_map(|it| &it.servers).find(|it| it.name == *name)?.as_ref();
+        steps += 1;
+        if steps > config.proxies.iter().map(|it| it.servers.len()).sum::<usize>() {
+            return Some("it belongs to a tracking chain that has no end");
+        }
+    }
+    let checked = at.check.enabled || at.check.agent.is_some();
+    (!checked).then_some("it does not have any check nor agent enabled")
+}
+
+/// Checks the targets of `track`, and the prerequisites of external checks.
+fn check_tracking(context: &mut Context<'_>, config: &Config) {
+    for proxy in config.proxies.iter().filter(|proxy| !proxy.disabled) {
+        for server in &proxy.servers {
+            let Some((backend, name)) = &server.track else { continue };
+            let mut others = config.proxies.iter();
+            let other = others.find(|it| it.name == *backend && it.kind.is_backend());
+            let other = other.filter(|it| it.servers.iter().any(|it| it.name == *name));
+            let like =
+                |other: &Arc<Proxy>| other.checks.disable_on_404 == proxy.checks.disable_on_404;
+            let problem = if other.is_none() {
+                format!("unable to find required server '{backend}/{name}' for tracking")
+            } else if server.check.enabled {
+                "unable to enable checks and tracking at the same time!".to_owned()
+            } else if let Some(problem) = tracking_problem(config, server) {
+                format!("unable to track {backend}/{name} as {problem}")
+            } else if !other.is_some_and(like) {
+                format!(
+                    "unable to use {backend}/{name} for tracking: only one of the two proxies has \
+                     'http-check disable-on-404'"
+                )
+            } else {
+                continue;
+            };
+            let message = format!("'server {}/{}' : {problem}", proxy.name, server.name);
+            report_error(context, Consistency::Undefined, server.place, message);
+        }
+        if let CheckKind::External { .. } = proxy.checks.kind
+            && let Some(keyword) = config.global.missing_for_external_checks()
+            && proxy.servers.iter().any(|server| server.check.enabled)
+        {
+            let message = format!(
+                "Proxy '{}' : 'option external-check' needs '{keyword}' in the global section",
+                proxy.name
+            );
+            context.findings.push(Finding::error(Usage::Misplaced, message).at(proxy.place, ""));
+        }
+    }
+}
+
+impl crate::model::Global {
+    /// The `global` keyword that `option external-check` requires and that is missing.
+    pub fn missing_for_external_checks(&self) -> Option<&'static str> {
+        let needed =
+            [("external-check", self.external_check), ("insecure-fork-wanted", self.lua.may_fork)];
+        needed.into_iter().find(|(_, is_set)| !is_set).map(|(keyword, _)| keyword)
+    }
+}
+
+/// Loads the server state files.
+fn load_server_states(context: &mut Context<'_>, config: &mut Config) {
+    let based = |path: &Path| context.state_path(path);
+    let mut warnings = Vec::new();
+    let mut read = |path: &Path, scope: &str| {
+        let (text, error) = state_file::read_state(context.environment, path);
+        // Most backends have no file of their own until their state is saved.
+        let error = error.filter(|it| scope == "global" || *it != ReadError::Missing);
+        let Some(error) = error else { return text };
+        let verb = if text.is_some() { "read all of" } else { "open" };
+        let message =
+            format!("Can't {verb} {scope} server state file '{}' : {error}", path.display());
+        let warning = Finding::warning(Consistency::Undefined, message);
+        // `zero-warning` must not prevent a start after a crash.
+        let is_counted = scope == "global" && text.is_none();
+        warnings.push(if is_counted { warning } else { warning.class(HaproxyLevel::Notice) });
+        text
+    };
+    let used = config.proxies.iter().any(|it| matches!(it.server_state, ServerState::Global));
+    if let Some((path, text)) = &mut config.global.server_state
+        && used
+    {
+        *path = based(path);
+        *text = read(path, "global");
+    }
+    for proxy in &mut config.proxies {
+        let name =
+            context.state_files.get(&proxy.name).cloned().unwrap_or_else(|| proxy.name.to_string());
+        if let ServerState::Local(text) = &mut Arc::make_mut(proxy).server_state {
+            *text = read(&based(Path::new(&name)), "local");
+        }
+    }
+    state_file::restore_checks(config);
+    state_file::restore_tls(config, None);
+    context.findings.extend(warnings);
+}
+
+/// Reports references to tables, servers and sections that do not exist.
+fn check_references(context: &mut Context<'_>, config: &Config) {
+    let has = |name: &str| table_named(config, name).is_some();
+    let mut proxies: HashMap<&str, Vec<&Proxy>> = HashMap::new();
+    for proxy in &config.proxies {
+        proxies.entry(&proxy.name).or_default().push(proxy);
+    }
+    let named = |name: &str| proxies.get(name).into_iter().flatten();
+    let has_proxy = |name: &str, fits: fn(Kind) -> bool| named(name).any(|it| fits(it.kind));
+    if let Some((name, span)) = &config.global.own_resolvers
+        && name != "default"
+        && config.resolvers_of_own_requests().is_none()
+    {
+        let message = format!("unable to find required resolvers '{name}'");
+        report_error(context, Consistency::Undefined, *span, message);
+    }
+    for word in std::mem::take(&mut context.tables) {
+        if !has(&word.text) {
+            let message = format!("unable to find stick-table '{}'", word.text);
+            report_error(context, Consistency::Undefined, word.span, message);
+        }
+    }
+    for (span, mention) in std::mem::take(&mut context.mentions) {
+        let (exists, what) = match &mention {
+            Mention::NoEffect(name, reason) => {
+                context.findings.push(no_effect(name, span).help(*reason));
+                continue;
+            }
+            Mention::ForgottenMethod(criterion) => {
+                let message = format!(
+                    "'{criterion}' uses the match method in its name; after a converter, \
+                     HAProxy compares the whole string unless '-m' specifies the method"
+                );
+                context.findings.push(Finding::advice(Usage::Value, message).at(span, ""));
+                continue;
+            }
+            Mention::NoPattern(keyword) => {
+                let message = format!("no pattern follows '{keyword}', so it will never match");
+                let finding = Finding::warning(Usage::Arguments, message).at(span, "");
+                context.findings.push(finding.help("if this is intended, end the line with '--'"));
+                continue;
+            }
+            Mention::WeakKey(doubt) => {
+                // HAProxy has no such warning, so `zero-warning` must not count it.
+                let finding =
+                    Finding::warning(Usage::Value, doubt.clone()).class(HaproxyLevel::Notice);
+                context.findings.push(finding.at(span, ""));
+                continue;
+            }
+            Mention::Ring(name) => {
+                if config.rings.iter().all(|it| it.name.as_str() != &**name) {
+                    // HAProxy fails to start with an unknown ring, but `haproxy -c` accepts the file.
+                    let message = format!(
+                        "unknown ring named '{name}': its log lines are only kept in memory"
+                    );
+                    let finding = Finding::warning(Consistency::Undefined, message);
+                    context.findings.push(finding.class(HaproxyLevel::Notice).at(span, ""));
+                }
+                continue;
+            }
+            // Already reported for the proxies that inherit from this `defaults`.
+            Mention::UnknownGroup(_) => continue,
+            Mention::Table(name) => (has(name), format!("table '{name}'")),
+            Mention::Proxy(name) => (has_proxy(name, |_| true), format!("proxy '{name}'")),
+            Mention::Frontend(name) => {
+                (has_proxy(name, Kind::is_frontend), format!("frontend '{name}'"))
+            }
+            Mention::Backend(name) => {
+                (has_proxy(name, Kind::is_backend), format!("backend '{name}'"))
+            }
+            Mention::Server(backend, name) => {
+                let found = named(backend).flat_map(|it| &it.servers).any(|it| it.name == *name);
+                (found, format!("server '{backend}/{name}'"))
+            }
+        };
+        if !exists {
+            report_error(context, Consistency::Undefined, span, format!("unable to find {what}"));
+        }
+    }
+    let lacks_resolvers =
+        |name: &str| name != "default" && config.resolvers.iter().all(|it| it.name != name);
+    for proxy in config.proxies.iter().filter(|proxy| !proxy.disabled) {
+        let without = proxy.stick_table.is_none();
+        if without && proxy.stick_rules.iter().any(|rule| rule.table.is_none()) {
+            let message =
+                format!("Proxy '{}': unable to find stick-table '{}'.", proxy.name, proxy.name);
+            report_error(context, Consistency::Undefined, proxy.place, message);
+        }
+        for rule in &proxy.stick_rules {
+            check_key(context, config, proxy, &rule.key, rule.table.as_deref(), proxy.place);
+        }
+        for server in &proxy.servers {
+            if let Some(name) = server.resolvers.as_ref().filter(|name| lacks_resolvers(name)) {
+                let message = format!(
+                    "backend '{}', server '{}': unable to find required resolvers '{name}'",
+                    proxy.name, server.name
+                );
+                report_error(context, Consistency::Undefined, server.place, message);
+            }
+        }
+        let peers = proxy.stick_table.as_ref().and_then(|table| table.peers.as_ref());
+        if let Some(name) = peers.filter(|name| config.peers.iter().all(|it| it.name != **name)) {
+            let message = format!("Proxy '{}': unable to find sync peers '{name}'.", proxy.name);
+            report_error(context, Consistency::Undefined, proxy.place, message);
+        }
+        if let Some(mail) = proxy.email.as_ref().filter(|it| it.is_complete())
+            && config.mailers.iter().all(|it| it.name != mail.mailers)
+        {
+            let message =
+                format!("Proxy '{}': unable to find mailers '{}'.", proxy.name, mail.mailers);
+            report_error(context, Consistency::Undefined, proxy.place, message);
+        }
+        let rules = proxy
+            .request_rules
+            .iter()
+            .chain(&proxy.response_rules)
+            .chain(&proxy.connection_rules)
+            .chain(&proxy.session_rules)
+            .chain(&proxy.content_rules.0);
+        for rule in rules {
+            if let Action::Resolve { resolvers, .. } = &rule.action
+                && lacks_resolvers(resolvers)
+            {
+                let message = format!("unable to find resolvers '{resolvers}' for 'do-resolve'");
+                report_error(context, Consistency::Undefined, rule.place, message);
+            }
+            if let Action::Track { counter, key, table } = &rule.action {
+                if table.is_none() && proxy.stick_table.is_none() {
+                    let message = format!(
+                        "Proxy '{}': unable to find table '{}' referenced by a 'track-sc' rule",
+                        proxy.name, proxy.name
+                    );
+                    report_error(context, Consistency::Undefined, rule.place, message);
+                }
+                check_counter(context, config, *counter, rule.place);
+                check_key(context, config, proxy, key, table.as_deref(), rule.place);
+            }
+        }
+    }
+}
+
+/// Finds a stick table by its proxy's name, or by `section/table` in a `peers` section.
+fn table_named<'a>(config: &'a Config, name: &str) -> Option<&'a StickTable> {
+    let Some((section, name)) = name.split_once('/') else {
+        let mut named = config.proxies.iter().filter(|it| *it.name == *name);
+        return named.find_map(|it| it.stick_table.as_ref());
+    };
+    let sections = config.peers.iter().filter(|it| it.name == section);
+    sections.flat_map(|it| &it.tables).find(|it| it.0 == name).map(|it| &it.1)
+}
+
+/// Checks that a sticky counter exists. One that is out of range tracks nothing, so limits based on it never match.
+fn check_counter(context: &mut Context<'_>, config: &Config, counter: usize, span: Span) {
+    let max = config.global.tune.stick_counters;
+    if counter >= max {
+        let message = format!("'track-sc{counter}' is out of range: there are {max} counters");
+        let finding = Finding::error(Consistency::Undefined, message).at(span, "");
+        let wanted = counter.saturating_add(1);
+        context
+            .findings
+            .push(finding.help(format!("set 'tune.stick-counters {wanted}' in 'global'")));
+    }
+}
+
+/// Warns about a binary key in a table of another type. It is not an address, so an IP table gets
+/// no entries. As an integer it is usually 0, so all clients share one entry.
+fn check_key(
+    context: &mut Context<'_>,
+    config: &Config,
+    proxy: &Proxy,
+    key: &Expression,
+    table: Option<&str>,
+    span: Span,
+) {
+    if key.kind() != Type::Binary {
+        return;
+    }
+    let name = table.unwrap_or(&proxy.name);
+    let kind = table_named(config, name).map(|it| it.settings.kind);
+    if let Some(kind @ (KeyType::Ip | KeyType::Ipv6 | KeyType::Integer)) = kind {
+        let message = format!(
+            "Proxy '{}': stick-table '{name}' uses a type incompatible with its key: '{}' cannot distinguish binary keys",
+            proxy.name,
+            kind.word()
+        );
+        let finding = Finding::warning(Usage::Value, message).at(span, "");
+        context.findings.push(finding.help("binary keys need 'type binary len <n>'"));
     }
 }

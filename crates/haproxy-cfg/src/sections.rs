@@ -25,7 +25,7 @@ use crate::{
 };
 
 pub(crate) static GLOBAL: &[&[crate::keyword::Keyword<Global>]] =
-    &[global::KEYWORDS, global::without_effect::KEYWORDS];
+    &[global::KEYWORDS, global::WITHOUT_EFFECT];
 pub(crate) static PROXY: &[&[crate::keyword::Keyword<Draft>]] =
     &[proxy::KEYWORDS, option::OPTIONS, crate::check::OPTIONS, stats::KEYWORDS];
 
