@@ -32,9 +32,9 @@ pub struct Engine {
     pub most_waiting: usize,
     /// `option continue-on-error`: send the later events of a request even after one has failed.
     pub goes_on: bool,
-    /// `option force-set-var`: the agent may create variables that are not registered.
+    /// `option force-set-var`: the agent may create `proc` variables that are not registered.
     pub trusted: bool,
-    /// `register-var-names`: variables that the agent may always create, without the prefix.
+    /// `register-var-names`: `proc` variables that the agent may always create, without the prefix.
     pub registered: Vec<String>,
     /// `option set-on-error`
     pub error: Option<variables::Name>,
