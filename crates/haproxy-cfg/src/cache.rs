@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::arguments::{Args, Fault, bad};
 use crate::context::Context;
 use crate::diagnostics::{Consistency, Finding, HaproxyLevel, Usage};
-use crate::keyword::{Table, field, key, place::ANY};
+use crate::keyword::{Table, allowed_in::ANY, field, key};
 use crate::lexer::Word;
 use crate::model::section::Cache;
 use crate::reader::Section;
@@ -15,14 +15,14 @@ use crate::small_sections::lines;
 use crate::value::{NUMBER, put, range};
 
 static KEYWORDS: Table<Cache> = &[&[
-    // Mebibytes, until the section is over.
+    // The size is in mebibytes until the end of the section.
     field("total-max-size", range(0, 4095), |it| &mut it.size),
     field("max-object-size", NUMBER, |it| &mut it.largest),
     key("max-age", "<seconds>", ANY, |_, it, args| {
         if args.blank("0") {
             return put(&mut it.longest, Duration::ZERO);
         }
-        // As in HAProxy, what is no number does not keep the file from being used.
+        // As in HAProxy, an invalid number is not an error.
         let word = args.need("a number of seconds")?;
         let digits = word.text.bytes().take_while(u8::is_ascii_digit).count();
         let seconds = word.text[..digits].parse::<u32>().unwrap_or(0);
@@ -31,7 +31,7 @@ static KEYWORDS: Table<Cache> = &[&[
                 "'max-age' takes a number of seconds: '{}' is read as {seconds}",
                 word.text
             );
-            args.warnings.push(Finding::warning(Usage::Value, message).at(word.place, ""));
+            args.warnings.push(Finding::warning(Usage::Value, message).at(word.span, ""));
         }
         put(&mut it.longest, Duration::from_secs(seconds.into()))
     }),
@@ -40,7 +40,7 @@ static KEYWORDS: Table<Cache> = &[&[
         if !it.varies && !args.flag("off") {
             let message =
                 "'process-vary' expects \"on\" or \"off\" (enable or disable vary processing)";
-            args.warnings.push(Finding::warning(Usage::Value, message).at(args.place, ""));
+            args.warnings.push(Finding::warning(Usage::Value, message).at(args.span, ""));
             args.rest();
         }
         Ok(())
@@ -66,7 +66,7 @@ pub(crate) fn section(section: &Section, context: &mut Context<'_>) {
     let before = errors(context);
     lines(KEYWORDS, section, context, &mut cache);
     let whole = cache.size << 20;
-    let place = head.place.to(name.place);
+    let span = head.span.to(name.span);
     let wrong = if context.caches.iter().any(|it| *it.name == *name.text) {
         Some((Consistency::Duplicate.into(), format!("Duplicate cache name '{}'.", name.text)))
     } else if whole == 0 && errors(context) == before {
@@ -82,7 +82,7 @@ pub(crate) fn section(section: &Section, context: &mut Context<'_>) {
     };
     if let Some((code, message)) = wrong {
         let code: crate::Code = code;
-        context.findings.push(Finding::error(code, message).at(place, ""));
+        context.findings.push(Finding::error(code, message).at(span, ""));
     }
     cache.size = whole;
     if cache.largest == 0 {
@@ -91,7 +91,7 @@ pub(crate) fn section(section: &Section, context: &mut Context<'_>) {
     context.caches.push(Arc::new(cache));
 }
 
-/// The name of a cache that must exist.
+/// Parses the name of an existing cache.
 pub(crate) fn named(context: &Context<'_>, args: &mut Args<'_>) -> Result<Arc<str>, Fault> {
     let word: &Word = args.need("a cache name")?;
     match context.caches.iter().find(|it| *it.name == *word.text) {

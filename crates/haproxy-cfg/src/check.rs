@@ -19,21 +19,21 @@ pub(crate) use script::{http_check, tcp_check};
 use crate::arguments::{Args, Fault};
 use crate::context::Context;
 use crate::diagnostics::{Finding, Usage};
-use crate::keyword::{Keyword, key, place::BACK};
+use crate::keyword::{Keyword, allowed_in::BACK, key};
 use crate::model::check::{Checks, Expect, Expected, HttpRequest, Step, StepAction};
 use crate::proxy;
 
-/// What is asked of a server.
+/// The type of a health check.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub enum CheckKind {
-    /// The connection stands (and the TLS session, where there is one).
+    /// Passes if the connection, and the TLS session if configured, is established.
     #[default]
     Connect,
     /// `option httpchk` with `http-check` lines.
     Http(Vec<Step>),
     /// `option tcp-check` with `tcp-check` lines.
     Tcp(Vec<Step>),
-    /// `option redis-check` and its siblings.
+    /// `option redis-check` or another protocol-specific check.
     Protocol(Conversation),
     /// `option external-check`: the command and its `PATH`.
     External {
@@ -48,7 +48,7 @@ pub enum CheckKind {
 macro_rules! check {
     ($name:literal, $arguments:literal, $read:expr) => {
         key($name, $arguments, BACK, |context, draft: &mut proxy::Draft, args| {
-            draft.proxy.places.checks = Some(args.place);
+            draft.proxy.places.checks = Some(args.span);
             draft.checks.kind = match args.on() {
                 true => $read(context, &mut draft.checks, args)?,
                 false => CheckKind::Connect,
@@ -59,7 +59,7 @@ macro_rules! check {
     };
 }
 
-/// The same for a protocol: its function returns a [`Conversation`].
+/// Like `check!`, for a protocol whose function returns a [`Conversation`].
 macro_rules! protocol {
     ($name:literal, $arguments:literal, $read:path) => {
         check!($name, $arguments, |_: &mut _, _: &mut _, args| $read(args).map(CheckKind::Protocol))
@@ -80,27 +80,28 @@ pub(crate) static OPTIONS: &[Keyword<proxy::Draft>] = &[
     protocol!("option ldap-check", "", ldap::check),
     protocol!("option spop-check", "", spop::check),
     check!("option external-check", "", |_: &mut _, _: &mut _, _: &mut _| {
-        // Its command comes with `external-check`.
+        // The command is set by `external-check command`.
         Ok::<_, Fault>(CheckKind::External { command: String::new(), path: None })
     }),
 ];
 
-/// What is read of them so far.
+/// The check settings that have been parsed so far.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Draft {
-    /// What `option …` chose, without what other lines say of it.
+    /// The type that `option …` selected, without the settings from other lines.
     kind: CheckKind,
     /// The request of `option httpchk`.
     request: Option<HttpRequest>,
-    /// The first request of `defaults`, once a proxy's own lines have replaced it. It is still sent if they expect an answer and ask nothing.
+    /// The first request of `defaults`, after the proxy's own lines have replaced it. It is still
+    /// sent if those lines have an `expect` but no `send`.
     replaced: Option<HttpRequest>,
-    /// The script for HTTP came from `defaults`: the first line of a proxy's own replaces it.
+    /// The `http-check` steps come from `defaults`, so the proxy's first own step replaces them.
     inherits_http: bool,
-    /// Likewise the one for TCP.
+    /// The `tcp-check` steps come from `defaults`, so the proxy's first own step replaces them.
     inherits_tcp: bool,
     /// `http-check`
     http: Vec<Step>,
-    /// Its first `send` has a URI.
+    /// Whether the first `http-check send` has a URI.
     has_uri: bool,
     /// `tcp-check`
     tcp: Vec<Step>,
@@ -113,7 +114,8 @@ pub(crate) struct Draft {
 }
 
 impl Draft {
-    /// A section is made of these `defaults`. It gets their `tcp-check` lines only with their `option tcp-check`.
+    /// Marks the settings as inherited from `defaults`. `tcp-check` lines are inherited only
+    /// together with `option tcp-check`.
     pub(crate) fn inherit(&mut self) {
         (self.inherits_http, self.inherits_tcp) = (true, true);
         if !matches!(self.kind, CheckKind::Tcp(_)) {
@@ -121,8 +123,8 @@ impl Draft {
         }
     }
 
-    /// A proxy begins to say itself what it wants of HTTP.
-    fn begin_http(&mut self) {
+    /// Discards the inherited HTTP steps before the proxy's first own HTTP check line.
+    fn start_http(&mut self) {
         if std::mem::take(&mut self.inherits_http) {
             let request = self.request.take();
             let sent = first_request(&mut self.http).map(|first| {
@@ -134,18 +136,18 @@ impl Draft {
         }
     }
 
-    /// Likewise of TCP.
-    fn begin_tcp(&mut self) {
+    /// Discards the inherited TCP steps before the proxy's first own `tcp-check` line.
+    fn start_tcp(&mut self) {
         if std::mem::take(&mut self.inherits_tcp) {
             self.tcp.clear();
         }
     }
 
-    /// Everything together.
+    /// Combines all settings into the final check.
     pub(crate) fn finish(&self) -> Result<Checks, String> {
         let kind = match &self.kind {
             CheckKind::Tcp(_) => CheckKind::Tcp(self.tcp.clone()),
-            CheckKind::Http(_) if !self.speaks_http() => CheckKind::Tcp(self.http.clone()),
+            CheckKind::Http(_) if !self.sends_request() => CheckKind::Tcp(self.http.clone()),
             CheckKind::Http(_) => CheckKind::Http(self.script()),
             CheckKind::External { .. } => {
                 let missing = "'option external-check' needs 'external-check command'";
@@ -157,15 +159,16 @@ impl Draft {
         Ok(Checks { kind, disable_on_404: self.disable_on_404, send_state: self.send_state })
     }
 
-    /// A proxy's own lines replace the request of `defaults` too: with `connect` alone, HAProxy asks nothing.
-    fn speaks_http(&self) -> bool {
-        let speaks =
+    /// Whether the check sends an HTTP request. A proxy's own lines also replace the request of
+    /// `defaults`, so with only `connect`, HAProxy sends nothing.
+    fn sends_request(&self) -> bool {
+        let is_http =
             |step: &Step| matches!(step.action, StepAction::Request(_) | StepAction::Expect(_));
-        self.request.is_some() || self.http.iter().any(speaks)
+        self.request.is_some() || self.http.iter().any(is_http)
     }
 
-    /// The first `http-check send` and the request of `option httpchk` are one: what the former does
-    /// not say, the latter does. Without any `expect`, 2xx and 3xx are good.
+    /// The HTTP steps. The first `http-check send` is merged with the request of `option httpchk`,
+    /// which supplies its defaults. Without any `expect`, 2xx and 3xx pass.
     fn script(&self) -> Vec<Step> {
         let mut steps = self.http.clone();
         match first_request(&mut steps) {
@@ -200,7 +203,7 @@ impl Draft {
     }
 }
 
-/// Gives the first `http-check send` what it does not say, from the request of `option httpchk`.
+/// Fills the unset parts of the first `http-check send` from the request of `option httpchk`.
 fn complete(first: &mut HttpRequest, request: &HttpRequest, has_uri: bool) {
     if first.method.is_empty() {
         first.method.clone_from(&request.method);
@@ -259,7 +262,7 @@ fn httpchk(
     let version = lines.next().unwrap_or("HTTP/1.0").trim().to_owned();
     for line in lines.filter(|line| !line.is_empty()) {
         let (name, value) = line.split_once(':').unwrap_or((line, ""));
-        // Before HAProxy 2.2 it was plain text, in which `%` meant nothing.
+        // Before HAProxy 2.2 the value was plain text, in which `%` had no meaning.
         let format = context.format(&words[2].with_text(value.trim()));
         let value = format.unwrap_or_else(|_| sample::Format::literal(value.trim()));
         headers.push((name.trim().to_owned(), value));
@@ -268,7 +271,7 @@ fn httpchk(
         && let Some(word) = words.get(2)
     {
         let message = "'option httpchk' : hiding headers or body at the end of the version string is deprecated";
-        let finding = Finding::deprecated(Usage::Removed, message).at(word.place, "");
+        let finding = Finding::deprecated(Usage::Removed, message).at(word.span, "");
         context
             .findings
             .push(finding.help("Please, consider to use 'http-check send' directive instead"));
@@ -276,8 +279,8 @@ fn httpchk(
     if let Some(host) = words.get(3) {
         headers.push(("host".to_owned(), context.format(host)?));
     }
-    it.begin_http();
-    // What this line says goes before what an earlier `http-check send` has said.
+    it.start_http();
+    // The arguments of this line override those of an earlier `http-check send`.
     if let Some(first) = first_request(&mut it.http) {
         if let Some(earlier) = &it.request {
             complete(first, earlier, it.has_uri);

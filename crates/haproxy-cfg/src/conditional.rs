@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use crate::{VERSION, lexer};
 
-/// What `feature()` knows.
+/// The names for which `feature()` is true.
 pub const FEATURES: &[&str] = {
     let all = if lua::IS_THERE { ALL } else { ALL.split_at(1).1 };
     if cfg!(feature = "http3") { all } else { all.split_at(all.len() - 1).0 }
@@ -34,26 +34,26 @@ const ALL: &[&str] = &[
     "QUIC",
 ];
 
-/// What `enabled()` knows.
+/// The names for which `enabled()` is true.
 const ENABLED: &[&str] = &["EPOLL", "GETADDRINFO", "REUSEPORT"];
 
-/// What Debian's HAProxy is built with: a file takes the same branches here as there.
+/// The OpenSSL version of Debian's HAProxy, so that a file takes the same branches in both programs.
 const OPENSSL: &str = "3.0.0";
 
 /// The variable that names the version of HAProxy for which a file was written.
 pub(crate) const WRITTEN_FOR: &str = "STANDFAST_HAPROXY_VERSION";
 
-/// Versions from which somebody may come, beside [`VERSION`].
-const LATER: [&str; 8] = ["2.7", "2.8", "2.9", "3.0", "3.1", "3.2", "3.3", "3.4"];
+/// The HAProxy versions after [`VERSION`] that a file may have been written for.
+const LATER_VERSIONS: [&str; 8] = ["2.7", "2.8", "2.9", "3.0", "3.1", "3.2", "3.3", "3.4"];
 
-/// The deepest nesting of parentheses and `!`.
-const DEEPEST: u32 = 64;
+/// The maximum nesting of parentheses and `!`.
+const MAX_DEPTH: u32 = 64;
 
-/// Whether an expression holds.
+/// Evaluates an expression.
 ///
 /// # Errors
-/// The byte at which it is not understood, and why.
-pub(crate) fn holds(
+/// The byte offset and description of a syntax error.
+pub(crate) fn evaluate(
     text: &str,
     variable: &dyn Fn(&str) -> Option<String>,
 ) -> Result<bool, lexer::SyntaxError> {
@@ -61,49 +61,52 @@ pub(crate) fn holds(
     let value = parser.any()?;
     parser.spaces();
     if parser.at < text.len() {
-        Err(parser.broken("unparsable conditional expression"))
+        Err(parser.error("unparsable conditional expression"))
     } else {
         Ok(value)
     }
 }
 
-/// Whether a later HAProxy would decide otherwise than we do, and nobody has said which one is meant.
-pub(crate) fn is_unsure(text: &str, variable: &dyn Fn(&str) -> Option<String>) -> bool {
+/// Whether a later HAProxy version evaluates the expression differently, while no version is specified.
+pub(crate) fn depends_on_version(text: &str, variable: &dyn Fn(&str) -> Option<String>) -> bool {
     let with = |later: &str| {
-        holds(text, &|name| if name == WRITTEN_FOR { Some(later.into()) } else { variable(name) })
+        evaluate(text, &|name| {
+            if name == WRITTEN_FOR { Some(later.into()) } else { variable(name) }
+        })
     };
-    variable(WRITTEN_FOR).is_none() && LATER.iter().any(|it| with(it) != holds(text, variable))
+    variable(WRITTEN_FOR).is_none()
+        && LATER_VERSIONS.iter().any(|it| with(it) != evaluate(text, variable))
 }
 
-/// The version of HAProxy for which a file was written: some text means something else since 2.6.
+/// The HAProxy version for which a file was written. Some lines have changed their meaning since 2.6.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WrittenFor(Option<(u32, u32, i64)>);
 
 impl WrittenFor {
-    /// The one that [`WRITTEN_FOR`] names, or else ours.
+    /// The version in [`WRITTEN_FOR`], or else [`VERSION`].
     pub(crate) fn named(variable: &dyn Fn(&str) -> Option<String>) -> Self {
         Self(variable(WRITTEN_FOR).and_then(|text| named_version(&text)))
     }
 
-    /// It is of this branch, or of a later one.
+    /// Whether the version is in this branch or a later one.
     #[must_use]
     pub fn is_at_least(self, major: u32, minor: u32) -> bool {
         self.numbers() >= (major, minor, 0)
     }
 
-    /// The same for a version that a condition or a script names, such as `2.6.12` or `3.0-dev3`.
+    /// Like [`Self::is_at_least`], for a version string from a condition or a script, such as `2.6.12` or `3.0-dev3`.
     #[must_use]
     pub fn is_at_least_named(self, wanted: &str) -> bool {
         self.numbers() >= version(wanted)
     }
 
     fn numbers(self) -> (u32, u32, i64) {
-        static OURS: LazyLock<(u32, u32, i64)> = LazyLock::new(|| version(VERSION));
-        self.0.unwrap_or_else(|| *OURS)
+        static DEFAULT: LazyLock<(u32, u32, i64)> = LazyLock::new(|| version(VERSION));
+        self.0.unwrap_or_else(|| *DEFAULT)
     }
 }
 
-/// A value of [`WRITTEN_FOR`]: `3.2.4`, or `3.2` for the last one of that branch.
+/// Parses a value of [`WRITTEN_FOR`]: `3.2.4`, or `3.2` for the latest release of that branch.
 pub(crate) fn named_version(text: &str) -> Option<(u32, u32, i64)> {
     let numbers: Option<Vec<u32>> = text.split('.').map(|it| it.parse().ok()).collect();
     match numbers?[..] {
@@ -121,7 +124,7 @@ struct Parser<'a> {
 }
 
 impl Parser<'_> {
-    fn broken(&self, message: &str) -> lexer::SyntaxError {
+    fn error(&self, message: &str) -> lexer::SyntaxError {
         (self.at, message.to_owned())
     }
 
@@ -159,8 +162,8 @@ impl Parser<'_> {
     }
 
     fn term(&mut self) -> Result<bool, lexer::SyntaxError> {
-        if self.depth > DEEPEST {
-            return Err(self.broken("expression nested too deeply"));
+        if self.depth > MAX_DEPTH {
+            return Err(self.error("expression nested too deeply"));
         }
         self.depth += 1;
         let value = self.plain_term();
@@ -174,13 +177,9 @@ impl Parser<'_> {
         }
         if self.take("(") {
             let value = self.any()?;
-            return if self.take(")") {
-                Ok(value)
-            } else {
-                Err(self.broken("missing closing ')'"))
-            };
+            return if self.take(")") { Ok(value) } else { Err(self.error("missing closing ')'")) };
         }
-        let begin = self.at;
+        let start = self.at;
         let sign = usize::from(self.rest().starts_with(['-', '+']));
         let length = self.rest()[sign..]
             .find(|it: char| !(it.is_ascii_alphanumeric() || it == '_'))
@@ -195,15 +194,15 @@ impl Parser<'_> {
         }
         let call = self.rest().strip_prefix('(').and_then(lexer::arguments);
         let Some((arguments, used)) = call else {
-            self.at = begin;
-            return Err(self.broken("unparsable conditional expression"));
+            self.at = start;
+            return Err(self.error("unparsable conditional expression"));
         };
         self.at += 1 + used;
         let value = self.predicate(&word, &arguments);
         if value.is_none() {
-            self.at = begin;
+            self.at = start;
         }
-        value.ok_or_else(|| self.broken("unparsable conditional expression"))
+        value.ok_or_else(|| self.error("unparsable conditional expression"))
     }
 
     fn predicate(&self, name: &str, arguments: &[String]) -> Option<bool> {
@@ -229,7 +228,7 @@ impl Parser<'_> {
     }
 }
 
-/// `2.6-dev3` comes before `2.6.0`.
+/// Parses a version into a sortable tuple. `2.6-dev3` sorts before `2.6.0`.
 fn version(text: &str) -> (u32, u32, i64) {
     let mut numbers = text.split(['.', '-']);
     let mut number = || numbers.next().and_then(|it| it.parse().ok()).unwrap_or(0);
@@ -265,12 +264,12 @@ mod tests {
             ("-1000 && 200", true),
             ("", false),
         ] {
-            assert_eq!(holds(text, &variable), Ok(value), "{text}");
+            assert_eq!(evaluate(text, &variable), Ok(value), "{text}");
         }
         for text in ["foo(1)", "1 1", "(1", "defined(HOME", "200rrr", "-", "-defined(HOME)"] {
-            assert!(holds(text, &variable).is_err(), "{text}");
+            assert!(evaluate(text, &variable).is_err(), "{text}");
         }
-        assert!(holds(&"(".repeat(100_000), &variable).is_err());
-        assert!(holds(&"!".repeat(100_000), &variable).is_err());
+        assert!(evaluate(&"(".repeat(100_000), &variable).is_err());
+        assert!(evaluate(&"!".repeat(100_000), &variable).is_err());
     }
 }

@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use crate::acme::{self, AcmeOptions, HasAcmeOptions};
 use crate::arguments::{Args, Fault};
 use crate::context::Context;
-use crate::keyword::{Keyword, Table, field, ignored_option, key, option, options, place::ANY};
+use crate::keyword::{
+    Keyword, Table, allowed_in::ANY, field, ignored_option, key, option, options,
+};
 use crate::lexer::Word;
 use crate::model::bind::Certificate;
 use crate::pem;
@@ -17,13 +19,13 @@ use crate::value::{NAME, ON_OFF, put, set, text};
 
 /// A certificate of a store.
 pub(crate) struct Stored {
-    /// What `crt` may call it.
+    /// The names by which `crt` can refer to the certificate.
     names: Vec<String>,
     file: PathBuf,
     certificates: Vec<Certificate>,
 }
 
-/// A section while it is read.
+/// A `crt-store` section being parsed.
 struct Draft {
     name: String,
     crt_base: Option<PathBuf>,
@@ -39,12 +41,12 @@ struct Load {
     response: Option<String>,
     issuer: Option<String>,
     ocsp_update: Option<bool>,
-    wish: AcmeOptions,
+    acme: AcmeOptions,
 }
 
 impl HasAcmeOptions for Load {
-    fn wish(&mut self) -> &mut AcmeOptions {
-        &mut self.wish
+    fn acme(&mut self) -> &mut AcmeOptions {
+        &mut self.acme
     }
 }
 
@@ -85,7 +87,7 @@ pub(crate) fn section(section: &Section, context: &mut Context<'_>) {
     lines(SECTION, section, context, &mut draft);
 }
 
-/// Reads the arguments of a `load` line that stands in no section.
+/// Parses the arguments of a `load` line outside any `crt-store` section.
 pub(crate) fn unnamed(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<(), Fault> {
     let (crt_base, key_base) = (context.crt_base.clone(), context.key_base.clone());
     load(context, &mut Draft { name: String::new(), crt_base, key_base }, args)
@@ -102,19 +104,19 @@ fn load(context: &mut Context<'_>, store: &mut Draft, args: &mut Args<'_>) -> Re
         names.push(word.text.clone());
     }
     names.extend(load.alias.as_deref().map(own));
-    // What the runtime API calls it.
+    // The certificate's name in the runtime API.
     let name = load.alias.as_ref().or((!store.name.is_empty()).then_some(&word.text));
     let name = name.map_or_else(|| file.clone(), |name| own(name).into());
     let key = load.key.as_ref().map(|key| based(store.key_base.as_ref(), key));
-    let called = name.clone();
+    let api_name = name.clone();
     let read = |context: &mut Context<'_>| {
         let mut found = tls::certificate(context, &word, (&file, key.as_deref()), &[])?;
         if let [one] = &mut found[..] {
-            one.path = called;
+            one.path = api_name;
         }
         Ok(found)
     };
-    let mut certificates = acme::leave(context, &word, (name, &file), &load.wish, read)?;
+    let mut certificates = acme::load_or_manage(context, &word, (name, &file), &load.acme, read)?;
     if let (Some(path), [one]) = (&load.response, &mut certificates[..]) {
         let response =
             context.binary_file(&word, &based(store.crt_base.as_ref(), path).to_string_lossy())?;
@@ -129,7 +131,7 @@ fn load(context: &mut Context<'_>, store: &mut Draft, args: &mut Args<'_>) -> Re
     Ok(())
 }
 
-/// The certificates of a store that a line names, by a name there or by their file, and that file.
+/// Finds stored certificates by their name in the store or by their file. Returns them with that file.
 pub(crate) fn find(
     context: &Context<'_>,
     name: &str,
@@ -141,9 +143,9 @@ pub(crate) fn find(
     Some((found.certificates.clone(), found.file.clone()))
 }
 
-/// The certificate that a store has of this entry of a folder, with all that the store says of it.
+/// The stored certificate for this directory entry, with its settings from the store.
 pub(crate) fn of_entry(context: &Context<'_>, entry: &Path) -> Option<Certificate> {
-    let file = context.overlay.whole(entry);
+    let file = context.overlay.resolve(entry);
     context.stored.iter().flat_map(|it| &it.certificates).find(|it| it.file == file).cloned()
 }
 
@@ -157,7 +159,7 @@ mod tests {
     use crate::{Memory, Options};
 
     #[test]
-    fn a_line_has_the_response_that_the_store_names() {
+    fn a_bind_line_gets_the_ocsp_response_of_the_store() {
         let text = "crt-store\n crt-base /\n load crt a.pem ocsp a.der\nfrontend f\n bind :443 ssl crt /a.pem\n";
         let pem = "-----BEGIN CERTIFICATE-----\n-----BEGIN PRIVATE KEY-----\n";
         let here = Memory::new().with("/cfg", text).with("/a.pem", pem).with("/a.der", "good");

@@ -12,24 +12,24 @@ use crate::reader::Section;
 /// A `defaults` section.
 pub(crate) struct Defaults {
     pub(crate) name: Option<String>,
-    /// Where it begins.
-    pub(crate) place: Span,
-    /// What proxies get from it.
+    /// The location of the section header.
+    pub(crate) span: Span,
+    /// The settings that proxies inherit.
     pub(crate) draft: Box<Draft>,
-    /// Who is made of it, as bits.
+    /// The types of sections that have inherited from this one, as bits.
     pub(crate) users: u8,
-    /// No proxy that runs is: see [`is_unused`].
+    /// Whether no enabled proxy inherits from this section: see [`is_unused`].
     pub(crate) is_idle: bool,
 }
 
 const FRONTEND: u8 = 1;
 const BACKEND: u8 = 2;
-/// A section that names it, one that does not.
+/// A section that inherits with `from`, and one that inherits implicitly.
 const NAMED: u8 = 4;
 const UNNAMED: u8 = 8;
 
-/// Whether none of the `later` sections can be made of the `defaults` with this name, but for proxies that are `disabled`.
-/// The heads are read as `sections::one` reads them.
+/// Whether none of the `later` sections, except `disabled` proxies, can inherit from the `defaults`
+/// with this name. Section headers are interpreted as in `sections::parse_proxy`.
 pub(crate) fn is_unused(name: &str, own: &Section, later: &[Section]) -> bool {
     let mut is_last = true;
     !later.iter().any(|section| {
@@ -45,19 +45,20 @@ pub(crate) fn is_unused(name: &str, own: &Section, later: &[Section]) -> bool {
     })
 }
 
-/// Whether the lines of a proxy, or else those of its `defaults`, switch it off.
+/// Whether a proxy is disabled by its own lines, or else by those of its `defaults`.
 fn is_disabled(defaults: &Section, proxy: &Section) -> bool {
     let mut words = defaults.lines.iter().chain(&proxy.lines).map(|it| it.words[0].text.as_str());
     words.rfind(|word| matches!(*word, "disabled" | "enabled")) == Some("disabled")
 }
 
 impl Defaults {
-    /// A section at `place` is made of it (`None`: another `defaults`). Returns what is wrong with that.
+    /// Records that the section at `span` inherits from this one; `kind` is `None` for another
+    /// `defaults`. Returns a finding if that is invalid or ambiguous.
     pub(crate) fn used_by(
         &mut self,
         kind: Option<Kind>,
         named: bool,
-        place: Span,
+        span: Span,
     ) -> Option<Finding> {
         let before = self.users;
         self.users |= match kind {
@@ -66,9 +67,9 @@ impl Defaults {
             _ => 0,
         } | if named { NAMED } else { UNNAMED };
         let proxy = &self.draft.proxy;
-        let opening = [&proxy.connection_rules, &proxy.session_rules];
-        let opening = opening.iter().any(|rules| !rules.is_empty());
-        let answering = !proxy.answer_rules.0.is_empty();
+        let connection_rules = [&proxy.connection_rules, &proxy.session_rules];
+        let connection_rules = connection_rules.iter().any(|rules| !rules.is_empty());
+        let has_response_rules = !proxy.answer_rules.0.is_empty();
         let rules = self.has_rules();
         let message = match kind {
             None if rules => {
@@ -77,11 +78,11 @@ impl Defaults {
             Some(Kind::Listen) if rules => {
                 "a listen section cannot inherit from a defaults section defining TCP/HTTP rules"
             }
-            Some(Kind::Backend) if opening => {
+            Some(Kind::Backend) if connection_rules => {
                 "a backend section cannot inherit from a defaults section defining \
                  'tcp-request connection' or 'tcp-request session' rules"
             }
-            Some(Kind::Frontend) if answering => {
+            Some(Kind::Frontend) if has_response_rules => {
                 "a frontend section cannot inherit from a defaults section defining \
                  'tcp-response content' rules"
             }
@@ -95,22 +96,22 @@ impl Defaults {
             {
                 let message = "the last defaults section is used implicitly here and by name elsewhere: \
                                always use 'from', or add a defaults section that no 'from' refers to";
-                let finding = Finding::warning(Consistency::Inherited, message).at(place, "");
-                return Some(finding.also(self.place, "the defaults section"));
+                let finding = Finding::warning(Consistency::Inherited, message).at(span, "");
+                return Some(finding.also(self.span, "the defaults section"));
             }
             _ => return None,
         };
-        let finding = Finding::error(Consistency::Inherited, message).at(place, "");
-        Some(finding.also(self.place, "the defaults section"))
+        let finding = Finding::error(Consistency::Inherited, message).at(span, "");
+        Some(finding.also(self.span, "the defaults section"))
     }
 
-    /// Keeps for its proxies what these mentions of its lines say about groups.
-    pub(crate) fn note_groups(&mut self, mentions: &[(Span, Mention)]) {
-        for (place, mention) in mentions {
+    /// Stores the unknown user groups in this section's rules, to be reported for each proxy that inherits them.
+    pub(crate) fn record_groups(&mut self, mentions: &[(Span, Mention)]) {
+        for (span, mention) in mentions {
             if let Mention::UnknownGroup(message) = mention
                 && self.has_rules()
             {
-                self.draft.unknown_groups.push((*place, message.clone()));
+                self.draft.unknown_groups.push((*span, message.clone()));
             }
         }
     }
@@ -128,7 +129,7 @@ impl Defaults {
         lists.into_iter().flatten().chain(&proxy.after_rules)
     }
 
-    /// `track-sc` without a table: `defaults` have none of their own.
+    /// The error for `track-sc` without a table, because `defaults` has no table of its own.
     pub(crate) fn lacks_table(&self) -> Option<Finding> {
         let proxy = &self.draft.proxy;
         let all = self.rules().chain(&proxy.connection_rules).chain(&proxy.session_rules);

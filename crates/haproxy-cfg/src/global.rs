@@ -1,7 +1,5 @@
 //! The keywords of `global`.
 
-pub(crate) mod without_effect;
-
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -12,7 +10,8 @@ use crate::algorithms::{self, List};
 use crate::arguments::{Args, Fault, bad, unenforced};
 use crate::context::Context;
 use crate::diagnostics::{Finding, Usage};
-use crate::keyword::{Keyword, done, field, key, listed, place::ANY};
+use crate::keyword::{Keyword, allowed_in::ANY, done, field, ignored, key, listed, reason};
+use crate::lexer::Word;
 use crate::model::Global;
 use crate::model::action::Set;
 use crate::model::bind::Versions;
@@ -24,12 +23,12 @@ use crate::value::{
     AMOUNT, COUNT, Choice as _, DELAY, FILE, FOLDER, LIMIT, NAME, NUMBER, ON, ON_OFF, SECONDS,
     SIZE, SWITCH, TIME, TIMEOUT, UNSIGNED, Value, push, put, range, set, text, words,
 };
-use crate::{address, bind, header_case, log, tls};
+use crate::{address, bind, log, tls};
 
-/// The size of a window of HTTP/2.
+/// The size of an HTTP/2 flow-control window.
 const WINDOW: Value = range(0, i32::MAX as u64);
 
-/// `on` or `off`, for a field that says that something is off.
+/// `on` or `off`, for a field that is `true` when the feature is off.
 const OFF_ON: Value = words(&[("on", false), ("off", true)]);
 
 const CIPHERS: &str = "only ECDHE with AES-GCM or ChaCha20-Poly1305; other ciphers have no effect";
@@ -44,8 +43,8 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     })
     .negatable(),
     key("maxconn", "<number>", ANY, |_, it: &mut Global, args| {
-        it.maxconn_place = Some(args.place);
-        put(&mut it.maxconn, Some(args.amount(u32::MAX.into())? as u32).filter(|most| *most > 0))
+        it.maxconn_place = Some(args.span);
+        put(&mut it.maxconn, Some(args.amount(u32::MAX.into())? as u32).filter(|max| *max > 0))
     }),
     field("maxconnrate", AMOUNT, |it| &mut it.max_connection_rate),
     field("maxsessrate", AMOUNT, |it| &mut it.max_session_rate),
@@ -56,7 +55,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
         let number: u32 = args.number(1..=u32::MAX)?;
         let message = "nbproc is not supported any more since HAProxy 2.5. Threads will automatically be \
                        used on multi-processor machines if available";
-        let finding = Finding::deprecated(Usage::Removed, message).at(args.place, "");
+        let finding = Finding::deprecated(Usage::Removed, message).at(args.span, "");
         context.findings.push(if number == 1 { finding.help("remove this line") } else { finding });
         Ok(())
     })
@@ -69,11 +68,11 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     key("setcap", "<capability>[,…]", ANY, |context, it, args| {
         let word = args.need("a list of capabilities")?;
         if let Some(more) = args.rest().first() {
-            context.not_acted_on("setcap arguments after a space", more.place);
+            context.warn_no_effect("setcap arguments after a space", more.span);
         }
         for name in word.text.split_terminator(',') {
             let name = [word.with_text(name)];
-            let mut name = Args::new("setcap", args.place, &name, args.prefix);
+            let mut name = Args::new("setcap", args.span, &name, args.prefix);
             it.capabilities.push(name.choice(Capability::WORDS)?);
         }
         Ok(())
@@ -149,7 +148,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
         &mut it.tls.trusting_scripts
     }),
     key("httpclient.resolvers.id", "<section>", ANY, |_, it, args| {
-        set(&mut it.own_resolvers, args.text("a 'resolvers' section").map(|it| (it, args.place)))
+        set(&mut it.own_resolvers, args.text("a 'resolvers' section").map(|it| (it, args.span)))
     }),
     key("httpclient.resolvers.prefer", "ipv4|ipv6", ANY, |_, it, args| {
         set(&mut it.own_ipv4_first, args.choice(&[("ipv4", true), ("ipv6", false)]))
@@ -187,10 +186,10 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     field("h1-accept-payload-with-any-method", ON, |it| &mut it.any_payload),
     key("h1-case-adjust", "<from> <to>", ANY, |_, it, args| {
         let (from, to) = (args.need("<from> and <to>")?, args.need("<from> and <to>")?);
-        push(&mut it.header_case, header_case::pair(&from.text, &to.text, to))
+        push(&mut it.header_case, case_adjustment(&from.text, &to.text, to))
     }),
     key("h1-case-adjust-file", "<file>", ANY, |context, it, args| {
-        it.header_case.extend(header_case::file(context, args.need("a file")?)?);
+        it.header_case.extend(case_adjustments(context, args.need("a file")?)?);
         Ok(())
     }),
     key("set-var", "<name> <expression>", ANY, |context, it, args| {
@@ -207,7 +206,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     }),
     key("default-path", "current|config|parent|origin <path>", ANY, |context, _, args| {
         let word = args.need("'current', 'config', 'parent' or 'origin'")?;
-        context.overlay.begin_at(match word.text.as_str() {
+        context.overlay.set_origin(match word.text.as_str() {
             "current" => Origin::Current,
             "config" => Origin::Config,
             "parent" => Origin::Parent,
@@ -227,7 +226,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
         ANY,
         |context, _, args| {
             while let Some(word) = args.word() {
-                args.begin(&format!("unix-bind {}", word.text), word.place);
+                args.start_keyword(&format!("unix-bind {}", word.text), word.span);
                 match word.text.as_str() {
                     "prefix" => context.unix.prefix = args.text("a path")?,
                     "mode" => context.unix.permissions.0 = Some(bind::mode(args)?),
@@ -277,7 +276,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
         },
     ),
     key("ssl-load-extra-del-ext", "", ANY, |context, _, _| {
-        put(&mut context.extras.cuts_ending, true)
+        put(&mut context.extras.strips_extension, true)
     }),
     key("ssl-skip-self-issued-ca", "", ANY, |context, _, _| {
         put(&mut context.extras.skips_roots, true)
@@ -368,14 +367,14 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     key("ssl-security-level", "<0..5>", ANY, |context, _, args| {
         let level = args.number(0..=5)?;
         let what = format!("ssl-security-level {level}");
-        algorithms::security_level(level, &what, args.place, &mut context.findings)
+        algorithms::security_level(level, &what, args.span, &mut context.findings)
     })
     .note("the level is always 2: a lower one has no effect, a higher one is an error"),
     key("ssl-provider", "<name>", ANY, |context, _: &mut Global, args| {
         if joined(args).to_ascii_lowercase().contains("fips") {
-            return Err(unenforced(&args.keyword, args.place, "there is no FIPS mode"));
+            return Err(unenforced(&args.keyword, args.span, "there is no FIPS mode"));
         }
-        context.not_acted_on(&args.keyword, args.place);
+        context.warn_no_effect(&args.keyword, args.span);
         Ok(())
     })
     .because("OpenSSL is not used; a value that asks for FIPS is an error")
@@ -505,8 +504,253 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     field("tune.lua.session-timeout", TIMEOUT, |it| &mut it.lua.session),
     field("tune.lua.service-timeout", TIMEOUT, |it| &mut it.lua.service),
     field("tune.lua.task-timeout", TIMEOUT, |it| &mut it.lua.task),
-    // ---- dealt with while the text is read ----------------------------------------------------
+    // ---- handled by the reader ----------------------------------------------------------------
     done(&["setenv", "presetenv", "unsetenv", "resetenv"], ANY),
+];
+
+/// The keywords of HAProxy 1.5 to 3.x that are accepted but have no effect, with one row for each reason.
+pub(crate) static WITHOUT_EFFECT: &[Keyword<Global>] = &[
+    done(
+        &[
+            "nosplice",
+            "noktls",
+            "nopoll",
+            "noevports",
+            "nokqueue",
+            "limited-quic",
+            "expose-experimental-directives",
+            "expose-deprecated-directives",
+        ],
+        ANY,
+    )
+    .negatable()
+    .note("not needed: Standfast always behaves this way"),
+    ignored(
+        &[
+            "51degrees-allow-unmatched",
+            "51degrees-cache-size",
+            "51degrees-data-file",
+            "51degrees-difference",
+            "51degrees-drift",
+            "51degrees-property-name-list",
+            "51degrees-property-separator",
+            "51degrees-use-performance-graph",
+            "51degrees-use-predictive-graph",
+            "deviceatlas-json-file",
+            "deviceatlas-log-level",
+            "deviceatlas-properties-cookie",
+            "deviceatlas-separator",
+            "wurfl-cache-size",
+            "wurfl-data-file",
+            "wurfl-information-list",
+            "wurfl-information-list-separator",
+            "wurfl-patch-file",
+        ],
+        ANY,
+    )
+    .because("device detection is not supported"),
+    ignored(
+        &[
+            "cpu-affinity",
+            "cpu-policy",
+            "cpu-set",
+            "max-threads-per-group",
+            "numa-cpu-mapping",
+            "thread-group",
+            "thread-groups",
+            "thread-hard-limit",
+        ],
+        ANY,
+    )
+    .because("threads are configured only by nbthread and cpu-map"),
+    ignored(&["stats bind-process"], ANY).because(reason::ONE_PROCESS),
+    ignored(&["shm-stats-file", "shm-stats-file-max-objects", "stats-file"], ANY)
+        .because("statistics are not saved; a reload with -W keeps the counters"),
+    ignored(
+        &[
+            "anonkey",
+            "debug",
+            "force-cfg-parser-pause",
+            "profiling.memory",
+            "stress-level",
+            "trace",
+            "tune.fail-alloc",
+            "warn-blocked-traffic-after",
+        ],
+        ANY,
+    )
+    .because("it belongs to HAProxy's debugging tools"),
+    ignored(
+        &[
+            "tune.glitches.kill.cpu-usage",
+            "tune.h1.be.glitches-threshold",
+            "tune.h1.fe.glitches-threshold",
+            "tune.h2.be.glitches-threshold",
+            "tune.h2.fe.glitches-threshold",
+            "tune.quic.be.sec.glitches-threshold",
+            "tune.quic.fe.sec.glitches-threshold",
+            "tune.quic.frontend.glitches-threshold",
+        ],
+        ANY,
+    )
+    .because("protocol glitches are not counted; the limits against floods are fixed"),
+    ignored(&["ssl-dh-param-file", "tune.ssl.default-dh-param"], ANY)
+        .because("DHE ciphers are not supported, only ECDHE"),
+    ignored(&["ssl-passphrase-cmd"], ANY).because("encrypted private keys are not supported"),
+    ignored(
+        &[
+            "ssl-engine",
+            "ssl-mode-async",
+            "ssl-provider-path",
+            "tune.ssl.certificate-compression",
+            "tune.ssl.force-private-cache",
+            "tune.ssl.keyupdate-rate-limit",
+            "tune.ssl.keyupdate-threshold",
+            "tune.ssl.ssl-ctx-cache-size",
+        ],
+        ANY,
+    )
+    .because("it configures OpenSSL, which Standfast does not use"),
+    ignored(
+        &[
+            "tune.quic.be.cc.cubic-min-losses",
+            "tune.quic.be.cc.hystart",
+            "tune.quic.be.cc.max-frame-loss",
+            "tune.quic.be.cc.max-win-size",
+            "tune.quic.be.cc.reorder-ratio",
+            "tune.quic.be.max-idle-timeout",
+            "tune.quic.be.stream.data-ratio",
+            "tune.quic.be.stream.max-concurrent",
+            "tune.quic.be.stream.rxbuf",
+            "tune.quic.be.tx.pacing",
+            "tune.quic.be.tx.udp-gso",
+        ],
+        ANY,
+    )
+    .because("HTTP/3 to servers is not supported"),
+    ignored(
+        &[
+            "tune.quic.cc-hystart",
+            "tune.quic.cc.cubic.min-losses",
+            "tune.quic.disable-tx-pacing",
+            "tune.quic.fe.cc.cubic-min-losses",
+            "tune.quic.fe.cc.hystart",
+            "tune.quic.fe.cc.max-frame-loss",
+            "tune.quic.fe.cc.max-win-size",
+            "tune.quic.fe.cc.reorder-ratio",
+            "tune.quic.fe.sock-per-conn",
+            "tune.quic.fe.stream.data-ratio",
+            "tune.quic.fe.stream.max-total",
+            "tune.quic.fe.tx.pacing",
+            "tune.quic.frontend.default-max-window-size",
+            "tune.quic.frontend.max-tx-mem",
+            "tune.quic.frontend.max-window-size",
+            "tune.quic.frontend.stream-data-ratio",
+            "tune.quic.max-frame-loss",
+            "tune.quic.mem.tx-max",
+            "tune.quic.reorder-ratio",
+            "tune.quic.socket-owner",
+            "tune.quic.zero-copy-fwd-send",
+        ],
+        ANY,
+    )
+    .because("Standfast's QUIC library is not tuned by it"),
+    ignored(
+        &[
+            "maxpipes",
+            "tune.applet.zero-copy-forwarding",
+            "tune.disable-fast-forward",
+            "tune.disable-zero-copy-forwarding",
+            "tune.h1.zero-copy-fwd-recv",
+            "tune.h1.zero-copy-fwd-send",
+            "tune.h2.zero-copy-fwd-send",
+            "tune.pipesize",
+            "tune.pt.zero-copy-forwarding",
+        ],
+        ANY,
+    )
+    .because("it tunes HAProxy's splicing and zero-copy forwarding"),
+    ignored(
+        &[
+            "tune.h2.be.max-frames-at-once",
+            "tune.h2.be.rxbuf",
+            "tune.h2.fe.max-frames-at-once",
+            "tune.h2.fe.max-rst-at-once",
+            "tune.h2.fe.max-total-streams",
+            "tune.h2.fe.rxbuf",
+            "tune.h2.log-errors",
+        ],
+        ANY,
+    )
+    .because("Standfast's HTTP/2 implementation has no such setting"),
+    ignored(&["tune.zlib.memlevel", "tune.zlib.windowsize"], ANY)
+        .because("gzip and deflate keep no per-response memory to limit"),
+    ignored(&["tune.pool-high-fd-ratio", "tune.pool-low-fd-ratio"], ANY)
+        .because("idle server connections are closed when 7/8 of the file descriptors are in use"),
+    ignored(
+        &[
+            "tune.notsent-lowat.client",
+            "tune.notsent-lowat.server",
+            "tune.rcvbuf.backend",
+            "tune.sndbuf.backend",
+            "tune.sndbuf.frontend",
+        ],
+        ANY,
+    )
+    .because("only the .client and .server forms of tune.rcvbuf and tune.sndbuf apply to TCP"),
+    ignored(&["tune.lua.burst-timeout", "tune.lua.log.loggers", "tune.lua.log.stderr"], ANY)
+        .because("Standfast's Lua runtime has no such setting"),
+    ignored(&["tune.renice.runtime", "tune.renice.startup"], ANY)
+        .because("the process priority is not changed; use Nice= in the systemd unit"),
+    ignored(
+        &[
+            "mworker-prealloc",
+            "no-memory-trimming",
+            "prealloc-fd",
+            "tune.buffers.limit",
+            "tune.buffers.reserve",
+            "tune.bufsize.small",
+            "tune.defaults.purge",
+            "tune.memory.hot-size",
+            "tune.pattern.cache-size",
+        ],
+        ANY,
+    )
+    .because("it tunes HAProxy's memory management"),
+    ignored(
+        &[
+            "busy-polling",
+            "noepoll",
+            "tune.epoll.mask-events",
+            "tune.events.max-events-at-once",
+            "tune.fd.edge-triggered",
+            "tune.idletimer",
+            "tune.listener.default-shards",
+            "tune.listener.multi-queue",
+            "tune.max-checks-per-thread",
+            "tune.max-rules-at-once",
+            "tune.maxaccept",
+            "tune.maxpollevents",
+            "tune.peers.max-updates-at-once",
+            "tune.recv_enough",
+            "tune.ring.queues",
+            "tune.runqueue-depth",
+            "tune.sched.low-latency",
+            "tune.streams-elasticity",
+            "tune.takeover-other-tg-connections",
+        ],
+        ANY,
+    )
+    .because("it tunes HAProxy's event loop and scheduler"),
+    ignored(
+        &[
+            "h1-do-not-close-on-insecure-transfer-encoding",
+            "httpclient.resolvers.disabled",
+            "stats calculate-max-counters",
+            "tune.cli.max-payload-size",
+        ],
+        ANY,
+    ),
 ];
 
 /// The variable of `set-var`, with its conditions.
@@ -520,14 +764,14 @@ pub(crate) fn path(args: &mut Args<'_>) -> Result<PathBuf, Fault> {
     args.need("one argument: a file path").map(|word| Path::new(&word.text).to_owned())
 }
 
-/// All words that are left, with a space between them.
+/// All remaining words, joined with spaces.
 pub(crate) fn joined(args: &mut Args<'_>) -> String {
     args.rest().iter().map(|word| word.text.as_str()).collect::<Vec<_>>().join(" ")
 }
 
 const CODES: &str = "[+|-]<status>[-<status>][,…]…";
 
-/// Words that add statuses to a set (`+`), take some away (`-`), or replace it.
+/// Parses words that add statuses to a set (`+`), remove them (`-`), or replace the set.
 fn codes(set: &mut Vec<(RangeInclusive<u16>, bool)>, args: &mut Args<'_>) -> Result<(), Fault> {
     let first = args.need("a range of status codes")?;
     for word in std::iter::once(first).chain(args.rest()) {
@@ -548,7 +792,7 @@ fn codes(set: &mut Vec<(RangeInclusive<u16>, bool)>, args: &mut Args<'_>) -> Res
     Ok(())
 }
 
-/// A file of Lua; it is loaded once `global` is read.
+/// Records a Lua file, which is loaded after `global` is parsed.
 fn script(
     context: &mut Context<'_>,
     it: &mut Global,
@@ -557,12 +801,12 @@ fn script(
 ) -> Result<(), Fault> {
     let word = args.need("a file name")?;
     let arguments = args.rest().iter().map(|word| word.text.clone()).collect();
-    context.lua_moments.push(context.overlay.moment());
-    it.lua_files.push((Path::new(&word.text).to_owned(), arguments, shared, word.place));
+    context.lua_snapshots.push(context.overlay.snapshot());
+    it.lua_files.push((Path::new(&word.text).to_owned(), arguments, shared, word.span));
     Ok(())
 }
 
-/// `ssl-default-*-options`: versions, and what `other` knows.
+/// Parses `ssl-default-*-options`: the version options, and those that `other` accepts.
 fn tls_options(
     context: &mut Context<'_>,
     versions: &mut Versions,
@@ -574,21 +818,21 @@ fn tls_options(
             continue;
         }
         match word.text.as_str() {
-            "ssl-min-ver" => versions.least = Some(tls::least_version(args)?),
+            "ssl-min-ver" => versions.least = Some(tls::min_version(args)?),
             "ssl-max-ver" => versions.most = Some(tls::version(args)?),
             _ => {
                 let message = format!(
                     "unknown option '{}' on global statement '{}'",
                     word.text, args.keyword
                 );
-                context.findings.push(Finding::error(Usage::Unknown, message).at(word.place, ""));
+                context.findings.push(Finding::error(Usage::Unknown, message).at(word.span, ""));
             }
         }
     }
     Ok(())
 }
 
-/// An address and a port for sections that name other hosts.
+/// Parses the address and port of a remote host.
 pub(crate) fn socket(
     context: &Context<'_>,
     args: &mut Args<'_>,
@@ -599,15 +843,36 @@ pub(crate) fn socket(
         .map_err(|message| bad(word, format!("'{}' : {message}", args.keyword)))
 }
 
-/// `on` or `off`, where HAProxy starts with anything else too.
+/// Parses `on` or `off`. Any other value is only a warning, because HAProxy starts with it.
 fn lenient(field: &mut bool, args: &mut Args<'_>) -> Result<(), Fault> {
     match args.rest().first().map(|word| word.text.as_str()) {
         Some("on") => put(field, true),
         Some("off") => put(field, false),
         _ => {
             let message = format!("'{}' has no effect without 'on' or 'off'", args.keyword);
-            args.warnings.push(Finding::warning(Usage::Arguments, message).at(args.place, ""));
+            args.warnings.push(Finding::warning(Usage::Arguments, message).at(args.span, ""));
             Ok(())
         }
     }
+}
+
+/// `h1-case-adjust`: a header name in lower case, and the spelling to send. A typo must not rename
+/// a header, because that header may be `Content-Length`.
+fn case_adjustment(from: &str, to: &str, word: &Word) -> Result<(String, String), Fault> {
+    if !from.eq_ignore_ascii_case(to) {
+        return Err(bad(word, format!("'{from}' and '{to}' must differ only in case")));
+    }
+    Ok((from.to_ascii_lowercase(), to.to_owned()))
+}
+
+/// `h1-case-adjust-file`: one pair of names on each line.
+fn case_adjustments(context: &Context<'_>, word: &Word) -> Result<Vec<(String, String)>, Fault> {
+    let text = context.file(word, &word.text)?;
+    let text = String::from_utf8_lossy(&text);
+    let pairs = text.lines().filter_map(|line| {
+        let mut words = line.split_whitespace();
+        let from = words.next().filter(|from| !from.starts_with('#'))?;
+        Some(case_adjustment(from, words.next()?, word))
+    });
+    pairs.collect()
 }

@@ -7,11 +7,11 @@ use crate::conditional;
 /// One word of a line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Word {
-    /// What it says, without quotes and escapes.
+    /// The text, without quotes and escapes.
     pub(crate) text: String,
-    /// The characters that it was made of.
-    pub(crate) place: Span,
-    /// How far into `place` the text begins, if it stands there unchanged.
+    /// The word's location in the source.
+    pub(crate) span: Span,
+    /// The offset of the text in `span`, if it appears there unchanged.
     offset: Option<usize>,
 }
 
@@ -22,39 +22,39 @@ impl AsRef<str> for Word {
 }
 
 impl Word {
-    /// The place of some bytes of the text; the whole word where quotes or variables stand between.
+    /// The location of a byte range of the text, or of the whole word if quotes or variables have changed the text.
     pub(crate) fn part(&self, range: std::ops::Range<usize>) -> Span {
         match self.offset {
-            Some(offset) => self.place.part(offset + range.start, range.len()),
-            None => self.place,
+            Some(offset) => self.span.part(offset + range.start, range.len()),
+            None => self.span,
         }
     }
 
-    /// Words that nobody wrote, at the place that asked for them.
-    pub(crate) fn made(text: &str, place: Span) -> Self {
-        Self { text: text.to_owned(), place, offset: None }
+    /// A word that is not in the source, attributed to `span`.
+    pub(crate) fn synthetic(text: &str, span: Span) -> Self {
+        Self { text: text.to_owned(), span, offset: None }
     }
 
-    /// The same place, saying something else.
+    /// A word with the same location and another text.
     pub(crate) fn with_text(&self, text: impl Into<String>) -> Self {
-        Self { text: text.into(), place: self.place, offset: None }
+        Self { text: text.into(), span: self.span, offset: None }
     }
 }
 
-/// What is wrong with a line: at which byte, and what.
+/// The byte offset and description of a syntax error in a line.
 pub(crate) type SyntaxError = (usize, String);
 
 /// A word with a variable that is unset or empty.
 pub(crate) struct Unset {
     /// The name of the variable; of several, the last.
     pub(crate) name: String,
-    /// The word, which the line may lack if nothing is left of it.
+    /// The word. The line may omit it if it expands to nothing.
     pub(crate) word: Word,
     /// How many words precede it.
     pub(crate) index: usize,
 }
 
-/// Splits a line. `whole` is its place; `variable` gives the environment.
+/// Splits a line into words. `whole` is the line's location; `variable` looks up environment variables.
 pub(crate) fn split(
     line: &str,
     whole: Span,
@@ -63,7 +63,7 @@ pub(crate) fn split(
     split_with_unset(line, whole, variable).map(|(words, _)| words)
 }
 
-/// The same, and the words whose variables have no value.
+/// Like [`split`], but also returns the words whose variables have no value.
 pub(crate) fn split_with_unset(
     line: &str,
     whole: Span,
@@ -84,24 +84,24 @@ pub(crate) fn split_with_unset(
         empty: None,
         all_unset: Vec::new(),
     };
-    // The place of the quote that is open.
+    // The offset of the open quote, if any.
     let (mut single, mut double) = (None, None);
     let mut at = 0;
     while let Some(&byte) = bytes.get(at) {
         let quoted = single.is_some() || double.is_some();
         match byte {
             b'#' if !quoted => break,
-            _ if byte.is_ascii_whitespace() && !quoted => splitter.end(at),
+            _ if byte.is_ascii_whitespace() && !quoted => splitter.end_word(at),
             b'\'' if double.is_none() => {
-                splitter.begin(at);
+                splitter.start_word(at);
                 single = if single.is_some() { None } else { Some(at) };
             }
             b'"' if single.is_none() => {
-                splitter.begin(at);
+                splitter.start_word(at);
                 double = if double.is_some() { None } else { Some(at) };
             }
             b'\\' if single.is_none() => {
-                splitter.begin(at);
+                splitter.start_word(at);
                 let (value, length) = escape(&bytes[at..], double.is_some())
                     .ok_or((at, "truncated or invalid hexadecimal sequence".to_owned()))?;
                 splitter.text.push(value);
@@ -113,7 +113,7 @@ pub(crate) fn split_with_unset(
                 continue;
             }
             _ => {
-                splitter.begin(at);
+                splitter.start_word(at);
                 splitter.text.push(byte);
             }
         }
@@ -122,23 +122,23 @@ pub(crate) fn split_with_unset(
     if let Some(open) = single.or(double) {
         return Err((open, "unmatched quote".to_owned()));
     }
-    splitter.end(at);
+    splitter.end_word(at);
     Ok((splitter.words, splitter.all_unset))
 }
 
-/// Splits a line in which every character stands for itself, as most do.
+/// The fast path for the common case: a line without quotes, escapes or comments.
 fn plain(line: &str, whole: Span) -> Vec<Word> {
     let start = |text: &str| text.as_ptr().addr() - line.as_ptr().addr();
     line.split_ascii_whitespace()
         .map(|text| Word {
             text: text.to_owned(),
-            place: whole.part(start(text), text.len()),
+            span: whole.part(start(text), text.len()),
             offset: Some(0),
         })
         .collect()
 }
 
-/// The byte that an escape means, and how long it is. An unknown one is a backslash.
+/// The value and length of an escape sequence. An unknown sequence is a literal backslash.
 fn escape(bytes: &[u8], double: bool) -> Option<(u8, usize)> {
     Some(match bytes.get(1) {
         Some(b' ') => (b' ', 2),
@@ -167,7 +167,7 @@ struct Splitter<'l> {
     variable: &'l dyn Fn(&str) -> Option<String>,
     words: Vec<Word>,
     text: Vec<u8>,
-    /// Where the word began; `None` between words.
+    /// The offset of the current word; `None` between words.
     start: Option<usize>,
     /// The word names a variable that is not set and has no default.
     unset: bool,
@@ -177,17 +177,17 @@ struct Splitter<'l> {
 }
 
 impl Splitter<'_> {
-    fn begin(&mut self, at: usize) {
+    fn start_word(&mut self, at: usize) {
         self.start.get_or_insert(at);
     }
 
-    fn end(&mut self, at: usize) {
+    fn end_word(&mut self, at: usize) {
         let Some(start) = self.start.take() else { return };
         let is_nothing = std::mem::take(&mut self.unset) && self.text.is_empty();
-        // Bytes of the line are hidden already, those of escapes are not.
+        // The line's non-UTF-8 bytes are already escaped, but those from `\x` sequences are not.
         let text = sample::raw::hide(&sample::raw::show(&std::mem::take(&mut self.text)));
         let offset = self.line.get(start..at).and_then(|raw| raw.find(&text));
-        let word = Word { text, place: self.whole.part(start, at - start), offset };
+        let word = Word { text, span: self.whole.part(start, at - start), offset };
         if let Some(name) = self.empty.take() {
             self.all_unset.push(Unset { name, word: word.clone(), index: self.words.len() });
         }
@@ -197,18 +197,18 @@ impl Splitter<'_> {
         }
     }
 
-    /// `$NAME`, `${NAME}`, `${NAME-default}`, `${LIST[*]}`: how long it is.
+    /// Expands `$NAME`, `${NAME}`, `${NAME-default}` or `${LIST[*]}`, and returns its length in the line.
     fn expand(&mut self, at: usize) -> Result<usize, SyntaxError> {
         let rest = &self.line[at + 1..];
         let (braces, rest) = match rest.strip_prefix('{') {
             Some(rest) => (1, rest),
             None => (0, rest),
         };
-        // `.FILE` and its kin; a JSON path (`$.name`) needs a backslash before it.
-        let letters = rest.strip_prefix('.').unwrap_or(rest);
-        let first = letters.bytes().next().unwrap_or_default();
+        // Pseudo-variables such as `.FILE` start with a dot. The `$` of a JSON path (`$.name`) must be escaped.
+        let identifier = rest.strip_prefix('.').unwrap_or(rest);
+        let first = identifier.bytes().next().unwrap_or_default();
         if !(first.is_ascii_alphabetic() || first == b'_')
-            || letters.len() < rest.len() && first.is_ascii_lowercase()
+            || identifier.len() < rest.len() && first.is_ascii_lowercase()
         {
             let message = "forbidden first char in environment variable name";
             return Err((at + 1 + braces, message.to_owned()));
@@ -219,8 +219,9 @@ impl Splitter<'_> {
         let mut used = 1 + braces + length;
         let (mut list, mut default) = (false, None);
         if braces == 1 {
-            let broken = || (at + 2, "unmatched brace in environment variable name".to_owned());
-            let (inside, _) = after.split_once('}').ok_or_else(broken)?;
+            let brace_error =
+                || (at + 2, "unmatched brace in environment variable name".to_owned());
+            let (inside, _) = after.split_once('}').ok_or_else(brace_error)?;
             used += inside.len() + 1;
             let inside = match inside.strip_prefix("[*]") {
                 Some(rest) => {
@@ -232,10 +233,10 @@ impl Splitter<'_> {
             default = match inside.strip_prefix('-') {
                 Some(default) => Some(default),
                 None if inside.is_empty() => None,
-                None => return Err(broken()),
+                None => return Err(brace_error()),
             };
         }
-        self.begin(at);
+        self.start_word(at);
         let value = (self.variable)(name).or_else(|| default.map(str::to_owned));
         self.unset |= value.is_none();
         let value = value.unwrap_or_default();
@@ -248,7 +249,7 @@ impl Splitter<'_> {
         }
         for (n, part) in value.split_ascii_whitespace().enumerate() {
             if n > 0 {
-                self.end(at + used);
+                self.end_word(at + used);
                 self.start = Some(at);
             }
             self.text.extend_from_slice(part.as_bytes());
@@ -257,8 +258,9 @@ impl Splitter<'_> {
     }
 }
 
-/// The second level of quoting: arguments in parentheses, as in `streq("a b",c)`. `text` begins
-/// behind the opening one. The arguments, and how many bytes were used with the closing one.
+/// The second level of quoting: arguments in parentheses, as in `streq("a b",c)`. `text` starts
+/// after the opening parenthesis. Returns the arguments, and the number of bytes consumed including
+/// the closing parenthesis.
 pub(crate) fn arguments(text: &str) -> Option<(Vec<String>, usize)> {
     let (mut list, mut current) = (Vec::new(), String::new());
     let mut quote = None;
@@ -295,9 +297,9 @@ mod tests {
         Ok(split(line, whole, &variable)?.into_iter().map(|word| word.text).collect())
     }
 
-    /// Each of these was shown to HAProxy 2.6.12, which names the word that it read.
+    /// The expected words are those that HAProxy 2.6.12 printed for these lines.
     #[test]
-    fn words_are_haproxys() {
+    fn words_match_haproxy() {
         for (line, word) in [
             (r"a\ b", "a b"),
             (r"a\#b", "a#b"),
@@ -326,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plain_line_is_split_as_any_other() {
+    fn the_fast_path_splits_like_the_general_one() {
         let whole = Span { end: u32::MAX, ..Span::NOWHERE };
         let split = |line: &str| split(line, whole, &|_| None);
         let plain = " server\ts1  192.0.2.1:80 é $HOME ";
@@ -335,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_open_is_told_with_its_place() {
+    fn an_unterminated_construct_is_reported_with_its_offset() {
         for (line, at, message) in [
             ("x \"b", 2, "unmatched quote"),
             ("\"a${HOME\"", 4, "unmatched brace"),
@@ -349,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn arguments_have_quotes_of_their_own() {
+    fn arguments_have_their_own_quoting() {
         assert_eq!(
             arguments(r#"a b,"c,d)",e\,f) rest"#),
             Some((["a b", "c,d)", "e,f"].map(String::from).to_vec(), 16))

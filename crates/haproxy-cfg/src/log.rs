@@ -11,7 +11,7 @@ use crate::model::log::{LineFormat, Sink, Target};
 use crate::model::section::Ring;
 use crate::value::Choice;
 
-/// What follows `log`.
+/// The usage text of `log`.
 pub(crate) const ARGUMENTS: &str =
     "<target> [len <n>] [format <f>] [sample <ranges>:<size>] <facility> [<level> [<minlevel>]]";
 
@@ -36,8 +36,8 @@ impl Choice for LineFormat {
     ];
 }
 
-/// Adds the ring that needs no section.
-pub(crate) fn add_usual_ring(rings: &mut Vec<Ring>) {
+/// Adds the built-in ring, unless a section declares it.
+pub(crate) fn add_default_ring(rings: &mut Vec<Ring>) {
     if rings.iter().all(|ring| ring.name != USUAL_RING) {
         rings.push(Ring {
             name: USUAL_RING.to_owned(),
@@ -49,8 +49,8 @@ pub(crate) fn add_usual_ring(rings: &mut Vec<Ring>) {
     }
 }
 
-/// Gives targets what the `ring` that they name says.
-pub(crate) fn settle(targets: &mut [Target], rings: &[Ring]) {
+/// Applies the format and maximum length of each `ring` to the targets that use it.
+pub(crate) fn apply_rings(targets: &mut [Target], rings: &[Ring]) {
     for target in targets {
         let Sink::Ring(name) = &target.sink else { continue };
         let Some(ring) = rings.iter().find(|ring| ring.name == *name) else { continue };
@@ -59,7 +59,7 @@ pub(crate) fn settle(targets: &mut [Target], rings: &[Ring]) {
     }
 }
 
-/// A `log` line; `global`: whether the targets of `global` count too.
+/// Parses a `log` line. `global` records whether `log global` is in effect.
 pub(crate) fn line(
     context: &mut Context<'_>,
     args: &mut Args<'_>,
@@ -86,7 +86,7 @@ pub(crate) fn target(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<T
         _ if word.text == "stderr" => Sink::Descriptor(2),
         Some(("ring", name)) => {
             if !context.is_disabled {
-                context.mentions.push((word.place, Mention::Ring(name.into())));
+                context.mentions.push((word.span, Mention::Ring(name.into())));
             }
             Sink::Ring(name.to_owned())
         }
@@ -145,22 +145,22 @@ pub(crate) fn target(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<T
             })?);
         } else if args.flag("profile") {
             let word = args.need("a log profile")?;
-            context.not_acted_on("log profile", word.place);
+            context.warn_no_effect("log profile", word.span);
         } else {
             break;
         }
     }
     target.facility = number(args, FACILITIES, "facility")?;
-    if args.goes_on() {
+    if args.has_more() {
         target.level = number(args, LEVELS, "optional log level")?;
     }
-    if args.goes_on() {
+    if args.has_more() {
         target.least_level = number(args, LEVELS, "optional minimum log level")?;
     }
     Ok(target)
 }
 
-/// A level by its name.
+/// Parses the name of a log level.
 pub(crate) fn level(args: &mut Args<'_>) -> Result<u8, Fault> {
     number(args, LEVELS, "log level")
 }

@@ -11,14 +11,13 @@ use crate::arguments::{Args, Fault, bad};
 use crate::context::Context;
 use crate::diagnostics::{Consistency, Finding, Usage};
 use crate::global::joined;
-use crate::keyword::place::{ALL, BACK, FRONT, OWN};
+use crate::keyword::allowed_in::{ALL, BACK, FRONT, OWN};
 use crate::keyword::{Keyword, field_in, ignored, key, reason};
 use crate::lexer::Word;
 use crate::model::proxy::{Capture, Dispatch, EmailAlert, Kind, Mode, ServerState};
 use crate::model::{Name, Proxy, When};
 use crate::reference::Support;
 use crate::rule::{self, list};
-use crate::source::source;
 use crate::value::{
     AMOUNT, CHOICE, LIMIT, NAME, OFF, ON, SECONDS, TIME, UNSIGNED, push, put, range, set, text,
 };
@@ -27,21 +26,21 @@ use crate::{
     stick_table,
 };
 
-/// A proxy while it is read. `defaults` are one too, of which the proxies below them are made.
+/// A proxy being parsed. A `defaults` section is a draft too, and the proxies that inherit from it start as copies.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Draft {
     pub(crate) proxy: Proxy,
     pub(crate) checks: check::Draft,
     /// `default-server`
     pub(crate) server: server::Draft,
-    /// Which lines are logged: the last keyword counts.
+    /// The log format; the last keyword wins.
     pub(crate) log: Option<(LogFormat, Span)>,
     pub(crate) error_log: Option<Word>,
     pub(crate) structured_log: Option<Word>,
     /// `log global`
     pub(crate) log_global: bool,
     pub(crate) default_backend: Option<Word>,
-    /// It has a `bind` line, perhaps a wrong one.
+    /// Whether there is a `bind` line, even an invalid one.
     pub(crate) has_bind: bool,
     pub(crate) switches: Vec<(Word, When)>,
     pub(crate) use_servers: Vec<(Word, When)>,
@@ -49,7 +48,7 @@ pub(crate) struct Draft {
     pub(crate) monitor: (Option<String>, Vec<Condition>),
     /// `unique-id-format` and `unique-id-header`
     pub(crate) unique_id: (Option<Word>, Option<String>),
-    /// Where its relative paths begin, for files that are read when all proxies are known.
+    /// The base of the proxy's relative paths, for files that are read after all proxies are parsed.
     pub(crate) folder: PathBuf,
     /// `server-state-file-name`
     pub(crate) state_file: Option<String>,
@@ -61,25 +60,26 @@ pub(crate) struct Draft {
     pub(crate) compresses: bool,
     /// `use-fcgi-app`
     pub(crate) application: Option<Word>,
-    /// `option http-restrict-req-hdr-names` was written.
-    pub(crate) names_said: bool,
-    /// It is a proxy that has had no `stats` line yet. `defaults … from` add to the page that they get.
+    /// Whether `option http-restrict-req-hdr-names` is set explicitly.
+    pub(crate) restricts_names_explicitly: bool,
+    /// Whether this is a proxy without its own `stats` line so far. A `defaults … from` section
+    /// extends the inherited page instead.
     pub(crate) inherits_stats: bool,
-    /// A page of statistics begins with `hide-version`.
+    /// Whether `hide-version` is the default of a statistics page.
     pub(crate) hides_version: bool,
     /// `option abortonclose`; `None`: the mode and the version decide.
     pub(crate) abort_on_close: Option<bool>,
-    /// For formats with `acl()`.
+    /// The proxy's ACLs, for formats that use `acl()`.
     pub(crate) acls: sample::Acls,
-    /// What is wrong with groups of users in the rules of `defaults`, and where.
+    /// The errors about unknown user groups in the rules of `defaults`, with their locations.
     pub(crate) unknown_groups: Vec<(Span, String)>,
-    /// Kinds of rules that were there, by bits, as [`PHASES`] has them.
+    /// The rule types seen so far, as bits in the order of [`PHASES`].
     phases: u8,
-    /// The servers without an `id`, and where each stands.
+    /// The servers without an `id`, with their locations.
     unnumbered: HashMap<Name, Span>,
 }
 
-/// Which lines are logged.
+/// The log format that a proxy selects.
 #[derive(Clone, Debug)]
 pub(crate) enum LogFormat {
     Http,
@@ -95,25 +95,25 @@ pub(crate) enum LogFormat {
 const PHASES: &[&str] = &["tcp-request", "http-request", "redirect", "use_backend", "use-server"];
 
 impl Draft {
-    /// A proxy without any line.
+    /// A proxy with default settings.
     pub(crate) fn new() -> Self {
         let proxy = Proxy { own_connections: 5, retries: 3, ..Proxy::default() };
         Self { proxy, server: server::Draft::new(), ..Self::default() }
     }
 
-    /// `option httplog` and its siblings.
+    /// Sets the log format for `option httplog` and related keywords.
     pub(crate) fn log_format(&mut self, format: LogFormat, args: &mut Args<'_>) {
         if self.proxy.kind == Kind::Backend {
             let message = format!(
                 "backend '{}' : '{}' directive is ignored in backends",
                 self.proxy.name, args.keyword
             );
-            args.warnings.push(Finding::warning(Usage::Misplaced, message).at(args.place, ""));
+            args.warnings.push(Finding::warning(Usage::Misplaced, message).at(args.span, ""));
         }
-        self.log = Some((format, args.place));
+        self.log = Some((format, args.span));
     }
 
-    /// A rule is told if one above it is evaluated after it.
+    /// Records a rule's type, and warns if an earlier line is evaluated after this one.
     fn phase(&mut self, name: &str, args: &mut Args<'_>) {
         let Some(own) = PHASES.iter().position(|phase| *phase == name) else { return };
         let later =
@@ -123,7 +123,7 @@ impl Draft {
             let message = format!(
                 "a '{name}' rule placed after {article} '{later}' rule will still be processed before"
             );
-            args.warnings.push(Finding::warning(Consistency::Order, message).at(args.place, ""));
+            args.warnings.push(Finding::warning(Consistency::Order, message).at(args.span, ""));
         }
         self.phases |= 1 << own;
     }
@@ -141,7 +141,7 @@ macro_rules! rules {
     };
 }
 
-macro_rules! gone {
+macro_rules! removed {
     ($name:literal, $now:literal) => {
         key($name, "", ALL, |_, _: &mut Draft, args| {
             args.rest();
@@ -151,7 +151,7 @@ macro_rules! gone {
                 "' directive is not supported anymore since HAProxy 2.1. Use ",
                 $now
             );
-            Err(Box::new(Finding::error(Usage::Removed, message).at(args.place, "")))
+            Err(Box::new(Finding::error(Usage::Removed, message).at(args.span, "")))
         })
         .with_support(Support::Refused(concat!("HAProxy 2.1 removed it; use ", $now)))
     };
@@ -167,7 +167,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
             "http" => Mode::Http,
             "udp" => Mode::Udp,
             "health" | "haterm" => {
-                context.not_acted_on(&format!("mode {}", word.text), word.place);
+                context.warn_no_effect(&format!("mode {}", word.text), word.span);
                 Mode::Tcp
             }
             _ => {
@@ -231,7 +231,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     rules!("tcp-request connection", "tcp-request", list::CONNECTION, |it| it.connection_rules),
     rules!("tcp-request session", "tcp-request", list::SESSION, |it| it.session_rules),
     rules!("tcp-request content", "tcp-request", list::CONTENT, |it| it.content_rules.0),
-    rules!("tcp-response content", "", list::ANSWER, |it| it.answer_rules.0),
+    rules!("tcp-response content", "", list::TCP_RESPONSE, |it| it.answer_rules.0),
     field_in("tcp-request inspect-delay", ALL, TIME, |it| &mut it.proxy.content_rules.1),
     field_in("tcp-response inspect-delay", BACK, TIME, |it| &mut it.proxy.answer_rules.1),
     key("redirect", rule::REDIRECT, OWN, |context, draft, args| {
@@ -277,7 +277,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
         if draft.proxy.stick_table.is_some() {
             let message = format!("stick-table: '{}' already has a stick table", draft.proxy.name);
             return Err(Box::new(
-                Finding::error(Consistency::Duplicate, message).at(args.place, ""),
+                Finding::error(Consistency::Duplicate, message).at(args.span, ""),
             ));
         }
         set(&mut draft.proxy.stick_table, stick_table::table(context, args))
@@ -289,9 +289,9 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
         BACK & OWN,
         |context, draft, args| push(&mut draft.proxy.stick_rules, stick_table::rule(context, args)),
     ),
-    // ---- choosing a server --------------------------------------------------------------------
+    // ---- server selection ---------------------------------------------------------------------
     key("balance", balancing::ARGUMENTS, BACK, |context, draft: &mut Draft, args| {
-        draft.proxy.places.balance = Some(args.place);
+        draft.proxy.places.balance = Some(args.span);
         draft.proxy.balance = balancing::balance(context, args)?;
         Ok(())
     })
@@ -311,7 +311,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     field_in("hash-preserve-affinity", BACK, CHOICE, |it| &mut it.proxy.affinity),
     field_in("hash-balance-factor", BACK, range(0, 100_000), |it| &mut it.proxy.balance_factor),
     key("cookie", balancing::COOKIE, BACK, |context, draft, args| {
-        draft.proxy.places.cookie = Some(args.place);
+        draft.proxy.places.cookie = Some(args.span);
         let before = draft.proxy.cookie.take();
         set(&mut draft.proxy.cookie, balancing::cookie(context, args, before))
     }),
@@ -344,7 +344,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
         "source",
         "<address>[:<port>] [usesrc …] [interface <name>]",
         BACK,
-        |context, draft, args| set(&mut draft.proxy.source, source(context, args)),
+        |context, draft, args| set(&mut draft.proxy.source, server::source(context, args)),
     ),
     key("http-send-name-header", "[<name>]", BACK, |_, draft, args| {
         put(&mut draft.proxy.name_header, args.word().map(|word| word.text.to_lowercase()))
@@ -422,10 +422,10 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     key("unique-id-header", "<name>", FRONT, |_, draft, args| {
         set(&mut draft.unique_id.1, args.text("a header name").map(|it| it.to_lowercase()))
     }),
-    // ---- answers of our own -------------------------------------------------------------------
+    // ---- error pages --------------------------------------------------------------------------
     key("errorfile", "<status> <file>", ALL, |context, draft, args| {
-        let answer = reply::errorfile(context, args)?;
-        answer.into_iter().for_each(|answer| reply::put(&mut draft.proxy.errors, answer));
+        let page = reply::errorfile(context, args)?;
+        page.into_iter().for_each(|page| reply::put(&mut draft.proxy.errors, page));
         Ok(())
     }),
     key("errorloc", "<status> <url>", ALL, |context, draft, args| {
@@ -444,7 +444,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
         reply::put(&mut draft.proxy.errors, reply::http_error(context, args)?);
         Ok(())
     }),
-    // ---- the proxy itself ---------------------------------------------------------------------
+    // ---- general settings ---------------------------------------------------------------------
     field_in("disabled", ALL, ON, |it| &mut it.proxy.disabled),
     field_in("enabled", ALL, OFF, |it| &mut it.proxy.disabled),
     field_in("id", OWN, range(1, i32::MAX as u64), |it| &mut it.proxy.id),
@@ -486,15 +486,15 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     key("block", "if|unless <condition>", OWN, |context, draft: &mut Draft, args| {
         args.warnings.push(
             Finding::deprecated(Usage::Removed, "The 'block' directive is not supported anymore since HAProxy 2.1. Use 'http-request deny'")
-                .at(args.place, "")
-                .suggest(args.place, "http-request deny"),
+                .at(args.span, "")
+                .suggest(args.span, "http-request deny"),
         );
-        let mut none = Args::new("block", args.place, &[], args.prefix);
+        let mut none = Args::new("block", args.span, &[], args.prefix);
         let reply = reply::words(context, &mut none, 403)?;
         let action = crate::model::action::Action::Deny(Box::new(reply));
         let condition = Some(needed_condition(context, args)?);
         draft.proxy.request_rules.push(crate::model::action::Rule {
-            place: args.place,
+            place: args.span,
             action,
             condition,
             needs: sample::Needs::empty(),
@@ -503,31 +503,31 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
         Ok(())
     })
     .with_support(Support::Deprecated("http-request deny")),
-    gone!(
+    removed!(
         "reqrep",
         "'http-request replace-path', 'http-request replace-uri' or 'http-request replace-header' instead"
     ),
-    gone!("reqirep", "'http-request replace-header' instead"),
-    gone!("reqdel", "'http-request del-header' instead"),
-    gone!("reqidel", "'http-request del-header' instead"),
-    gone!("reqdeny", "'http-request deny' instead"),
-    gone!("reqideny", "'http-request deny' instead"),
-    gone!("reqtarpit", "'http-request tarpit' instead"),
-    gone!("reqitarpit", "'http-request tarpit' instead"),
-    gone!("reqallow", "'http-request allow' instead"),
-    gone!("reqiallow", "'http-request allow' instead"),
-    gone!("reqpass", "'http-request allow' instead"),
-    gone!("reqipass", "'http-request allow' instead"),
-    gone!("reqsetbe", "'use_backend' instead"),
-    gone!("reqisetbe", "'use_backend' instead"),
-    gone!("rsprep", "'http-response replace-header' instead"),
-    gone!("rspirep", "'http-response replace-header' instead"),
-    gone!("rspdel", "'http-response del-header' instead"),
-    gone!("rspidel", "'http-response del-header' instead"),
-    gone!("rspdeny", "'http-response deny' instead"),
-    gone!("rspideny", "'http-response deny' instead"),
+    removed!("reqirep", "'http-request replace-header' instead"),
+    removed!("reqdel", "'http-request del-header' instead"),
+    removed!("reqidel", "'http-request del-header' instead"),
+    removed!("reqdeny", "'http-request deny' instead"),
+    removed!("reqideny", "'http-request deny' instead"),
+    removed!("reqtarpit", "'http-request tarpit' instead"),
+    removed!("reqitarpit", "'http-request tarpit' instead"),
+    removed!("reqallow", "'http-request allow' instead"),
+    removed!("reqiallow", "'http-request allow' instead"),
+    removed!("reqpass", "'http-request allow' instead"),
+    removed!("reqipass", "'http-request allow' instead"),
+    removed!("reqsetbe", "'use_backend' instead"),
+    removed!("reqisetbe", "'use_backend' instead"),
+    removed!("rsprep", "'http-response replace-header' instead"),
+    removed!("rspirep", "'http-response replace-header' instead"),
+    removed!("rspdel", "'http-response del-header' instead"),
+    removed!("rspidel", "'http-response del-header' instead"),
+    removed!("rspdeny", "'http-response deny' instead"),
+    removed!("rspideny", "'http-response deny' instead"),
     key("filter spoe", "[engine <name>] config <file>", OWN, |_, draft, args| {
-        draft.filters.push((spoe::filter(args)?, args.place));
+        draft.filters.push((spoe::filter(args)?, args.span));
         Ok(())
     }),
     field_in("filter compression", OWN, ON, |it: &mut Draft| &mut it.compresses)
@@ -542,7 +542,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
         push(&mut draft.proxy.bandwidth, bandwidth::filter(context, args, false))
     }),
     key("filter fcgi-app", "<name>", OWN, |context, draft, args| fcgi::used(context, draft, args)),
-    // The first row that fits counts: this one stands behind all other filters.
+    // The first matching row wins, so this one must follow all other filters.
     key("filter", "lua.<name> …", OWN, |context, draft: &mut Draft, args| {
         let word = args.need("the name of a filter")?;
         if word.text.starts_with("lua.") {
@@ -552,7 +552,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
             draft.proxy.script_filters.push(lua_files::filter(context, args, word)?);
         } else if ["comp-req", "opentracing", "trace"].contains(&&*word.text) {
             args.rest();
-            context.not_acted_on("filter", args.place.to(word.place));
+            context.warn_no_effect("filter", args.span.to(word.span));
         } else {
             return Err(bad(word, format!("'filter' : unknown keyword '{}'", word.text)));
         }
@@ -560,7 +560,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     })
     .note("the filters comp-req, opentracing and trace have no effect"),
     key("use-fcgi-app", "<name>", ALL, |context, draft, args| fcgi::used(context, draft, args)),
-    // ---- known, and without effect here -------------------------------------------------------
+    // ---- accepted, but without effect ---------------------------------------------------------
     ignored(&["bind-process"], ALL).because(reason::ONE_PROCESS),
     ignored(&["crt"], ALL).because("use ssl-f-use, or crt on the bind line"),
     ignored(&["filter-sequence"], ALL).because("the order of filters cannot be changed with it"),
@@ -570,7 +570,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
 ];
 
 impl Draft {
-    /// The file that tells the state of its servers.
+    /// The path of the backend's server state file.
     fn state_path(&self, context: &Context<'_>) -> Option<PathBuf> {
         let path = match (&self.proxy.server_state, &self.state_file) {
             (ServerState::None, _) => return None,
@@ -586,13 +586,13 @@ impl Draft {
         server: crate::model::server::Server,
         args: &Args<'_>,
     ) -> Result<(), Fault> {
-        // As in HAProxy, an `id` tells two of one name apart.
+        // As in HAProxy, an `id` distinguishes two servers with the same name.
         if let Some(first) = self.unnumbered.get(&server.name).filter(|_| server.id == 0) {
             let message = format!(
                 "backend '{}', another server named '{}' was already defined, please use distinct names",
                 self.proxy.name, server.name
             );
-            let finding = Finding::error(Consistency::Duplicate, message).at(args.place, "");
+            let finding = Finding::error(Consistency::Duplicate, message).at(args.span, "");
             return Err(Box::new(finding.also(*first, "here")));
         }
         if server.id == 0 {
@@ -604,7 +604,7 @@ impl Draft {
 }
 
 fn needed(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<When, Fault> {
-    Ok(When { place: args.place, condition: Some(needed_condition(context, args)?) })
+    Ok(When { place: args.span, condition: Some(needed_condition(context, args)?) })
 }
 
 fn needed_condition(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Condition, Fault> {
@@ -627,8 +627,8 @@ fn errorloc(
     args: &mut Args<'_>,
     status: u16,
 ) -> Result<(), Fault> {
-    let answer = reply::errorloc(context, args, status)?;
-    answer.into_iter().for_each(|answer| reply::put(&mut draft.proxy.errors, answer));
+    let page = reply::errorloc(context, args, status)?;
+    page.into_iter().for_each(|page| reply::put(&mut draft.proxy.errors, page));
     Ok(())
 }
 
@@ -646,14 +646,14 @@ fn added(
         "The '{}' directive is not supported anymore since HAProxy 2.1. Use '{now}' instead",
         args.keyword
     );
-    args.warnings.push(Finding::deprecated(Usage::Removed, message).at(args.place, ""));
+    args.warnings.push(Finding::deprecated(Usage::Removed, message).at(args.span, ""));
     let text = args.text("<header> as an argument")?;
     let (name, value) = text.split_once(':').unwrap_or((&text, ""));
     let value = sample::Format::literal(value.trim());
     let action = crate::action::headers::add(name.trim().to_owned(), value)?;
     context.list = list::REQUEST;
     Ok(crate::model::action::Rule {
-        place: args.place,
+        place: args.span,
         action,
         condition: context.condition(args)?,
         needs: sample::Needs::empty(),

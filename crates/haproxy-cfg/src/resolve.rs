@@ -1,35 +1,35 @@
 //! The pass over all proxies: resolves names to indexes, compiles formats and reports inconsistencies.
 
-mod logs;
-mod mapped_backends;
-mod names;
-mod servers;
-
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::path::Path;
 use std::sync::Arc;
 
+use balance::stick::KeyType;
+use findings::files::ReadError;
+use findings::meant;
 use findings::source::Span;
-use sample::Makes;
+use sample::pattern::file::{self, Layout};
+use sample::{Expression, Files as _, Format, Makes, Mention, Type, raw};
 
-use crate::bandwidth;
+use crate::arguments::no_effect;
 use crate::conditional::WRITTEN_FOR;
-use crate::context::Context;
+use crate::context::{Context, ExpressionFiles};
 use crate::diagnostics::{Consistency, Finding, HaproxyLevel, Usage};
-use crate::fcgi;
 use crate::lexer::Word;
 use crate::model::action::{Action, Rule};
 use crate::model::bind::Endpoint;
-use crate::model::proxy::{BackendChoice, Balance, Dispatch, Kind, Mode, Switch};
-use crate::model::server::Host;
+use crate::model::check::CheckKind;
+use crate::model::proxy::{
+    BackendChoice, Balance, Dispatch, Kind, Mode, ServerChoice, ServerState, Switch,
+};
+use crate::model::server::{Host, Port, Server};
+use crate::model::stick::StickTable;
 use crate::model::{Config, Proxy};
-use crate::option;
-use crate::proxy::Draft;
-use crate::spoe;
+use crate::proxy::{Draft, LogFormat};
+use crate::side_files::{self, MAX_PER_KIND};
+use crate::{bandwidth, fcgi, option, small_sections, spoe, state_file};
 
-use logs::{format_of, log_format_of, logs};
-use servers::{check_ports, servers, state, tracked};
-
-/// The word for a kind, as HAProxy's messages have it.
+/// The name of a proxy type in HAProxy's messages.
 pub(crate) fn kind(kind: Kind) -> &'static str {
     match kind {
         Kind::Frontend => "frontend",
@@ -38,7 +38,7 @@ pub(crate) fn kind(kind: Kind) -> &'static str {
     }
 }
 
-/// As `mode` has it.
+/// The name of a mode, as in the argument of `mode`.
 pub(crate) fn mode(mode: Mode) -> &'static str {
     match mode {
         Mode::Tcp => "tcp",
@@ -47,11 +47,15 @@ pub(crate) fn mode(mode: Mode) -> &'static str {
     }
 }
 
-/// What a backend's name stands for.
+/// The index, mode and location of each backend, by name.
 type Backends = BTreeMap<Arc<str>, (usize, Mode, Span)>;
 
-/// Makes proxies of all drafts.
-pub(crate) fn all(drafts: Vec<Box<Draft>>, context: &mut Context<'_>, config: &mut Config) {
+/// Resolves all drafts into proxies.
+pub(crate) fn resolve_proxies(
+    drafts: Vec<Box<Draft>>,
+    context: &mut Context<'_>,
+    config: &mut Config,
+) {
     let backends: Backends = drafts
         .iter()
         .enumerate()
@@ -60,13 +64,13 @@ pub(crate) fn all(drafts: Vec<Box<Draft>>, context: &mut Context<'_>, config: &m
             (Arc::clone(&draft.proxy.name), (at, draft.proxy.mode, draft.proxy.place))
         })
         .collect();
-    let used = given_ids(drafts.iter().map(|draft| draft.proxy.id));
+    let used = explicit_ids(drafts.iter().map(|draft| draft.proxy.id));
     let mut next = if config.global.api.is_empty() { 1 } else { 2 };
     for mut draft in drafts {
         let (overlay, folder) = (context.overlay, draft.folder.clone());
-        overlay.within(folder, || one(&mut draft, &backends, context, config));
+        overlay.within(folder, || resolve_proxy(&mut draft, &backends, context, config));
         let proxy = &mut draft.proxy;
-        bandwidth::tie(proxy);
+        bandwidth::link_filters(proxy);
         proxy.id_is_given = proxy.id > 0;
         if !proxy.id_is_given {
             while used.contains_key(&next) {
@@ -79,35 +83,35 @@ pub(crate) fn all(drafts: Vec<Box<Draft>>, context: &mut Context<'_>, config: &m
                 kind(proxy.kind),
                 proxy.name
             );
-            wrong(context, Consistency::Duplicate, proxy.place, message);
+            report_error(context, Consistency::Duplicate, proxy.place, message);
         }
-        // One with an `id` uses up a number too.
+        // A proxy with an explicit `id` also consumes a number.
         next += 1;
         config.proxies.push(Arc::new(draft.proxy));
     }
-    names::check(context, config);
-    logs::backends(context, config);
+    check_references(context, config);
+    check_log_backends(context, config);
     bandwidth::check(context, config);
-    tracked(context, config);
-    state(context, config);
+    check_tracking(context, config);
+    load_server_states(context, config);
 }
 
-/// How often each `id` is given. 0 stands for none.
-fn given_ids(ids: impl Iterator<Item = u32>) -> HashMap<u32, usize> {
+/// Counts the uses of each explicit `id`. 0 means no id.
+fn explicit_ids(ids: impl Iterator<Item = u32>) -> HashMap<u32, usize> {
     let mut counts = HashMap::new();
     ids.filter(|id| *id > 0).for_each(|id| *counts.entry(id).or_default() += 1);
     counts
 }
 
-fn warn(context: &mut Context<'_>, code: Consistency, place: Span, message: String) {
-    context.findings.push(Finding::warning(code, message).at(place, ""));
+fn warn(context: &mut Context<'_>, code: Consistency, span: Span, message: String) {
+    context.findings.push(Finding::warning(code, message).at(span, ""));
 }
 
-fn wrong(context: &mut Context<'_>, code: Consistency, place: Span, message: String) {
-    context.findings.push(Finding::error(code, message).at(place, ""));
+fn report_error(context: &mut Context<'_>, code: Consistency, span: Span, message: String) {
+    context.findings.push(Finding::error(code, message).at(span, ""));
 }
 
-/// Since HAProxy 2.8 a `bind … ssl` without `alpn` offers both versions of HTTP.
+/// Since HAProxy 2.8, a `bind … ssl` without `alpn` offers HTTP/2 and HTTP/1.1.
 fn offer_http2(proxy: &mut Proxy) {
     let open = proxy.binds.iter_mut().filter(|bind| bind.protocol.as_deref() != Some("h1"));
     for tls in open.filter_map(|bind| bind.tls.as_mut()) {
@@ -118,24 +122,29 @@ fn offer_http2(proxy: &mut Proxy) {
 }
 
 /// Completes the proxy of a draft.
-fn one(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>, config: &Config) {
+fn resolve_proxy(
+    draft: &mut Draft,
+    backends: &Backends,
+    context: &mut Context<'_>,
+    config: &Config,
+) {
     let (what, name) = (kind(draft.proxy.kind), Arc::clone(&draft.proxy.name));
-    let (place, has_bind) = (draft.proxy.place, draft.has_bind);
-    context.begin(what, &name);
-    engines(draft, backends, context);
-    context.begin(what, &name);
+    let (span, has_bind) = (draft.proxy.place, draft.has_bind);
+    context.start_section(what, &name);
+    resolve_filters(draft, backends, context);
+    context.start_section(what, &name);
     context.compiler.swap_acls(&mut draft.acls);
-    logs(draft, context, config);
-    switching(draft, backends, context);
-    servers(draft, context);
+    resolve_logs(draft, context, config);
+    resolve_switching(draft, backends, context);
+    resolve_servers(draft, context);
     let http = draft.proxy.mode == Mode::Http;
-    let usually_aborts = http && config.global.written_for.is_at_least(3, 3);
-    draft.proxy.options.abort_on_close = draft.abort_on_close.unwrap_or(usually_aborts);
+    let aborts_by_default = http && config.global.written_for.is_at_least(3, 3);
+    draft.proxy.options.abort_on_close = draft.abort_on_close.unwrap_or(aborts_by_default);
     draft.proxy.timeouts.request_first = config.global.written_for.is_at_least(2, 8);
     if draft.proxy.mode == Mode::Udp {
-        datagrams(&mut draft.proxy, context);
+        resolve_udp(&mut draft.proxy, context);
     } else {
-        quic(&mut draft.proxy, config.global.tune.quic.off, context);
+        check_quic(&mut draft.proxy, config.global.tune.quic.off, context);
     }
     if http && config.global.written_for.is_at_least(2, 8) {
         offer_http2(&mut draft.proxy);
@@ -148,11 +157,11 @@ fn one(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>, config
         draft.proxy.unique_id =
             log_format_of(context, &format, Makes::Id).map(|format| (Arc::new(format), header));
     }
-    draft.proxy.options.log_early |= logs::is_early(&draft.proxy);
+    draft.proxy.options.log_early |= logs_early(&draft.proxy);
     match draft.checks.finish() {
         Ok(checks) => draft.proxy.checks = checks,
         Err(message) if draft.proxy.kind.is_backend() && !draft.proxy.disabled => {
-            wrong(context, Consistency::Undefined, place, message);
+            report_error(context, Consistency::Undefined, span, message);
         }
         Err(_) => {}
     }
@@ -171,32 +180,32 @@ fn one(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>, config
             let message = format!(
                 "'cookie … dynamic' of backend '{name}' has no effect without 'dynamic-cookie-key'"
             );
-            let at = draft.proxy.places.cookie.unwrap_or(place);
+            let at = draft.proxy.places.cookie.unwrap_or(span);
             let finding = Finding::warning(Consistency::Undefined, message).at(at, "").unnoticed();
             context.findings.push(finding.help("the runtime API can set one"));
         }
-        // Without a key no server has a cookie until `set dynamic-cookie-key` brings one.
+        // Without a key, no server has a cookie until `set dynamic-cookie-key` sets one.
         cookie.dynamic = Some(draft.proxy.cookie_key.clone().unwrap_or_default());
     }
     if draft.proxy.disabled {
         return;
     }
     for (at, message) in &draft.unknown_groups {
-        wrong(context, Consistency::Undefined, *at, format!("{what} '{name}': {message}"));
+        report_error(context, Consistency::Undefined, *at, format!("{what} '{name}': {message}"));
     }
     check_ports(&draft.proxy, context);
-    check_authorities(&draft.proxy, context);
+    check_ca_files(&draft.proxy, context);
     fcgi::finish(draft, context);
     let proxy = &mut draft.proxy;
     if !http {
         if proxy.cookie.is_some() && proxy.kind.is_backend() {
-            let at = proxy.places.cookie.unwrap_or(place);
+            let at = proxy.places.cookie.unwrap_or(span);
             let message = format!("cookie will be ignored for {what} '{name}' (needs 'mode http')");
             warn(context, Consistency::NeedsHttp, at, message);
             proxy.cookie = None;
         }
         if proxy.balance.needs_http() && proxy.kind.is_backend() {
-            let at = proxy.places.balance.unwrap_or(place);
+            let at = proxy.places.balance.unwrap_or(span);
             let message = format!(
                 "Layer 7 hash not possible for {what} '{name}' (needs 'mode http'). Falling back to round robin"
             );
@@ -207,38 +216,38 @@ fn one(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>, config
     let switches =
         proxy.content_rules.0.iter().any(|rule| matches!(rule.action, Action::SwitchToHttp(_)));
     if !http && !switches {
-        // Whether a body is waited for is up to the backend.
+        // The backend decides whether the request body is buffered.
         proxy.options.buffer_request = false;
         without_http(proxy, backends, context);
     }
-    captures(proxy, context);
-    services(proxy, backends, context);
+    check_captures(proxy, context);
+    check_auth_backends(proxy, backends, context);
     for rules in [
         &proxy.request_rules,
         &proxy.response_rules,
         &proxy.connection_rules,
         &proxy.content_rules.0,
     ] {
-        unreachable(rules, context);
+        check_unreachable(rules, context);
     }
     if proxy.kind.is_frontend() && proxy.binds.is_empty() && !has_bind {
         let message = format!(
             "{what} '{name}' has no 'bind' directive. Please declare it as a backend if this was intended"
         );
-        warn(context, Consistency::NoListener, place, message);
+        warn(context, Consistency::NoListener, span, message);
     }
     if proxy.email.as_ref().is_some_and(|mail| !mail.is_complete()) {
         let message = format!(
             "'email-alert' will be ignored for {what} '{name}': it needs 'mailers', 'from' and 'to'"
         );
-        warn(context, Consistency::Undefined, place, message);
+        warn(context, Consistency::Undefined, span, message);
     }
     let serves = proxy.kind.is_backend() && !proxy.servers.is_empty() && !proxy.takes_logs;
     let mut times = proxy.timeouts.clone();
     if !http && times.tunnel.is_some() {
         times.server = times.server.or(times.tunnel);
     }
-    let lacks = option::lacks(&times, proxy.kind.is_frontend(), serves);
+    let lacks = option::missing_timeouts(&times, proxy.kind.is_frontend(), serves);
     if !lacks.is_empty() {
         let message = format!("missing timeouts for {what} '{name}'");
         let lines = [
@@ -246,13 +255,13 @@ fn one(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>, config
             "with such a configuration. To fix this, please ensure that all following",
             "timeouts are set to a non-zero value: 'client', 'connect', 'server'.",
         ];
-        let mut finding = Finding::warning(Consistency::Timeouts, message).at(place, "");
+        let mut finding = Finding::warning(Consistency::Timeouts, message).at(span, "");
         finding.help = lines.map(str::to_owned).to_vec();
         context.findings.push(finding);
     }
 }
 
-/// What needs `mode http` in a proxy that has another one.
+/// Reports and drops the settings that need `mode http` in a proxy with another mode.
 fn without_http(proxy: &mut Proxy, backends: &Backends, context: &mut Context<'_>) {
     let (what, name) = (kind(proxy.kind), Arc::clone(&proxy.name));
     let firsts = [
@@ -268,27 +277,27 @@ fn without_http(proxy: &mut Proxy, backends: &Backends, context: &mut Context<'_
     if !has_rules && proxy.stats.is_none() && !has_options {
         return;
     }
-    // Its rules run all the same where the session goes on in an HTTP backend.
-    let goes_on = may_reach_http(proxy, backends);
-    // HAProxy 3.0 does the rest then too, and says nothing.
-    if goes_on && context.global.written_for.is_at_least(3, 0) {
+    // The proxy's HTTP rules still run if the session continues in an HTTP backend.
+    let reaches_http = may_reach_http(proxy, backends);
+    // In that case HAProxy 3.0 also applies the other settings, without a warning.
+    if reaches_http && context.global.written_for.is_at_least(3, 0) {
         return;
     }
     let forwarded_for = proxy.places.forwarded_for.unwrap_or(proxy.place);
-    // Where no request follows these two change nothing, and need no warning.
-    let original_to = proxy.options.original_to.take().filter(|_| goes_on);
-    let was_lenient = std::mem::take(&mut proxy.options.accept_invalid_request) && goes_on;
+    // Without an HTTP backend these two options change nothing, so they need no warning.
+    let original_to = proxy.options.original_to.take().filter(|_| reaches_http);
+    let was_lenient = std::mem::take(&mut proxy.options.accept_invalid_request) && reaches_http;
     let dropped = [
         ("'stats' statement", proxy.stats.take().map(|_| proxy.place)),
         ("'option forwardfor'", proxy.options.forwarded_for.take().map(|_| forwarded_for)),
         ("'option originalto'", original_to.map(|_| proxy.place)),
         ("'option accept-invalid-http-request'", was_lenient.then_some(proxy.place)),
     ];
-    for (keyword, place) in dropped {
-        let Some(place) = place else { continue };
+    for (keyword, span) in dropped {
+        let Some(span) = span else { continue };
         let message = format!("{keyword} ignored for {what} '{name}' as it requires HTTP mode");
-        let mut finding = Finding::warning(Consistency::NeedsHttp, message).at(place, "");
-        if goes_on {
+        let mut finding = Finding::warning(Consistency::NeedsHttp, message).at(span, "");
+        if reaches_http {
             finding = finding.help(format!(
                 "HAProxy 3.0 applies it: if the file was written for 3.0, add 'setenv {WRITTEN_FOR} 3.0' to 'global'"
             ));
@@ -297,8 +306,8 @@ fn without_http(proxy: &mut Proxy, backends: &Backends, context: &mut Context<'_
     }
     for (keyword, first) in firsts {
         let Some(first) = first else { continue };
-        // The file may be one for HAProxy 3.0, so `zero-warning` must not count those that run.
-        let (message, class) = if goes_on {
+        // The file may be for HAProxy 3.0, so `zero-warning` must not count rules that do run.
+        let (message, class) = if reaches_http {
             let message =
                 format!("'{keyword}' rules of {what} '{name}' run only with backends in HTTP mode");
             (message, HaproxyLevel::Notice)
@@ -312,7 +321,7 @@ fn without_http(proxy: &mut Proxy, backends: &Backends, context: &mut Context<'_
     }
 }
 
-/// Whether one of its backends is in `mode http`, or is named only by the session.
+/// Whether one of the proxy's backends is in `mode http` or is selected by a dynamic name.
 fn may_reach_http(proxy: &Proxy, backends: &Backends) -> bool {
     let http = backends.values().filter(|(_, mode, _)| *mode == Mode::Http);
     let http: Vec<usize> = http.map(|(at, ..)| *at).collect();
@@ -324,13 +333,13 @@ fn may_reach_http(proxy: &Proxy, backends: &Backends) -> bool {
         })
 }
 
-/// `mode udp`: addresses are bound for datagrams, and what needs a connection is told.
-fn datagrams(proxy: &mut Proxy, context: &mut Context<'_>) {
+/// `mode udp`: converts the listeners to datagram sockets, and rejects settings that need a connection.
+fn resolve_udp(proxy: &mut Proxy, context: &mut Context<'_>) {
     let (what, name) = (kind(proxy.kind), Arc::clone(&proxy.name));
-    let mut refuse = |place, message: &str| {
+    let mut refuse = |span, message: &str| {
         let message =
             format!("{what} '{name}' is in 'mode udp', which does not support {message}.");
-        wrong(context, Consistency::Modes, place, message);
+        report_error(context, Consistency::Modes, span, message);
     };
     for bind in &mut proxy.binds {
         for endpoint in &mut bind.endpoints {
@@ -356,7 +365,7 @@ fn datagrams(proxy: &mut Proxy, context: &mut Context<'_>) {
         }
     }
     for server in &mut proxy.servers {
-        // A client that goes on would never leave it.
+        // Otherwise a client that keeps sending would stay on a failed server forever.
         Arc::make_mut(server).shut_when_down = true;
         let unix = matches!(server.address.host, Host::Unix(_) | Host::Abstract(_));
         let traffic = server.tls.as_ref().is_some_and(|tls| tls.traffic);
@@ -364,42 +373,42 @@ fn datagrams(proxy: &mut Proxy, context: &mut Context<'_>) {
             refuse(proxy.place, "unix sockets, 'ssl', 'send-proxy' or 'socks4' on 'server'");
         }
     }
-    // A client says nothing when it leaves.
+    // A UDP client does not signal that it has left.
     proxy.options.abort_on_close = false;
 }
 
-/// HTTP/3 is for `mode http`; `off`: for nobody.
-fn quic(proxy: &mut Proxy, off: bool, context: &mut Context<'_>) {
+/// Checks that QUIC listeners are in `mode http`, and removes them if QUIC is `off`.
+fn check_quic(proxy: &mut Proxy, off: bool, context: &mut Context<'_>) {
     let Some(bind) = proxy.binds.iter().find(|bind| bind.quic.is_some()) else { return };
     if proxy.mode != Mode::Http {
         let message = format!("Proxy '{}': QUIC addresses need 'mode http'.", proxy.name);
-        wrong(context, Consistency::Modes, bind.place, message);
+        report_error(context, Consistency::Modes, bind.place, message);
     }
     if off {
         proxy.binds.retain(|bind| bind.quic.is_none());
     }
 }
 
-/// Backends that `auth-request` asks.
-fn services(proxy: &Proxy, backends: &Backends, context: &mut Context<'_>) {
-    let of_page = proxy.stats.iter().flat_map(|page| &page.rules);
-    for rule in proxy.request_rules.iter().chain(of_page) {
-        let Action::AskService(asked) = &rule.action else { continue };
-        let problem = match backends.get(asked.backend.as_str()) {
+/// Checks that the backends of `auth-request` exist and are in `mode http`.
+fn check_auth_backends(proxy: &Proxy, backends: &Backends, context: &mut Context<'_>) {
+    let stats_rules = proxy.stats.iter().flat_map(|page| &page.rules);
+    for rule in proxy.request_rules.iter().chain(stats_rules) {
+        let Action::AskService(request) = &rule.action else { continue };
+        let problem = match backends.get(request.backend.as_str()) {
             Some((_, Mode::Http, _)) => continue,
             Some(_) => "is not in 'mode http'",
             None => "does not exist",
         };
         let message = format!(
             "Proxy '{}': the backend '{}' of 'http-request auth-request' {problem}.",
-            proxy.name, asked.backend
+            proxy.name, request.backend
         );
-        wrong(context, Consistency::Undefined, rule.place, message);
+        report_error(context, Consistency::Undefined, rule.place, message);
     }
 }
 
-/// Checks that speak TLS by a `connect` line of their own must know whom to trust, as traffic must.
-fn check_authorities(proxy: &Proxy, context: &mut Context<'_>) {
+/// Checks that a health check with `connect ssl` has a CA file, as traffic must.
+fn check_ca_files(proxy: &Proxy, context: &mut Context<'_>) {
     for server in &proxy.servers {
         if proxy.checks_of(server).lack_authorities(server, context.verify_servers) {
             let message = format!(
@@ -414,10 +423,10 @@ fn check_authorities(proxy: &Proxy, context: &mut Context<'_>) {
     }
 }
 
-/// Slots that `capture … id` names.
-fn captures(proxy: &Proxy, context: &mut Context<'_>) {
+/// Checks that the slots of `capture … id` exist.
+fn check_captures(proxy: &Proxy, context: &mut Context<'_>) {
     if !proxy.kind.is_frontend() {
-        // The slots are those of the frontend.
+        // A backend uses the slots of the frontend.
         return;
     }
     let requests = proxy.request_rules.iter().chain(&proxy.content_rules.0);
@@ -432,13 +441,13 @@ fn captures(proxy: &Proxy, context: &mut Context<'_>) {
                 "Proxy '{}': unable to find capture id '{slot}' referenced by {keyword} capture rule.",
                 proxy.name
             );
-            wrong(context, Consistency::Undefined, rule.place, message);
+            report_error(context, Consistency::Undefined, rule.place, message);
         }
     }
 }
 
-/// A rule after one that ends the list whatever comes.
-fn unreachable(rules: &[Rule], context: &mut Context<'_>) {
+/// Reports a rule that follows an unconditional final rule.
+fn check_unreachable(rules: &[Rule], context: &mut Context<'_>) {
     let ends = |rule: &&Rule| {
         rule.condition.is_none()
             && matches!(
@@ -461,17 +470,17 @@ fn unreachable(rules: &[Rule], context: &mut Context<'_>) {
     }
 }
 
-/// Reads the files of `filter spoe`, and looks for what rules send there.
-fn engines(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>) {
+/// Loads the files of `filter spoe`, and checks the filters and groups that rules refer to.
+fn resolve_filters(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>) {
     let proxy = &mut draft.proxy;
-    for (filter, place) in std::mem::take(&mut draft.filters) {
-        if let Some(engine) = spoe::engine(context, &filter, proxy.kind, place) {
+    for (filter, span) in std::mem::take(&mut draft.filters) {
+        if let Some(engine) = spoe::engine(context, &filter, proxy.kind, span) {
             let http = backends.get(&engine.backend).map(|(_, mode, _)| *mode == Mode::Http);
-            spoe::check(context, &engine, http, place);
+            spoe::check(context, &engine, http, span);
             proxy.engines.push(engine);
         }
     }
-    // Where there are several, their order must be said.
+    // With several filters, each must be declared, to define their order.
     let others = !proxy.engines.is_empty() || !proxy.script_filters.is_empty();
     if others && proxy.compression.is_some() && !draft.compresses {
         let message = format!(
@@ -479,7 +488,7 @@ fn engines(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>) {
             kind(proxy.kind),
             proxy.name
         );
-        wrong(context, Consistency::Undefined, proxy.place, message);
+        report_error(context, Consistency::Undefined, proxy.place, message);
     }
     for rule in proxy.rules_on_content() {
         let (engine, group) = match &rule.action {
@@ -489,7 +498,7 @@ fn engines(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>) {
             {
                 let message =
                     format!("require an explicit filter declaration to use the cache '{cache}'");
-                wrong(context, Consistency::Undefined, rule.place, message);
+                report_error(context, Consistency::Undefined, rule.place, message);
                 continue;
             }
             _ => continue,
@@ -499,21 +508,21 @@ fn engines(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>) {
             let message = format!(
                 "unable to find SPOE group '{group}' of the engine '{engine}' in this proxy"
             );
-            wrong(context, Consistency::Undefined, rule.place, message);
+            report_error(context, Consistency::Undefined, rule.place, message);
         }
     }
 }
 
 /// `default_backend` and `use_backend`.
-fn switching(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>) {
+fn resolve_switching(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>) {
     let proxy = &mut draft.proxy;
-    // The backends of one that is `disabled` may be gone.
+    // The backends of a `disabled` frontend need not exist.
     if !proxy.kind.is_frontend() || proxy.disabled {
         return;
     }
     let (own, name) = (proxy.mode, Arc::clone(&proxy.name));
     let find = |word: &Word, keyword: &str, role: &str, context: &mut Context<'_>| {
-        let Some((at, other, place)) = backends.get(word.text.as_str()) else {
+        let Some((at, other, span)) = backends.get(word.text.as_str()) else {
             let message =
                 format!("Proxy '{name}': unable to find required {keyword}: '{}'", word.text);
             let known = backends.keys().map(AsRef::as_ref);
@@ -529,23 +538,560 @@ fn switching(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>) 
                 mode(*other),
                 word.text
             );
-            let finding = Finding::error(Consistency::Modes, message).at(word.place, "");
-            context.findings.push(finding.also(*place, format!("is in mode {}", mode(*other))));
+            let finding = Finding::error(Consistency::Modes, message).at(word.span, "");
+            context.findings.push(finding.also(*span, format!("is in mode {}", mode(*other))));
         }
         Some(*at)
     };
     if let Some(word) = draft.default_backend.take() {
-        proxy.places.default_backend = Some(word.place);
+        proxy.places.default_backend = Some(word.span);
         proxy.default_backend = find(&word, "default_backend", "as its default backend", context);
     }
     for (word, when) in std::mem::take(&mut draft.switches) {
         let to = if word.text.contains('%') {
             format_of(context, &word)
-                .inspect(|format| mapped_backends::check(format, word.place, backends, context))
+                .inspect(|format| check_mapped_backends(format, word.span, backends, context))
                 .map(BackendChoice::Named)
         } else {
             find(&word, "use_backend", "in a 'use_backend' rule", context).map(BackendChoice::Known)
         };
         proxy.switching.extend(to.map(|to| Switch { to, when }));
+    }
+}
+
+/// Warns about each name that a `use_backend` map can produce and no backend has. It is not an
+/// error: several proxies may share the map, and the runtime API can change it.
+fn check_mapped_backends(
+    format: &Format,
+    span: Span,
+    backends: &Backends,
+    context: &mut Context<'_>,
+) {
+    let Some(lookup) = format.lookup() else { return };
+    let name_of = |value: &[u8]| raw::hide(&[lookup.before, value, lookup.after].concat());
+    // An empty value deliberately selects no backend.
+    let is_missing = |value: &[u8]| !value.is_empty() && !backends.contains_key(&*name_of(value));
+    let warning = |source: &str, value: &[u8]| {
+        let name = name_of(value);
+        let message = format!("{source} selects the backend '{name}', which does not exist");
+        let similar = meant::closest(&name, backends.keys().map(AsRef::as_ref));
+        // HAProxy has no such warning, so `zero-warning` must not count it.
+        let mut finding = Finding::warning(Consistency::Undefined, message)
+            .class(HaproxyLevel::Notice)
+            .help("these requests go to the default backend, or get a 503 if there is none");
+        finding.help.extend(similar.map(|it| format!("did you mean '{it}'?")));
+        finding
+    };
+    if let Some(default) = lookup.default.filter(|it| is_missing(it)) {
+        context.findings.push(warning("the default value of this map", default).at(span, ""));
+    }
+    if !lookup.map.entries().iter().filter_map(|entry| entry.value()).any(|it| is_missing(&it)) {
+        return;
+    }
+    // Entries do not keep their line numbers.
+    let Some(path) = &lookup.map.file else { return };
+    let Ok(text) = ExpressionFiles(context.overlay).read(path) else { return };
+    let mut seen = HashSet::new();
+    let findings = file::lines(&text, Layout::Map).filter_map(|line| {
+        let (written, start) = (line.value()?, line.start + line.value.as_ref()?.start);
+        let value = raw::show(written.as_bytes());
+        (is_missing(&value) && seen.insert(written)).then(|| {
+            let finding = warning("this entry", &value).also(span, "uses the map");
+            finding.at(side_files::byte_span(start, written.len()), "")
+        })
+    });
+    side_files::report(context.overlay, path, &text, findings.take(MAX_PER_KIND));
+}
+
+/// Compiles a format that is not a log format.
+fn format_of(context: &mut Context<'_>, word: &Word) -> Option<Format> {
+    let format = context.format(word);
+    context.keep(format)
+}
+
+/// Compiles a log format.
+fn log_format_of(context: &mut Context<'_>, word: &Word, makes: Makes) -> Option<Format> {
+    let format = context.log_format(word, makes);
+    context.keep(format)
+}
+
+/// Resolves a proxy's log targets and formats.
+fn resolve_logs(draft: &mut Draft, context: &mut Context<'_>, config: &Config) {
+    let proxy = &mut draft.proxy;
+    let (what, name) = (kind(proxy.kind), Arc::clone(&proxy.name));
+    if draft.log_global {
+        proxy.logs.targets.extend(config.global.logs.iter().cloned());
+    }
+    crate::log::apply_rings(&mut proxy.logs.targets, &config.rings);
+    if proxy.logs.tag.is_none() {
+        proxy.logs.tag.clone_from(&config.global.log_tag);
+    }
+    if proxy.kind == Kind::Backend {
+        return;
+    }
+    if let Some((_, _, length)) = &mut proxy.captured_cookie {
+        *length = config.global.tune.captured_cookie.min(*length);
+    }
+    proxy.logs.error_format =
+        draft.error_log.take().and_then(|word| log_format_of(context, &word, Makes::Line));
+    proxy.logs.structured =
+        draft.structured_log.take().and_then(|word| log_format_of(context, &word, Makes::Line));
+    let Some((format, span)) = draft.log.take() else { return };
+    let word = |text: &str| Word::synthetic(text, span);
+    let format = match format {
+        LogFormat::Http | LogFormat::Https | LogFormat::HttpClf
+            if proxy.mode != Mode::Http && !proxy.disabled =>
+        {
+            let option = if matches!(format, LogFormat::Https) { "httpslog" } else { "httplog" };
+            let message = format!(
+                "'option {option}' not usable with {what} '{name}' (needs 'mode http'). Falling back to 'option tcplog'"
+            );
+            warn(context, Consistency::NeedsHttp, span, message);
+            word(small_sections::TCP_LOG)
+        }
+        LogFormat::Http => word(small_sections::HTTP_LOG),
+        LogFormat::Https => word(small_sections::HTTPS_LOG),
+        LogFormat::HttpClf => word(small_sections::HTTP_CLF_LOG),
+        LogFormat::Tcp => word(small_sections::TCP_LOG),
+        LogFormat::TcpClf => word(small_sections::TCP_CLF_LOG),
+        LogFormat::Text(word) => word,
+    };
+    proxy.logs.format = log_format_of(context, &format, Makes::Line);
+    if proxy.logs.targets.is_empty() && !proxy.disabled {
+        let message = format!("log format ignored for {what} '{name}' since it has no log address");
+        warn(context, Consistency::NoLog, span, message);
+    }
+}
+
+/// Whether a TCP proxy logs as soon as it connects. Connections may last for days, so as in
+/// HAProxy, a line is logged at once if no format needs the end of the session. The error and
+/// unique id formats count too.
+fn logs_early(proxy: &Proxy) -> bool {
+    let (logs, id) = (&proxy.logs, proxy.unique_id.as_ref().map(|(format, _)| &**format));
+    let own = [&logs.format, &logs.structured, &logs.error_format].into_iter().flatten();
+    proxy.mode == Mode::Tcp && logs.format.is_some() && !own.chain(id).any(Format::waits_for_end)
+}
+
+/// Checks that `log backend@…` names `mode log` backends, and that only these use log-specific settings.
+fn check_log_backends(context: &mut Context<'_>, config: &Config) {
+    for word in std::mem::take(&mut context.log_backends) {
+        if !config.proxies.iter().any(|it| it.takes_logs && *it.name == word.text) {
+            let message = format!("there is no backend '{}' with 'mode log'", word.text);
+            report_error(context, Consistency::Undefined, word.span, message);
+        }
+    }
+    for proxy in &config.proxies {
+        if proxy.balance.name == "sticky" && !proxy.takes_logs {
+            let span = proxy.places.balance.unwrap_or(proxy.place);
+            context.warn_no_effect("balance sticky (it is 'first')", span);
+        }
+        for server in &proxy.servers {
+            if proxy.takes_logs && server.send_proxy.is_some() {
+                context.warn_no_effect("send-proxy in 'mode log'", server.place);
+            }
+            if proxy.takes_logs && server.socks4.is_some() {
+                context.warn_no_effect("socks4 in 'mode log'", server.place);
+            }
+            if proxy.takes_logs && server.namespace.is_some() {
+                context.warn_no_effect("namespace in 'mode log'", server.place);
+            }
+            let is_ip = matches!(server.address.host, Host::Ip(_) | Host::Name(..));
+            let why = match proxy.takes_logs {
+                true if !is_ip => "'mode log' needs an IP address or a host name",
+                true if server.takes_datagrams
+                    && server.tls.as_ref().is_some_and(|it| it.traffic) =>
+                {
+                    "'ssl' is not supported with 'udp@'"
+                }
+                false if server.takes_datagrams => "'udp@' is supported only in 'mode log'",
+                _ => continue,
+            };
+            let message = format!("'server {}/{}' : {why}", proxy.name, server.name);
+            report_error(context, Consistency::Modes, server.place, message);
+        }
+    }
+}
+
+/// Reports servers that have a health check but no port for it.
+fn check_ports(proxy: &Proxy, context: &mut Context<'_>) {
+    if context.options.checks_name_ports {
+        return;
+    }
+    for server in &proxy.servers {
+        let checks = proxy.checks_of(server);
+        // A host name may be a service name, whose SRV records supply the port.
+        let lacks = matches!(server.address.host, Host::Ip(_))
+            && matches!(server.address.port, Port::Offset(_))
+            && server.check.port.is_none()
+            && !checks.name_all_ports();
+        if lacks && server.check.enabled && server.track.is_none() {
+            let message = format!(
+                "'server {}/{}' : has neither service port nor check port{}",
+                proxy.name,
+                server.name,
+                match &checks.kind {
+                    CheckKind::Connect | CheckKind::External { .. } => "",
+                    _ if checks.named_ports().any(|is_named| is_named) => {
+                        ", and a tcp_check rule 'connect' with no port information"
+                    }
+                    _ => " nor tcp_check rule 'connect' with port information",
+                }
+            );
+            report_error(context, Consistency::Undefined, server.place, message);
+        }
+    }
+}
+
+/// Assigns server ids, and resolves `use-server` rules.
+fn resolve_servers(draft: &mut Draft, context: &mut Context<'_>) {
+    let proxy = &mut draft.proxy;
+    let used = explicit_ids(proxy.servers.iter().map(|it| it.id));
+    let mut next = 1;
+    for server in &mut proxy.servers {
+        let server = Arc::make_mut(server);
+        server.id_is_given = server.id > 0;
+        if !server.id_is_given {
+            while used.contains_key(&next) {
+                next += 1;
+            }
+            server.id = next;
+        } else if used.get(&server.id).is_some_and(|count| *count > 1) {
+            let message = format!(
+                "'server {}/{}' : custom id {} already used",
+                proxy.name, server.name, server.id
+            );
+            report_error(context, Consistency::Duplicate, server.place, message);
+        }
+        // A server with an explicit `id` also consumes a number.
+        next += 1;
+    }
+    rename_duplicates(proxy, context);
+    for (word, when) in std::mem::take(&mut draft.use_servers) {
+        let choice = if word.text.contains('%') {
+            format_of(context, &word).map(ServerChoice::Named)
+        } else {
+            let found = proxy.servers.iter().position(|it| *it.name == *word.text);
+            if found.is_none() && !proxy.disabled {
+                let message = format!(
+                    "unable to find server '{}' in proxy '{}' referenced in a 'use-server' rule",
+                    word.text, proxy.name
+                );
+                report_error(context, Consistency::Undefined, word.span, message);
+            }
+            found.map(ServerChoice::Known)
+        };
+        proxy.use_server.extend(choice.map(|choice| (choice, when)));
+    }
+}
+
+/// Renames all but the first of the servers that share a name. Reloads, state files and stick
+/// tables identify a server by its name.
+fn rename_duplicates(proxy: &mut Proxy, context: &mut Context<'_>) {
+    let mut taken: HashSet<_> = proxy.servers.iter().map(|it| Arc::clone(&it.name)).collect();
+    let mut seen = HashSet::new();
+    for server in proxy.servers.iter_mut().filter(|it| !seen.insert(Arc::clone(&it.name))) {
+        let mut name = Arc::clone(&server.name);
+        while !taken.insert(Arc::clone(&name)) {
+            name = format!("{name}.{}", server.id).into();
+        }
+        let message = format!(
+            "backend '{}', another server named '{}' was already defined: this one is renamed to '{name}'",
+            proxy.name, server.name
+        );
+        context
+            .findings
+            .push(Finding::warning(Consistency::Duplicate, message).at(server.place, ""));
+        Arc::make_mut(server).name = name;
+    }
+}
+
+/// The reason why a server's `track` chain never reaches a checked server, if it does not.
+fn tracking_problem<'a>(config: &'a Config, server: &'a Server) -> Option<&'static str> {
+    let (mut at, mut steps) = (server, 0);
+    while let Some((backend, name)) = &at.track {
+        let all = config.proxies.iter().filter(|it| it.name == *backend);
+        at = all.flat_map(|it| &it.servers).find(|it| it.name == *name)?.as_ref();
+        steps += 1;
+        if steps > config.proxies.iter().map(|it| it.servers.len()).sum::<usize>() {
+            return Some("it belongs to a tracking chain that has no end");
+        }
+    }
+    let checked = at.check.enabled || at.check.agent.is_some();
+    (!checked).then_some("it does not have any check nor agent enabled")
+}
+
+/// Checks the targets of `track`, and the prerequisites of external checks.
+fn check_tracking(context: &mut Context<'_>, config: &Config) {
+    for proxy in config.proxies.iter().filter(|proxy| !proxy.disabled) {
+        for server in &proxy.servers {
+            let Some((backend, name)) = &server.track else { continue };
+            let mut others = config.proxies.iter();
+            let other = others.find(|it| it.name == *backend && it.kind.is_backend());
+            let other = other.filter(|it| it.servers.iter().any(|it| it.name == *name));
+            let like =
+                |other: &Arc<Proxy>| other.checks.disable_on_404 == proxy.checks.disable_on_404;
+            let problem = if other.is_none() {
+                format!("unable to find required server '{backend}/{name}' for tracking")
+            } else if server.check.enabled {
+                "unable to enable checks and tracking at the same time!".to_owned()
+            } else if let Some(problem) = tracking_problem(config, server) {
+                format!("unable to track {backend}/{name} as {problem}")
+            } else if !other.is_some_and(like) {
+                format!(
+                    "unable to use {backend}/{name} for tracking: only one of the two proxies has \
+                     'http-check disable-on-404'"
+                )
+            } else {
+                continue;
+            };
+            let message = format!("'server {}/{}' : {problem}", proxy.name, server.name);
+            report_error(context, Consistency::Undefined, server.place, message);
+        }
+        if let CheckKind::External { .. } = proxy.checks.kind
+            && let Some(keyword) = config.global.missing_for_external_checks()
+            && proxy.servers.iter().any(|server| server.check.enabled)
+        {
+            let message = format!(
+                "Proxy '{}' : 'option external-check' needs '{keyword}' in the global section",
+                proxy.name
+            );
+            context.findings.push(Finding::error(Usage::Misplaced, message).at(proxy.place, ""));
+        }
+    }
+}
+
+impl crate::model::Global {
+    /// The `global` keyword that `option external-check` requires and that is missing.
+    pub fn missing_for_external_checks(&self) -> Option<&'static str> {
+        let needed =
+            [("external-check", self.external_check), ("insecure-fork-wanted", self.lua.may_fork)];
+        needed.into_iter().find(|(_, is_set)| !is_set).map(|(keyword, _)| keyword)
+    }
+}
+
+/// Loads the server state files.
+fn load_server_states(context: &mut Context<'_>, config: &mut Config) {
+    let based = |path: &Path| context.state_path(path);
+    let mut warnings = Vec::new();
+    let mut read = |path: &Path, scope: &str| {
+        let (text, error) = state_file::read_state(context.environment, path);
+        // Most backends have no file of their own until their state is saved.
+        let error = error.filter(|it| scope == "global" || *it != ReadError::Missing);
+        let Some(error) = error else { return text };
+        let verb = if text.is_some() { "read all of" } else { "open" };
+        let message =
+            format!("Can't {verb} {scope} server state file '{}' : {error}", path.display());
+        let warning = Finding::warning(Consistency::Undefined, message);
+        // `zero-warning` must not prevent a start after a crash.
+        let is_counted = scope == "global" && text.is_none();
+        warnings.push(if is_counted { warning } else { warning.class(HaproxyLevel::Notice) });
+        text
+    };
+    let used = config.proxies.iter().any(|it| matches!(it.server_state, ServerState::Global));
+    if let Some((path, text)) = &mut config.global.server_state
+        && used
+    {
+        *path = based(path);
+        *text = read(path, "global");
+    }
+    for proxy in &mut config.proxies {
+        let name =
+            context.state_files.get(&proxy.name).cloned().unwrap_or_else(|| proxy.name.to_string());
+        if let ServerState::Local(text) = &mut Arc::make_mut(proxy).server_state {
+            *text = read(&based(Path::new(&name)), "local");
+        }
+    }
+    state_file::restore_checks(config);
+    state_file::restore_tls(config, None);
+    context.findings.extend(warnings);
+}
+
+/// Reports references to tables, servers and sections that do not exist.
+fn check_references(context: &mut Context<'_>, config: &Config) {
+    let has = |name: &str| table_named(config, name).is_some();
+    let mut proxies: HashMap<&str, Vec<&Proxy>> = HashMap::new();
+    for proxy in &config.proxies {
+        proxies.entry(&proxy.name).or_default().push(proxy);
+    }
+    let named = |name: &str| proxies.get(name).into_iter().flatten();
+    let has_proxy = |name: &str, fits: fn(Kind) -> bool| named(name).any(|it| fits(it.kind));
+    if let Some((name, span)) = &config.global.own_resolvers
+        && name != "default"
+        && config.resolvers_of_own_requests().is_none()
+    {
+        let message = format!("unable to find required resolvers '{name}'");
+        report_error(context, Consistency::Undefined, *span, message);
+    }
+    for word in std::mem::take(&mut context.tables) {
+        if !has(&word.text) {
+            let message = format!("unable to find stick-table '{}'", word.text);
+            report_error(context, Consistency::Undefined, word.span, message);
+        }
+    }
+    for (span, mention) in std::mem::take(&mut context.mentions) {
+        let (exists, what) = match &mention {
+            Mention::NoEffect(name, reason) => {
+                context.findings.push(no_effect(name, span).help(*reason));
+                continue;
+            }
+            Mention::ForgottenMethod(criterion) => {
+                let message = format!(
+                    "'{criterion}' uses the match method in its name; after a converter, \
+                     HAProxy compares the whole string unless '-m' specifies the method"
+                );
+                context.findings.push(Finding::advice(Usage::Value, message).at(span, ""));
+                continue;
+            }
+            Mention::NoPattern(keyword) => {
+                let message = format!("no pattern follows '{keyword}', so it will never match");
+                let finding = Finding::warning(Usage::Arguments, message).at(span, "");
+                context.findings.push(finding.help("if this is intended, end the line with '--'"));
+                continue;
+            }
+            Mention::WeakKey(doubt) => {
+                // HAProxy has no such warning, so `zero-warning` must not count it.
+                let finding =
+                    Finding::warning(Usage::Value, doubt.clone()).class(HaproxyLevel::Notice);
+                context.findings.push(finding.at(span, ""));
+                continue;
+            }
+            Mention::Ring(name) => {
+                if config.rings.iter().all(|it| it.name.as_str() != &**name) {
+                    // HAProxy fails to start with an unknown ring, but `haproxy -c` accepts the file.
+                    let message = format!(
+                        "unknown ring named '{name}': its log lines are only kept in memory"
+                    );
+                    let finding = Finding::warning(Consistency::Undefined, message);
+                    context.findings.push(finding.class(HaproxyLevel::Notice).at(span, ""));
+                }
+                continue;
+            }
+            // Already reported for the proxies that inherit from this `defaults`.
+            Mention::UnknownGroup(_) => continue,
+            Mention::Table(name) => (has(name), format!("table '{name}'")),
+            Mention::Proxy(name) => (has_proxy(name, |_| true), format!("proxy '{name}'")),
+            Mention::Frontend(name) => {
+                (has_proxy(name, Kind::is_frontend), format!("frontend '{name}'"))
+            }
+            Mention::Backend(name) => {
+                (has_proxy(name, Kind::is_backend), format!("backend '{name}'"))
+            }
+            Mention::Server(backend, name) => {
+                let found = named(backend).flat_map(|it| &it.servers).any(|it| it.name == *name);
+                (found, format!("server '{backend}/{name}'"))
+            }
+        };
+        if !exists {
+            report_error(context, Consistency::Undefined, span, format!("unable to find {what}"));
+        }
+    }
+    let lacks_resolvers =
+        |name: &str| name != "default" && config.resolvers.iter().all(|it| it.name != name);
+    for proxy in config.proxies.iter().filter(|proxy| !proxy.disabled) {
+        let without = proxy.stick_table.is_none();
+        if without && proxy.stick_rules.iter().any(|rule| rule.table.is_none()) {
+            let message =
+                format!("Proxy '{}': unable to find stick-table '{}'.", proxy.name, proxy.name);
+            report_error(context, Consistency::Undefined, proxy.place, message);
+        }
+        for rule in &proxy.stick_rules {
+            check_key(context, config, proxy, &rule.key, rule.table.as_deref(), proxy.place);
+        }
+        for server in &proxy.servers {
+            if let Some(name) = server.resolvers.as_ref().filter(|name| lacks_resolvers(name)) {
+                let message = format!(
+                    "backend '{}', server '{}': unable to find required resolvers '{name}'",
+                    proxy.name, server.name
+                );
+                report_error(context, Consistency::Undefined, server.place, message);
+            }
+        }
+        let peers = proxy.stick_table.as_ref().and_then(|table| table.peers.as_ref());
+        if let Some(name) = peers.filter(|name| config.peers.iter().all(|it| it.name != **name)) {
+            let message = format!("Proxy '{}': unable to find sync peers '{name}'.", proxy.name);
+            report_error(context, Consistency::Undefined, proxy.place, message);
+        }
+        if let Some(mail) = proxy.email.as_ref().filter(|it| it.is_complete())
+            && config.mailers.iter().all(|it| it.name != mail.mailers)
+        {
+            let message =
+                format!("Proxy '{}': unable to find mailers '{}'.", proxy.name, mail.mailers);
+            report_error(context, Consistency::Undefined, proxy.place, message);
+        }
+        let rules = proxy
+            .request_rules
+            .iter()
+            .chain(&proxy.response_rules)
+            .chain(&proxy.connection_rules)
+            .chain(&proxy.session_rules)
+            .chain(&proxy.content_rules.0);
+        for rule in rules {
+            if let Action::Resolve { resolvers, .. } = &rule.action
+                && lacks_resolvers(resolvers)
+            {
+                let message = format!("unable to find resolvers '{resolvers}' for 'do-resolve'");
+                report_error(context, Consistency::Undefined, rule.place, message);
+            }
+            if let Action::Track { counter, key, table } = &rule.action {
+                if table.is_none() && proxy.stick_table.is_none() {
+                    let message = format!(
+                        "Proxy '{}': unable to find table '{}' referenced by a 'track-sc' rule",
+                        proxy.name, proxy.name
+                    );
+                    report_error(context, Consistency::Undefined, rule.place, message);
+                }
+                check_counter(context, config, *counter, rule.place);
+                check_key(context, config, proxy, key, table.as_deref(), rule.place);
+            }
+        }
+    }
+}
+
+/// Finds a stick table by its proxy's name, or by `section/table` in a `peers` section.
+fn table_named<'a>(config: &'a Config, name: &str) -> Option<&'a StickTable> {
+    let Some((section, name)) = name.split_once('/') else {
+        let mut named = config.proxies.iter().filter(|it| *it.name == *name);
+        return named.find_map(|it| it.stick_table.as_ref());
+    };
+    let sections = config.peers.iter().filter(|it| it.name == section);
+    sections.flat_map(|it| &it.tables).find(|it| it.0 == name).map(|it| &it.1)
+}
+
+/// Checks that a sticky counter exists. One that is out of range tracks nothing, so limits based on it never match.
+fn check_counter(context: &mut Context<'_>, config: &Config, counter: usize, span: Span) {
+    let max = config.global.tune.stick_counters;
+    if counter >= max {
+        let message = format!("'track-sc{counter}' is out of range: there are {max} counters");
+        let finding = Finding::error(Consistency::Undefined, message).at(span, "");
+        let wanted = counter.saturating_add(1);
+        context
+            .findings
+            .push(finding.help(format!("set 'tune.stick-counters {wanted}' in 'global'")));
+    }
+}
+
+/// Warns about a binary key in a table of another type. It is not an address, so an IP table gets
+/// no entries. As an integer it is usually 0, so all clients share one entry.
+fn check_key(
+    context: &mut Context<'_>,
+    config: &Config,
+    proxy: &Proxy,
+    key: &Expression,
+    table: Option<&str>,
+    span: Span,
+) {
+    if key.kind() != Type::Binary {
+        return;
+    }
+    let name = table.unwrap_or(&proxy.name);
+    let kind = table_named(config, name).map(|it| it.settings.kind);
+    if let Some(kind @ (KeyType::Ip | KeyType::Ipv6 | KeyType::Integer)) = kind {
+        let message = format!(
+            "Proxy '{}': stick-table '{name}' uses a type incompatible with its key: '{}' cannot distinguish binary keys",
+            proxy.name,
+            kind.word()
+        );
+        let finding = Finding::warning(Usage::Value, message).at(span, "");
+        context.findings.push(finding.help("binary keys need 'type binary len <n>'"));
     }
 }

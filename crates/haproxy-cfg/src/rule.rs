@@ -13,7 +13,7 @@ use crate::lua_files;
 use crate::model::When;
 use crate::model::action::{Action, Admission, Redirect, RedirectTo, Reply, Rule};
 
-/// Lists of rules, as bits.
+/// The rule sets, as bits.
 pub(crate) mod list {
     /// `http-request`
     pub(crate) const REQUEST: u8 = 1;
@@ -28,28 +28,28 @@ pub(crate) mod list {
     /// `tcp-request content`
     pub(crate) const CONTENT: u8 = 32;
     /// `tcp-response content`
-    pub(crate) const ANSWER: u8 = 64;
+    pub(crate) const TCP_RESPONSE: u8 = 64;
 
-    /// On messages, all.
+    /// All HTTP rule sets.
     pub(crate) const HTTP: u8 = REQUEST | RESPONSE | AFTER;
-    /// On requests and responses of others.
+    /// `http-request` and `http-response`
     pub(crate) const BOTH: u8 = REQUEST | RESPONSE;
-    /// All that begin with `tcp-request`.
+    /// All `tcp-request` rule sets.
     pub(crate) const TCP: u8 = CONNECTION | SESSION | CONTENT;
-    /// Everywhere.
-    pub(crate) const ALL: u8 = HTTP | TCP | ANSWER;
-    /// Everywhere but for `http-after-response`.
-    pub(crate) const COUNTING: u8 = ALL & !AFTER;
+    /// All rule sets.
+    pub(crate) const ALL: u8 = HTTP | TCP | TCP_RESPONSE;
+    /// All rule sets except `http-after-response`.
+    pub(crate) const ALL_EXCEPT_AFTER: u8 = ALL & !AFTER;
 }
-use list::{AFTER, ANSWER, CONNECTION, RESPONSE, SESSION};
+use list::{AFTER, CONNECTION, RESPONSE, SESSION, TCP_RESPONSE};
 
 type Result<T = ()> = std::result::Result<T, Fault>;
 
-/// What follows `redirect`.
+/// The usage text of `redirect`.
 pub(crate) const REDIRECT: &str = "location|prefix|scheme <format> [code <status>] [drop-query] \
                                    [append-slash] [ignore-empty] [set-cookie <c>] [clear-cookie <c>]";
 
-/// One rule: an action and its condition. `None`: it is not acted on.
+/// Parses a rule: an action and its condition. `None`: the action has no effect.
 pub(crate) fn rule(
     context: &mut Context<'_>,
     args: &mut Args<'_>,
@@ -58,8 +58,8 @@ pub(crate) fn rule(
     let keyword = args.keyword.clone();
     let word = args.need("an action")?;
     context.list = list;
-    context.looked_at = Needs::empty();
-    context.taken.clear();
+    context.rule_needs = Needs::empty();
+    context.rule_expressions.clear();
     let (name, inside) = match word.text.split_once('(') {
         Some((name, inside)) => {
             let inside = inside.strip_suffix(')').ok_or_else(|| {
@@ -73,16 +73,17 @@ pub(crate) fn rule(
         },
     };
     let known = |row: &&Row| row.name == name || row.others.contains(&name);
-    let allowed = |row: &&Row| row.places & list != 0;
+    let allowed = |row: &&Row| row.allowed_in & list != 0;
     if name.starts_with("lua.") {
-        args.begin(&format!("{keyword} {name}"), args.place.to(word.place));
+        args.start_keyword(&format!("{keyword} {name}"), args.span.to(word.span));
         let action = lua_files::action(context, args, word)?;
         if !matches!(args.peek(), None | Some("if" | "unless")) {
             args.end(|| "as many arguments as the script has registered".to_owned())?;
         }
         let condition = context.condition(args)?;
-        let (needs, takes) = (context.looked_at, std::mem::take(&mut context.taken));
-        return Ok(Some(Rule { place: args.place, action, condition, needs, takes }));
+        let (needs, expressions) =
+            (context.rule_needs, std::mem::take(&mut context.rule_expressions));
+        return Ok(Some(Rule { place: args.span, action, condition, needs, takes: expressions }));
     }
     let mut rows = ACTIONS.iter().copied().flatten().filter(allowed);
     let Some(row) = rows.clone().find(known) else {
@@ -90,9 +91,9 @@ pub(crate) fn rule(
         let message = format!("'{keyword}' does not support the action '{}'", word.text);
         return Err(Box::new(similar(message, word, names)));
     };
-    args.begin(&format!("{keyword} {name}"), args.place.to(word.place));
+    args.start_keyword(&format!("{keyword} {name}"), args.span.to(word.span));
     context.missing = match list {
-        RESPONSE | AFTER | ANSWER => Needs::REQUEST,
+        RESPONSE | AFTER | TCP_RESPONSE => Needs::REQUEST,
         CONNECTION | SESSION => Needs::REQUEST | Needs::RESPONSE | Needs::PAYLOAD,
         _ => Needs::RESPONSE,
     };
@@ -102,13 +103,13 @@ pub(crate) fn rule(
     read
 }
 
-/// The arguments of an action, and its condition.
+/// Parses the arguments of an action, and its condition.
 fn complete(context: &mut Context<'_>, args: &mut Args<'_>, row: &Row) -> Result<Option<Rule>> {
     let mut action = None;
     match row.with {
         Handling::Read(read) => read(context, &mut action, args)?,
         Handling::Field(..) | Handling::Ignored | Handling::Done => {
-            context.findings.push(row.warning(&args.keyword, args.place));
+            context.findings.push(row.warning(&args.keyword, args.span));
             args.rest();
             return Ok(None);
         }
@@ -117,11 +118,11 @@ fn complete(context: &mut Context<'_>, args: &mut Args<'_>, row: &Row) -> Result
         args.end(|| row.arguments.to_owned())?;
     }
     let condition = context.condition(args)?;
-    let (needs, takes) = (context.looked_at, std::mem::take(&mut context.taken));
-    Ok(action.map(|action| Rule { place: args.place, action, condition, needs, takes }))
+    let (needs, expressions) = (context.rule_needs, std::mem::take(&mut context.rule_expressions));
+    Ok(action.map(|action| Rule { place: args.span, action, condition, needs, takes: expressions }))
 }
 
-/// What follows `quic-initial`.
+/// Parses the arguments of `quic-initial`.
 pub(crate) fn admission(
     context: &mut Context<'_>,
     args: &mut Args<'_>,
@@ -136,7 +137,7 @@ pub(crate) fn admission(
     Ok((admission, context.when(args)?))
 }
 
-/// What stands in the parentheses.
+/// The text in the action's parentheses.
 pub(crate) fn inside(args: &Args<'_>) -> Result<Word> {
     args.inside.clone().ok_or_else(|| args.missing("its arguments in parentheses"))
 }
@@ -146,7 +147,7 @@ pub(crate) fn variable(context: &mut Context<'_>, args: &Args<'_>) -> Result<(Na
     conditional_variable(context, args, &inside(args)?, &[])
 }
 
-/// The same from the word in the parentheses, for a variable of one of these scopes.
+/// Parses a variable in one of these scopes, and its conditions, from `word`.
 pub(crate) fn conditional_variable(
     context: &mut Context<'_>,
     args: &Args<'_>,
@@ -161,7 +162,7 @@ pub(crate) fn conditional_variable(
     Ok((context.variable(&word.with_text(name), scopes)?, when))
 }
 
-/// The number at a place in the parentheses; 0 where there is none.
+/// The number at position `at` in the parentheses; 0 if it is absent.
 pub(crate) fn index(args: &Args<'_>, at: usize) -> Result<usize> {
     let word = inside(args)?;
     let list = lexer::arguments(&format!("{})", word.text)).map_or_else(Vec::new, |it| it.0);
@@ -178,21 +179,21 @@ pub(crate) fn index(args: &Args<'_>, at: usize) -> Result<usize> {
 pub(crate) fn hexadecimal(
     context: &mut Context<'_>,
     args: &mut Args<'_>,
-    most: u32,
+    max: u32,
 ) -> Result<Expression> {
     let word = args.need("a number, decimal or as 0x…")?;
-    // As in C a zero in front makes it octal.
+    // As in C, a leading zero means octal.
     let number = match word.text.as_bytes() {
         [b'0', b'x' | b'X', ..] => u32::from_str_radix(&word.text[2..], 16),
         [b'0', ..] => u32::from_str_radix(&word.text, 8),
-        b"-1" => Ok(most),
+        b"-1" => Ok(max),
         _ => word.text.parse(),
     };
     match number {
-        Ok(number) if number <= most => {
+        Ok(number) if number <= max => {
             context.expression(&word.with_text(format!("int({number})")))
         }
-        Ok(_) => Err(bad(word, format!("'{}' expects a number up to {most}", args.keyword))),
+        Ok(_) => Err(bad(word, format!("'{}' expects a number up to {max}", args.keyword))),
         Err(_) => context.expression(word),
     }
 }
@@ -200,7 +201,7 @@ pub(crate) fn hexadecimal(
 /// A time, or an expression that gives milliseconds.
 pub(crate) fn time(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Expression> {
     let word = args.need("a time or an expression")?;
-    let time = Args::new("time", word.place, std::slice::from_ref(word), args.prefix).time();
+    let time = Args::new("time", word.span, std::slice::from_ref(word), args.prefix).time();
     match time {
         Ok(time) => context.expression(&word.with_text(format!("int({})", time.as_millis()))),
         Err(_) => context.expression(word),
@@ -221,7 +222,8 @@ pub(crate) fn capture(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<
     Ok(Action::Capture { value, slot, length })
 }
 
-/// What follows `redirect`, without the condition. `formats`: the target is one; otherwise `%` is a character.
+/// Parses the arguments of `redirect`, without the condition. With `formats`, the target is a log
+/// format; otherwise `%` is literal.
 pub(crate) fn redirect(
     context: &mut Context<'_>,
     args: &mut Args<'_>,
@@ -232,7 +234,7 @@ pub(crate) fn redirect(
         false => Ok(Format::literal(&word.text)),
     };
     let (mut to, mut code, mut keep_query) = (None, 302, false);
-    let mut fields = Vec::new();
+    let mut headers = Vec::new();
     let (mut drop_query, mut append_slash, mut ignore_empty, mut cookie) =
         (false, false, false, None);
     while let Some(text) = args.peek().filter(|text| !matches!(*text, "if" | "unless")) {
@@ -240,12 +242,12 @@ pub(crate) fn redirect(
         match text {
             "location" => {
                 let word = args.need("a location")?;
-                let (place, behind) = with_fields(&word.text);
+                let (location, extra) = split_headers(&word.text);
                 let mut format = |text: &str| target(context, &word.with_text(text.to_owned()));
-                to = Some(RedirectTo::Location(format(place)?));
-                let field =
+                to = Some(RedirectTo::Location(format(location)?));
+                let header =
                     |(name, value): (&str, _)| Ok((name.to_ascii_lowercase(), format(value)?));
-                fields = behind.into_iter().map(field).collect::<Result<_>>()?;
+                headers = extra.into_iter().map(header).collect::<Result<_>>()?;
             }
             "prefix" => to = Some(RedirectTo::Prefix(target(context, args.need("a prefix")?)?)),
             "scheme" => to = Some(RedirectTo::Scheme(target(context, args.need("a scheme")?)?)),
@@ -290,31 +292,41 @@ pub(crate) fn redirect(
     }
     let to =
         to.ok_or_else(|| args.missing("a redirection type ('prefix', 'location', or 'scheme')"))?;
-    Ok(Redirect { to, code, drop_query, keep_query, append_slash, ignore_empty, cookie, fields })
+    Ok(Redirect {
+        to,
+        code,
+        drop_query,
+        keep_query,
+        append_slash,
+        ignore_empty,
+        cookie,
+        fields: headers,
+    })
 }
 
-/// A location, and the fields that the file has put behind it with `\r\n` or `\n`: for long the only way to give a redirect any.
-/// Those that would say where the answer ends are left out. If a line is no field, all is the location.
-pub(crate) fn with_fields(text: &str) -> (&str, Vec<(&str, &str)>) {
+/// Splits a location from the headers that follow it after `\r\n` or `\n`, which was long the only
+/// way to add headers to a redirect. Framing headers are dropped. If any line is not a header, the
+/// whole text is the location.
+pub(crate) fn split_headers(text: &str) -> (&str, Vec<(&str, &str)>) {
     let is_name = |name: &str| {
         !name.is_empty()
             && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
     };
     let mut lines = text.lines();
-    let place = lines.next().unwrap_or_default();
-    let fields = lines.map(|line| {
+    let location = lines.next().unwrap_or_default();
+    let headers = lines.map(|line| {
         let (name, value) = line.split_once(':').filter(|(name, _)| is_name(name))?;
         Some((name, value.trim_ascii()))
     });
-    let Some(mut fields) = fields.collect::<Option<Vec<_>>>() else { return (text, Vec::new()) };
+    let Some(mut headers) = headers.collect::<Option<Vec<_>>>() else { return (text, Vec::new()) };
     let framing = ["content-length", "transfer-encoding"];
-    fields.retain(|(name, _)| !framing.iter().any(|it| name.eq_ignore_ascii_case(it)));
-    (place, fields)
+    headers.retain(|(name, _)| !framing.iter().any(|it| name.eq_ignore_ascii_case(it)));
+    (location, headers)
 }
 
-/// Where variables of configuration lines may live, without those of health checks.
+/// The variable scopes that are allowed outside health checks.
 pub(crate) const SCOPES: &[Scope] =
     &[Scope::Process, Scope::Session, Scope::Transaction, Scope::Request, Scope::Response];
 
-/// An answer of ours for one status.
-pub(crate) type Answer = (u16, Reply);
+/// A status and the response that the proxy generates for it.
+pub(crate) type ErrorPage = (u16, Reply);

@@ -15,15 +15,16 @@ use crate::keyword::{Keyword, Table, field, ignored_option, option, options, rea
 use crate::lexer::Word;
 use crate::model::bind::{Verify, Versions};
 use crate::model::check::Agent;
-use crate::model::server::{self as model, ClientTls, ProxyProtocol, Server, WebSocket};
-use crate::source::source;
+use crate::model::server::{
+    self as model, ClientTls, ProxyProtocol, Server, Source, UseSource, WebSocket,
+};
 use crate::tls;
 use crate::value::{
     ADDRESS, CHOICE, COUNT, DELAY, EXPRESSION, FILE, NAME, NUMBER, OFF, ON, PROTOCOLS, TIME,
     TIMEOUT, UNSIGNED, put, range, set, text, words,
 };
 
-/// A line while it is read, or what `default-server` gave.
+/// A `server` line being parsed, or the settings of `default-server`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Draft {
     server: Server,
@@ -36,9 +37,9 @@ pub(crate) struct Draft {
     auto_sni: Option<bool>,
     /// `check-sni-auto` and `no-check-sni-auto`
     check_auto_sni: Option<bool>,
-    /// `ca-file` was there, perhaps for the system's authorities.
-    authorities: bool,
-    /// The port in `addr`, which counts without `port`.
+    /// Whether `ca-file` is set, possibly to the system's CAs.
+    has_ca_file: bool,
+    /// The port in `addr`, which applies if `port` is not set.
     address_port: Option<u16>,
     /// `agent-check`
     agent: bool,
@@ -46,30 +47,30 @@ pub(crate) struct Draft {
     agent_address: Option<IpAddr>,
     agent_interval: Option<Duration>,
     agent_send: Option<String>,
-    /// `send-proxy` and `send-proxy-v2`; with both the second counts.
+    /// `send-proxy` and `send-proxy-v2`; if both are set, version 2 wins.
     proxy_versions: [bool; 2],
     /// `proxy-v2-options`
     proxy_options: Vec<String>,
     /// `set-proxy-v2-tlv-fmt`
     proxy_values: Vec<(u8, Format)>,
-    /// `init-addr`; empty: not written.
-    first: Vec<First>,
+    /// `init-addr`; empty if not set.
+    init_addr: Vec<InitAddr>,
 }
 
-/// One word of `init-addr`.
+/// One method of `init-addr`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum First {
+enum InitAddr {
     Last,
     System,
     None,
     Ip(IpAddr),
 }
 
-/// What `proxy-v2-options` knows.
+/// The valid values of `proxy-v2-options`.
 const PROXY_OPTIONS: [&str; 8] =
     ["ssl", "cert-cn", "ssl-cipher", "cert-sig", "cert-key", "authority", "crc32c", "unique-id"];
 
-/// A word of `send-proxy…` and its `no-…`: each adds or takes away its own parts, and leaves the others.
+/// A `send-proxy…` or `no-send-proxy…` row. Each sets or clears its own version and options, and leaves the others.
 macro_rules! send_proxy {
     ($name:literal, $on:literal, $version:literal, $($more:literal),*) => {
         option($name, "", |_, it: &mut Draft, _| {
@@ -246,7 +247,7 @@ static OPTIONS: &[Keyword<Draft>] = &[
     }),
     field("non-stick", ON, |it| &mut it.server.non_stick),
     field("stick", OFF, |it| &mut it.server.non_stick),
-    // ---- names --------------------------------------------------------------------------------
+    // ---- name resolution ----------------------------------------------------------------------
     field("resolvers", text("<section>", "a 'resolvers' section"), |it| &mut it.server.resolvers),
     field("resolve-prefer", words(&[("ipv4", true), ("ipv6", false)]), |it| {
         &mut it.server.prefer_ipv4
@@ -278,17 +279,17 @@ static OPTIONS: &[Keyword<Draft>] = &[
     }),
     option("init-addr", "last|libc|none|<ip>[,…]", |_, it, args| {
         if args.blank("the default") {
-            return put(&mut it.first, Vec::new());
+            return put(&mut it.init_addr, Vec::new());
         }
         let word = args.need("'last', 'libc', 'none' or an address")?;
         let list = word.text.split_terminator(',').map(|part| match part {
-            "last" => Some(First::Last),
-            "libc" => Some(First::System),
-            "none" => Some(First::None),
-            _ => part.parse().ok().map(First::Ip),
+            "last" => Some(InitAddr::Last),
+            "libc" => Some(InitAddr::System),
+            "none" => Some(InitAddr::None),
+            _ => part.parse().ok().map(InitAddr::Ip),
         });
-        let list: Option<Vec<First>> = list.collect();
-        it.first =
+        let list: Option<Vec<InitAddr>> = list.collect();
+        it.init_addr =
             list.ok_or_else(|| bad(word, format!("'init-addr' does not accept '{}'", word.text)))?;
         Ok(())
     }),
@@ -307,8 +308,8 @@ static OPTIONS: &[Keyword<Draft>] = &[
     }),
     field("verifyhost", NAME, |it| &mut it.tls.host),
     option("ca-file", "<file>", |context, it, args| {
-        it.tls.authorities = Some(tls::authorities(context, args)?);
-        it.authorities = true;
+        it.tls.authorities = Some(tls::ca_file(context, args)?);
+        it.has_ca_file = true;
         Ok(())
     }),
     field("crl-file", FILE, |it| &mut it.tls.revoked),
@@ -328,7 +329,7 @@ static OPTIONS: &[Keyword<Draft>] = &[
     field("tls-tickets", OFF, |it| &mut it.no_tickets),
     option("no-renegotiate", "", |_, _, _| Ok(())).note("not needed: TLS is never renegotiated"),
     crate::bind::md5_signature(),
-    // ---- known, and without effect here -------------------------------------------------------
+    // ---- accepted, but without effect ---------------------------------------------------------
     ignored_option("allow-0rtt", "").because(reason::EARLY_DATA),
     ignored_option("cc", "<algorithm>").because(reason::CONGESTION),
     ignored_option("check-pool-conn-name", "<name>")
@@ -347,7 +348,7 @@ static OPTIONS: &[Keyword<Draft>] = &[
 ];
 
 impl Draft {
-    /// What a server is without any option.
+    /// A server with default options.
     pub(crate) fn new() -> Self {
         let server = Server {
             weight: 1,
@@ -374,7 +375,7 @@ impl Draft {
         Ok(())
     }
 
-    /// The address and the options of a line. Returns the version of IP that its name is to have.
+    /// Parses the address and options of a line. Returns the address family that its host name requires (`true`: IPv6).
     fn read(
         &mut self,
         context: &mut Context<'_>,
@@ -385,7 +386,7 @@ impl Draft {
         let wrong = |message: String| bad(word, format!("{what} : {message}"));
         let address = address::parse(&word.text, context.environment).map_err(wrong)?;
         if address.is_multipath {
-            context.not_acted_on("mptcp@", word.place);
+            context.warn_no_effect("mptcp@", word.span);
         }
         self.server.takes_datagrams =
             address.foreign.as_ref().is_some_and(|it| it.starts_with("udp"));
@@ -425,17 +426,17 @@ impl Draft {
         Ok(family)
     }
 
-    /// Where the state file says that it was, if `init-addr` asks nobody else before who knows it.
+    /// The address in the state file, if no `init-addr` method that could resolve the name precedes `last`.
     fn last(&self, context: &mut Context<'_>, host: &str) -> Option<IpAddr> {
-        let place = [&*context.name, &*self.server.name, host];
-        let asked = if host.starts_with('_') { self.first() } else { &self.first()[..1] };
-        asked
-            .contains(&First::Last)
-            .then(|| context.saved.find(context.environment, place))
+        let key = [&*context.name, &*self.server.name, host];
+        let methods = if host.starts_with('_') { self.init_addr() } else { &self.init_addr()[..1] };
+        methods
+            .contains(&InitAddr::Last)
+            .then(|| context.saved.find(context.environment, key))
             .flatten()
     }
 
-    /// All that belongs together is there.
+    /// Combines and validates the options.
     fn finish(mut self, context: &mut Context<'_>, word: &Word) -> Result<Server, Fault> {
         let server = &mut self.server;
         let wrong = |message: &str| Err(bad(word, format!("server {} : {message}", word.text)));
@@ -451,8 +452,8 @@ impl Draft {
         if server.pool_purge.is_zero() {
             server.pool_max = 0;
         }
-        let own_way = server.check.port.is_some() || server.check.address.is_some();
-        server.check.send_proxy |= server.send_proxy.is_some() && !own_way;
+        let has_own_address = server.check.port.is_some() || server.check.address.is_some();
+        server.check.send_proxy |= server.send_proxy.is_some() && !has_own_address;
         if self.agent {
             let Some(port) = self.agent_port.or(server.check.port) else {
                 return wrong("does not have agent port. Agent check has been disabled");
@@ -469,11 +470,11 @@ impl Draft {
         }
         server.check.port = server.check.port.or(self.address_port);
         let used = self.tls.traffic || server.check.tls == Some(true);
-        // Checks may speak TLS where traffic does not.
-        let has_files = self.authorities || self.tls.certificate.is_some();
+        // Checks may use TLS even if traffic does not.
+        let has_files = self.has_ca_file || self.tls.certificate.is_some();
         if used || server.had_tls || self.verify.is_some() || has_files {
             if !self.tls.versions.settle(&context.server_versions) && used {
-                context.findings.push(tls::overruled(word));
+                context.findings.push(tls::ignored_version_flag(word));
             }
             if used {
                 context.findings.append(&mut context.default_tls_warnings[1]);
@@ -482,7 +483,7 @@ impl Draft {
             let default = if context.verify_servers { Verify::Required } else { Verify::None };
             self.tls.verify = self.verify.unwrap_or(default);
             let verifies = used && self.tls.verify == Verify::Required;
-            if verifies && !self.authorities && !context.is_disabled {
+            if verifies && !self.has_ca_file && !context.is_disabled {
                 let mut fault = bad(
                     word,
                     format!(
@@ -498,29 +499,31 @@ impl Draft {
                 return Err(fault);
             }
             if verifies {
-                tls::seek_root(context, word, &[self.tls.authorities.as_ref()]);
+                tls::check_root_ca(context, word, &[self.tls.authorities.as_ref()]);
             }
-            let is_usual = context.global.written_for.is_at_least(3, 3);
-            if self.auto_sni.unwrap_or(is_usual) {
+            let is_default = context.global.written_for.is_at_least(3, 3);
+            if self.auto_sni.unwrap_or(is_default) {
                 let host = word.with_text("req.hdr(host),field(1,:)");
                 server.auto_sni = Some(context.expression(&host)?);
             }
-            server.check.auto_sni = self.check_auto_sni.unwrap_or(is_usual);
+            server.check.auto_sni = self.check_auto_sni.unwrap_or(is_default);
             server.tls = Some(Box::new(self.tls));
         }
         Ok(self.server)
     }
 
-    /// `init-addr`, or what counts without it.
-    fn first(&self) -> &[First] {
-        match &self.first[..] {
-            [] if self.server.resolvers.is_some() => &[First::Last, First::System, First::None],
-            [] => &[First::Last, First::System],
+    /// The methods of `init-addr`, or the default ones.
+    fn init_addr(&self) -> &[InitAddr] {
+        match &self.init_addr[..] {
+            [] if self.server.resolvers.is_some() => {
+                &[InitAddr::Last, InitAddr::System, InitAddr::None]
+            }
+            [] => &[InitAddr::Last, InitAddr::System],
             written => written,
         }
     }
 
-    /// The address of a name at the start, by `init-addr`.
+    /// Resolves a host name at startup, according to `init-addr`.
     fn address(
         &self,
         context: &mut Context<'_>,
@@ -530,36 +533,36 @@ impl Draft {
     ) -> Result<Option<IpAddr>, Fault> {
         let (backend, server) = (&context.name, &self.server.name);
         let message = format!("'server {backend}/{server}' : could not resolve address '{name}'");
-        let first = self.first();
-        let place = [&**backend, &**server, name];
-        // Only DNS servers know what has the records of a service.
+        let methods = self.init_addr();
+        let key = [&**backend, &**server, name];
+        // Only a `resolvers` section can look up SRV records.
         if name.starts_with('_') {
             if self.server.resolvers.is_some() {
                 return Ok(self.last(context, name));
             }
-            let finding = Finding::error(Consistency::Unresolved, message).at(word.place, "");
+            let finding = Finding::error(Consistency::Unresolved, message).at(word.span, "");
             let help =
                 "use a 'resolvers' section: the system resolver does not look up SRV records";
             return Err(Box::new(finding.help(help)));
         }
         let mut failed = false;
-        for first in first {
-            match first {
-                First::Last => {
-                    let saved = context.saved.find(context.environment, place);
+        for method in methods {
+            match method {
+                InitAddr::Last => {
+                    let saved = context.saved.find(context.environment, key);
                     if saved.is_some() {
                         return Ok(saved);
                     }
                 }
-                First::None if failed => {
+                InitAddr::None if failed => {
                     let message = format!("{message}, disabling server");
                     let finding = Finding::warning(Consistency::Unresolved, message);
-                    context.findings.push(finding.at(word.place, ""));
+                    context.findings.push(finding.at(word.span, ""));
                     return Ok(None);
                 }
-                First::None => return Ok(None),
-                First::Ip(ip) => return Ok(Some(*ip)),
-                First::System => {
+                InitAddr::None => return Ok(None),
+                InitAddr::Ip(ip) => return Ok(Some(*ip)),
+                InitAddr::System => {
                     let found = Host::Name(name.to_owned(), v6).ip(context.environment);
                     if found.is_some() {
                         return Ok(found);
@@ -574,10 +577,10 @@ impl Draft {
         if context.options.ignore_unresolved {
             context
                 .findings
-                .push(Finding::warning(Consistency::Unresolved, message).at(word.place, ""));
+                .push(Finding::warning(Consistency::Unresolved, message).at(word.span, ""));
             return Ok(None);
         }
-        let finding = Finding::error(Consistency::Unresolved, message).at(word.place, "");
+        let finding = Finding::error(Consistency::Unresolved, message).at(word.span, "");
         Err(Box::new(
             finding.help("with 'init-addr last,libc,none' the server can start without an address"),
         ))
@@ -590,29 +593,30 @@ pub(crate) fn line(
     context: &mut Context<'_>,
     args: &mut Args<'_>,
 ) -> Result<Server, Fault> {
-    let place = args.place;
+    let span = args.span;
     let name = args.need("<name> and <addr>[:<port>] as arguments")?;
     let address = args.need("<name> and <addr>[:<port>] as arguments")?;
-    crate::sections::allowed(name, "server", context);
+    crate::sections::check_name(name, "server", context);
     let mut draft = defaults.clone();
     draft.server.name = Arc::from(name.text.as_str());
-    draft.server.place = place.to(name.place);
+    draft.server.place = span.to(name.span);
     draft.read(context, args, address)?;
     draft.finish(context, name)
 }
 
-/// `server <name>` of a `peers` section: on its own node its address stands in the `bind` line, and the others, which may
-/// have the same file, wait for its call. Options may follow.
+/// `server <name> [<option>…]` of a `peers` section, without an address. On that peer's own node
+/// the address is on the `bind` line. The other nodes, which may have the same file, wait for it to
+/// connect.
 pub(crate) fn named(
     defaults: &Draft,
     context: &mut Context<'_>,
     args: &mut Args<'_>,
 ) -> Result<Server, Fault> {
-    let place = args.place;
+    let span = args.span;
     let name = args.need("<name> as argument")?;
     let mut draft = defaults.clone();
     draft.server.name = Arc::from(name.text.as_str());
-    draft.server.place = place.to(name.place);
+    draft.server.place = span.to(name.span);
     options(
         TABLES,
         &format!("'server {}/{}'", context.name, name.text),
@@ -634,7 +638,7 @@ pub(crate) fn template(
     context: &mut Context<'_>,
     args: &mut Args<'_>,
 ) -> Result<Vec<Server>, Fault> {
-    let place = args.place;
+    let span = args.span;
     let what = "<prefix> <nb | range> <addr>[:<port>] as arguments";
     let (prefix, range, address) = (args.need(what)?, args.need(what)?, args.need(what)?);
     let (first, last) = match range.text.split_once('-') {
@@ -653,21 +657,21 @@ pub(crate) fn template(
             format!("wrong number or range '{}' for 'server-template'", range.text),
         ));
     }
-    crate::sections::allowed(prefix, "server", context);
+    crate::sections::check_name(prefix, "server", context);
     let mut draft = defaults.clone();
     draft.server.name = Arc::from(format!("{}{first}", prefix.text).as_str());
-    draft.server.place = place.to(prefix.place);
+    draft.server.place = span.to(prefix.span);
     let family = draft.read(context, args, address)?;
     let model = draft.clone().finish(context, prefix)?;
-    // Where those are that the state file does not know, once it has been asked.
+    // The address of the servers that are not in the state file, once it has been resolved.
     let mut common = match &model.address.host {
         model::Host::Name(host, ip) if draft.last(context, host).is_none() => Some(*ip),
         _ => None,
     };
-    let mut made = Vec::new();
+    let mut servers = Vec::new();
     for number in first..=last {
         draft.server.name = Arc::from(format!("{}{number}", prefix.text).as_str());
-        // An `id` is that of the first.
+        // An explicit `id` applies only to the first server.
         let id = if number == first { model.id } else { 0 };
         let mut server = Server { name: Arc::clone(&draft.server.name), id, ..model.clone() };
         if let model::Host::Name(host, ip) = &mut server.address.host {
@@ -677,7 +681,57 @@ pub(crate) fn template(
                 (None, None) => *common.insert(draft.address(context, host, family, address)?),
             };
         }
-        made.push(server);
+        servers.push(server);
     }
-    Ok(made)
+    Ok(servers)
+}
+
+/// `source <address>[:<port>[-<port>]] [usesrc …] [interface <name>]`, of a server or a backend.
+pub(crate) fn source(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Source, Fault> {
+    let word = args
+        .need("<addr>[:<port>[-<port>]], and optionally 'usesrc' <addr>, and 'interface' <name>")?;
+    let address = address::parse(&word.text, context.environment)
+        .map_err(|message| bad(word, format!("'source' : {message}")))?;
+    let (port, last_port) = match address.port {
+        Port::None => (0, None),
+        Port::Range(first, last) => (first, (last > first).then_some(last)),
+        Port::Offset(_) => return Err(bad(word, "'source' : a port cannot be an offset here")),
+    };
+    let ip = address.host.ip(context.environment);
+    let ip = ip.ok_or_else(|| bad(word, format!("'source' : invalid address: '{}'", word.text)))?;
+    let mut source = Source {
+        // As in HAProxy, ports apply only together with an address.
+        address: (!ip.is_unspecified()).then_some((ip, port).into()),
+        last_port,
+        as_client: None,
+        interface: None,
+    };
+    loop {
+        if args.flag("usesrc") {
+            context.needs_net_admin = true;
+            let word =
+                args.need("'client', 'clientip', 'hdr_ip(<name>)' or an address after 'usesrc'")?;
+            source.as_client = Some(match word.text.as_str() {
+                "client" => UseSource::Client,
+                "clientip" => UseSource::ClientIp,
+                text => match text.strip_prefix("hdr_ip(").and_then(|it| it.strip_suffix(')')) {
+                    Some(header) => {
+                        let (name, number) = header.split_once(',').unwrap_or((header, "-1"));
+                        let number = number.parse().map_err(|_| {
+                            bad(word, "'usesrc' : expected the occurrence number of a header value")
+                        })?;
+                        UseSource::Header(name.to_lowercase(), number)
+                    }
+                    None => UseSource::Address(
+                        address::socket(text, Some(0), context.environment)
+                            .map_err(|message| bad(word, format!("'usesrc' : {message}")))?,
+                    ),
+                },
+            });
+        } else if args.flag("interface") {
+            source.interface = Some(args.text("an interface name")?);
+        } else {
+            return Ok(source);
+        }
+    }
 }

@@ -12,7 +12,7 @@ use sample::variables::{Name, Scope};
 use crate::arguments::{Args, Fault, bad};
 use crate::context::Context;
 use crate::diagnostics::{Consistency, Finding, HaproxyLevel, Syntax};
-use crate::keyword::{Keyword, SectionInfo, apply, field, ignored, key, place::ANY};
+use crate::keyword::{Keyword, SectionInfo, allowed_in::ANY, apply, field, ignored, key};
 use crate::lexer::{self, Word};
 use crate::log;
 use crate::model::Name as Named;
@@ -29,7 +29,7 @@ pub(crate) struct Filter {
     file: Word,
 }
 
-/// Reads the line.
+/// Parses a `filter spoe` line.
 pub(crate) fn filter(args: &mut Args<'_>) -> Result<Filter, Fault> {
     let (mut engine, mut file) = (None, None);
     loop {
@@ -45,7 +45,7 @@ pub(crate) fn filter(args: &mut Args<'_>) -> Result<Filter, Fault> {
     Ok(Filter { engine, file })
 }
 
-/// `spoe-agent` while it is read.
+/// An `spoe-agent` section being parsed.
 struct Agent {
     engine: Engine,
     messages: Vec<Word>,
@@ -114,7 +114,7 @@ static MESSAGE: &[&[Keyword<Message>]] = &[&[
     }),
     key("args", "[<name>=]<expression> …", ANY, |context, it, args| {
         while let Some(word) = args.word() {
-            // The name ends at the first `=` that no expression can have before it.
+            // The name ends at the first `=`, unless that `=` is inside an expression's parentheses.
             let named = word.text.split_once('=').filter(|(name, _)| !name.contains('('));
             let (name, expression) = named.unwrap_or(("", &word.text));
             let expression = context.expression(&word.with_text(expression))?;
@@ -128,9 +128,9 @@ static MESSAGE: &[&[Keyword<Message>]] = &[&[
     key("event", "<name> [if|unless <condition>]", ANY, |context, it, args| {
         let names = Event::ALL.map(|event| (event.name(), event));
         let event = args.choice(&names)?;
-        let is_late = matches!(event, Event::TcpResponse | Event::HttpResponse);
-        let gone = if is_late { Needs::REQUEST } else { Needs::empty() };
-        it.event = Some((event, context.condition(args)?.map(|it| it.without(gone))));
+        let is_response = matches!(event, Event::TcpResponse | Event::HttpResponse);
+        let unavailable = if is_response { Needs::REQUEST } else { Needs::empty() };
+        it.event = Some((event, context.condition(args)?.map(|it| it.without(unavailable))));
         Ok(())
     }),
 ]];
@@ -140,18 +140,18 @@ static GROUP: &[&[Keyword<Vec<Word>>]] = &[&[key("messages", "<name> …", ANY, 
     Ok(())
 })]];
 
-/// A section of the file, and the numbers of its lines.
+/// A section of an SPOE file, with line numbers.
 struct Section {
     head: (usize, Line),
     lines: Vec<(usize, Line)>,
 }
 
-/// Reads the file of a filter. `None`: it cannot be used.
+/// Loads the file of a filter. `None`: the file is unusable.
 pub(crate) fn engine(
     context: &mut Context<'_>,
     filter: &Filter,
     owner: Kind,
-    place: Span,
+    span: Span,
 ) -> Option<Arc<Engine>> {
     let sections = match sections(context, filter) {
         Ok(sections) => sections,
@@ -162,17 +162,17 @@ pub(crate) fn engine(
     };
     let wrong = |context: &mut Context<'_>, message: String| {
         let message = format!("[{}] {message}", filter.file.text);
-        context.findings.push(Finding::error(Consistency::Undefined, message).at(place, ""));
+        context.findings.push(Finding::error(Consistency::Undefined, message).at(span, ""));
     };
     let (mut agent, mut messages, mut groups) = (None, Vec::new(), Vec::new());
-    // An expression that names no table or proxy means the one with the filter.
+    // An expression that names no table or proxy refers to the filter's proxy.
     let proxy = context.name.clone();
     for mut section in sections {
-        // All lines of an ACL count, also those below the event.
+        // Parse ACLs first, so that an `event` also sees the `acl` lines below it.
         section.lines.sort_by_key(|(_, line)| line.words[0].text != "acl");
         let (kind, name) = (&section.head.1.words[0].text, section.head.1.words.get(1));
         let name = name.map_or("", |name| &name.text);
-        context.begin(kind, &proxy);
+        context.start_section(kind, &proxy);
         match kind.as_str() {
             "spoe-agent" if agent.is_some() => {
                 wrong(context, "only one 'spoe-agent' section is allowed per scope".to_owned());
@@ -185,7 +185,8 @@ pub(crate) fn engine(
             "spoe-message" => {
                 let mut message = Message { name: name.into(), arguments: Vec::new(), event: None };
                 lines(MESSAGE, context, filter, &section, &mut message);
-                // A request does not pass from a `listen` to its backend: the events of both are one.
+                // In a `listen` section a request does not switch to a backend, so the frontend and
+                // backend events are the same.
                 if let (Kind::Listen, Some((event, _))) = (owner, &mut message.event) {
                     *event = match *event {
                         Event::BackendTcp => Event::FrontendTcp,
@@ -208,7 +209,7 @@ pub(crate) fn engine(
     };
     if context.global.written_for.is_at_least(3, 1) {
         engine.gives_up = true;
-        // Later versions pass over these lines. Each would leave requests unjudged.
+        // HAProxy 3.1 and later ignore these settings. Each would let requests bypass the agent.
         (engine.connection_rate, engine.error_rate) = (None, None);
         // `timeout hello`
         engine.timeouts[0] = None;
@@ -242,7 +243,7 @@ pub(crate) fn engine(
     Some(Arc::new(engine))
 }
 
-/// An agent without any line.
+/// An agent with default settings.
 fn new_agent(filter: &Filter, name: &str) -> Agent {
     let engine = Engine {
         name: filter.engine.as_ref().map_or(name, |engine| &engine.text).into(),
@@ -280,12 +281,12 @@ fn sections(context: &mut Context<'_>, filter: &Filter) -> Result<Vec<Section>, 
         let Some(first) = words.first() else { continue };
         if is_directive {
             let rest: Vec<&str> = words[1..].iter().map(|word| word.text.as_str()).collect();
-            match directive(&first.text, &rest.join(" "), file.place, &mut branches, &variable) {
-                Some(said) if said.class == HaproxyLevel::Alert => {
-                    return Err(wrong(&said.message));
+            match directive(&first.text, &rest.join(" "), file.span, &mut branches, &variable) {
+                Some(finding) if finding.class == HaproxyLevel::Alert => {
+                    return Err(wrong(&finding.message));
                 }
-                Some(said) if said.code == Syntax::Version.into() => {
-                    context.findings.push(said.at(file.place, ""));
+                Some(finding) if finding.code == Syntax::Version.into() => {
+                    context.findings.push(finding.at(file.span, ""));
                 }
                 _ => {}
             }
@@ -302,9 +303,10 @@ fn sections(context: &mut Context<'_>, filter: &Filter) -> Result<Vec<Section>, 
         if prefix == Prefix::No {
             words.remove(0);
         }
-        let begins = ["spoe-agent", "spoe-message", "spoe-group"].contains(&&*words[0].text);
+        let starts_section =
+            ["spoe-agent", "spoe-message", "spoe-group"].contains(&&*words[0].text);
         let line = (at + 1, Line { words, prefix });
-        if begins {
+        if starts_section {
             if line.1.words.len() < 2 {
                 return Err(wrong("a section without a name"));
             }
@@ -321,7 +323,7 @@ fn sections(context: &mut Context<'_>, filter: &Filter) -> Result<Vec<Section>, 
     Ok(sections)
 }
 
-/// Reads the lines of a section, and says where they stand if something is wrong.
+/// Parses the lines of a section, and adds the file name and line number to their findings.
 fn lines<T>(
     table: &'static [&'static [Keyword<T>]],
     context: &mut Context<'_>,
@@ -332,15 +334,15 @@ fn lines<T>(
     let (kind, name) = (&section.head.1.words[0].text, &section.head.1.words[1].text);
     for (number, line) in &section.lines {
         let before = context.findings.len();
-        apply(table, SectionInfo { place: ANY, section: kind, name }, context, target, line);
+        apply(table, SectionInfo { bit: ANY, section: kind, name }, context, target, line);
         for finding in &mut context.findings[before..] {
             finding.message = format!("[{}:{number}] {}", filter.file.text, finding.message);
         }
     }
 }
 
-/// A backend that an agent uses must be there, and speak no HTTP. `http`: whether the one of this name does.
-pub(crate) fn check(context: &mut Context<'_>, engine: &Engine, http: Option<bool>, place: Span) {
+/// Checks that an agent's backend exists and is not in `mode http`. `http` is `None` if the backend does not exist.
+pub(crate) fn check(context: &mut Context<'_>, engine: &Engine, http: Option<bool>, span: Span) {
     let name = &engine.backend;
     let message = match http {
         Some(false) => return,
@@ -350,7 +352,7 @@ pub(crate) fn check(context: &mut Context<'_>, engine: &Engine, http: Option<boo
         None if name.is_empty() => format!("the agent '{}' has no 'use-backend'", engine.agent),
         None => format!("unknown backend '{name}' of the agent '{}'", engine.agent),
     };
-    context.findings.push(Finding::error(Consistency::Undefined, message).at(place, ""));
+    context.findings.push(Finding::error(Consistency::Undefined, message).at(span, ""));
 }
 
 /// The keywords of `spoe-agent`, `spoe-message` and `spoe-group`, for the reference.

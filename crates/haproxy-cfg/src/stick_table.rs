@@ -13,7 +13,7 @@ use crate::lexer::{self, Word};
 use crate::model::stick::{StickKind, StickRule, StickTable};
 use crate::reader::Prefix;
 
-/// What follows `stick-table`.
+/// The usage text of `stick-table`.
 pub(crate) const ARGUMENTS: &str = "type ip|ipv6|integer|string [len <n>]|binary [len <n>] size <size> \
                                     [expire <time>] [nopurge] [recv-only] [peers <section>] [srvkey addr|name] [store <data>,…]";
 
@@ -29,19 +29,19 @@ pub(crate) fn table(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<St
             "nopurge" => settings.no_purge = true,
             "peers" => peers = Some(args.text("a 'peers' section")?),
             "store" => {
-                // Templates write it also where their list is empty.
+                // Templates write `store` even if the list is empty.
                 let Some(word) = args.word() else { break };
                 for part in split(&word.text) {
                     let store = store(&word.with_text(part), &mut args.warnings)
                         .map_err(|message| bad(word, format!("stick-table: {message}")))?;
                     if matches!(store.data, Data::GlitchCount | Data::GlitchRate) {
-                        context.not_acted_on(&format!("store {part}"), word.place);
+                        context.warn_no_effect(&format!("store {part}"), word.span);
                     }
                     if settings.store.iter().any(|known| known.data == store.data) {
                         let message =
                             format!("stick-table: store option '{part}' already enabled, ignored");
                         args.warnings.push(
-                            Finding::warning(Consistency::Duplicate, message).at(word.place, ""),
+                            Finding::warning(Consistency::Duplicate, message).at(word.span, ""),
                         );
                     } else {
                         settings.store.push(store);
@@ -60,7 +60,7 @@ pub(crate) fn table(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<St
                 settings.by_address = args.choice(&[("addr", true), ("name", false)])?;
             }
             "write-to" => {
-                context.not_acted_on("stick-table write-to", word.place);
+                context.warn_no_effect("stick-table write-to", word.span);
                 args.need("an argument")?;
             }
             "recv-only" => settings.mirrors = true,
@@ -76,7 +76,7 @@ pub(crate) fn table(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<St
     Ok(StickTable { settings, peers })
 }
 
-/// A row of counters, and one that is an element of it under another name.
+/// Finds a stored array, and a stored data type that is an alias for one of its elements.
 fn stored_twice(store: &[Store]) -> Option<(Data, Data)> {
     let pairs = [
         (Data::Gpt, Data::Gpt0),
@@ -97,7 +97,7 @@ fn key_type(args: &mut Args<'_>) -> Result<KeyType, Fault> {
         "ip" | "ipv4" => KeyType::Ip,
         "ipv6" => KeyType::Ipv6,
         "integer" => KeyType::Integer,
-        // HAProxy has room for 32 bytes then, of which the last is a zero.
+        // HAProxy's default length is 32 bytes, including the terminating NUL.
         "string" => KeyType::Text(length(31)?),
         "binary" => KeyType::Binary(length(32)?),
         _ => {
@@ -110,7 +110,7 @@ fn key_type(args: &mut Args<'_>) -> Result<KeyType, Fault> {
     })
 }
 
-/// Parts between commas that stand in no parentheses.
+/// Splits at commas that are outside parentheses.
 fn split(text: &str) -> impl Iterator<Item = &str> {
     let mut depth = 0;
     text.split(move |it: char| {
@@ -140,7 +140,7 @@ fn store(word: &Word, warnings: &mut Vec<Finding>) -> Result<Store, String> {
     let mut period = Duration::ZERO;
     if data.is_rate() {
         let word = word.with_text(arguments.next().unwrap_or_default());
-        let mut own = Args::new(name, word.place, std::slice::from_ref(&word), Prefix::None);
+        let mut own = Args::new(name, word.span, std::slice::from_ref(&word), Prefix::None);
         let time = own.time().ok().filter(|it| !it.is_zero());
         period = time.ok_or_else(|| format!("'{name}' needs a period, as in '{name}(10s)'"))?;
         warnings.append(&mut own.warnings);

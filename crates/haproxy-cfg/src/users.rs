@@ -7,13 +7,13 @@ use sample::users::{Hash, Password, User, UserList};
 use crate::arguments::{Args, Fault};
 use crate::context::Context;
 use crate::diagnostics::{Consistency, Finding, HaproxyLevel, Usage};
-use crate::keyword::{Keyword, key, listed, place::ANY, similar};
+use crate::keyword::{Keyword, allowed_in::ANY, key, listed, similar};
 use crate::lexer::Word;
 use crate::reader::Section;
 use crate::reference::{Entry, entries};
 use crate::small_sections;
 
-/// What is read of a list.
+/// A `userlist` section being parsed.
 #[derive(Default)]
 struct Draft {
     list: UserList,
@@ -25,11 +25,11 @@ struct Draft {
 }
 
 impl Draft {
-    /// Tells that a line does not count.
+    /// Warns that a duplicate user or group is ignored.
     fn duplicate(&self, kind: &str, name: &str, args: &mut Args<'_>) {
         let list = &self.list.name;
         let message = format!("ignoring duplicated {kind} '{name}' in userlist '{list}'");
-        args.warnings.push(Finding::warning(Consistency::Duplicate, message).at(args.place, ""));
+        args.warnings.push(Finding::warning(Consistency::Duplicate, message).at(args.span, ""));
     }
 }
 
@@ -47,7 +47,7 @@ static KEYWORDS: &[&[Keyword<Draft>]] = &[&[
     }),
 ]];
 
-/// Names between commas. Templates write the keyword also where there are none.
+/// Parses comma-separated names. Templates write the keyword even if the list is empty.
 fn parts(args: &mut Args<'_>) -> Vec<String> {
     let names = args.word().map_or("", |word| word.text.as_str());
     names.split(',').filter(|part| !part.is_empty()).map(str::to_owned).collect()
@@ -59,14 +59,15 @@ fn user(context: &mut Context<'_>, it: &mut Draft, args: &mut Args<'_>) -> Resul
     while let Some(word) = args.word() {
         match word.text.as_str() {
             "password" => {
-                // An empty one lets nobody in.
+                // An empty hash matches no password.
                 let empty = word.with_text("");
                 let hash = args.word().unwrap_or(&empty);
                 if let Some(objection) = Password::objection(&hash.text) {
-                    // HAProxy says nothing of it, so `zero-warning` must not count it: `!` locks an account.
+                    // HAProxy has no such warning, so `zero-warning` must not count it. `!` is a
+                    // deliberate way to lock an account.
                     let finding = Finding::warning(Usage::Value, objection)
                         .class(HaproxyLevel::Notice)
-                        .at(hash.place, "");
+                        .at(hash.span, "");
                     context.findings.push(finding);
                 }
                 user.password = Password::Hashed(Hash::new(hash.text.clone()));
@@ -95,17 +96,18 @@ fn user(context: &mut Context<'_>, it: &mut Draft, args: &mut Args<'_>) -> Resul
     Ok(())
 }
 
-/// HAProxy says nothing of it, so `zero-warning` must not count it.
+/// The warning for an empty password. HAProxy has no such warning, so `zero-warning` must not count it.
 pub(crate) fn empty_password(word: &Word) -> Finding {
     Finding::warning(
         Usage::Value,
         "the password is empty: anyone who knows this user name can log in",
     )
     .class(HaproxyLevel::Notice)
-    .at(word.place, "")
+    .at(word.span, "")
 }
 
-/// Reads a section, and those of the same name that follow it before any other list: HAProxy ignores only their heads.
+/// Parses a section, and the sections with the same name that follow it before any other
+/// `userlist`. HAProxy ignores only their headers.
 pub(crate) fn list(section: &Section, later: &[Section], context: &mut Context<'_>) -> UserList {
     let name = section.head.words.get(1).map_or("", |word| word.text.as_str());
     let list = UserList { name: name.to_owned(), ..UserList::default() };
@@ -128,8 +130,8 @@ pub(crate) fn list(section: &Section, later: &[Section], context: &mut Context<'
         .map(|(group, user)| format!("no such user '{user}' specified in group '{group}'"));
     for what in lost.chain(unknown) {
         let message = format!("userlist '{}': {what}", list.name);
-        let place = section.head.words[0].place;
-        context.findings.push(Finding::error(Consistency::Undefined, message).at(place, ""));
+        let span = section.head.words[0].span;
+        context.findings.push(Finding::error(Consistency::Undefined, message).at(span, ""));
     }
     for (group, users) in draft.groups {
         for index in users.iter().filter_map(|name| draft.users.get(name)) {

@@ -10,7 +10,7 @@ use super::{Action, Row, action};
 use crate::arguments::{Args, Fault};
 use crate::context::Context;
 use crate::rule::list::{
-    ALL, CONNECTION, CONTENT, COUNTING, HTTP, REQUEST, RESPONSE, SESSION, TCP,
+    ALL, ALL_EXCEPT_AFTER, CONNECTION, CONTENT, HTTP, REQUEST, RESPONSE, SESSION, TCP,
 };
 use crate::rule::{hexadecimal, time};
 
@@ -29,7 +29,7 @@ pub(super) static ROWS: &[Row] = &[
             Ok(())
         })
     }),
-    action!("set-tos", "<0..255 or expression>", COUNTING, |context, args| {
+    action!("set-tos", "<0..255 or expression>", ALL_EXCEPT_AFTER, |context, args| {
         let tos = hexadecimal(context, args, 255)?;
         edit(move |message| {
             if let Some(tos) = message.number(&tos) {
@@ -39,8 +39,8 @@ pub(super) static ROWS: &[Row] = &[
         })
     })
     .also(&["set-fc-tos"]),
-    action!("set-mark", NUMBER, COUNTING, |context, args| {
-        context.administers_network = true;
+    action!("set-mark", NUMBER, ALL_EXCEPT_AFTER, |context, args| {
+        context.needs_net_admin = true;
         let mark = hexadecimal(context, args, u32::MAX)?;
         edit(move |message| {
             if let Some(mark) = message.number(&mark) {
@@ -54,7 +54,7 @@ pub(super) static ROWS: &[Row] = &[
         set(hexadecimal(context, args, 255)?, |it, tos| it.server_marks.0 = Some(tos as u8))
     }),
     action!("set-bc-mark", NUMBER, REQUEST | CONTENT, |context, args| {
-        context.administers_network = true;
+        context.needs_net_admin = true;
         let mark = hexadecimal(context, args, u32::MAX)?;
         set(mark, |it, mark| it.server_marks.1 = Some(mark as u32))
     }),
@@ -62,11 +62,16 @@ pub(super) static ROWS: &[Row] = &[
         let retries = context.number(args.need("a number or an expression")?)?;
         set(retries, |it, number| it.retries = number.try_into().ok())
     }),
-    action!("set-nice", "<-1024..1024>", COUNTING & !(CONNECTION | SESSION), |context, args| {
-        args.number(i32::MIN..=i32::MAX)?;
-        context.not_acted_on("set-nice", args.place);
-        edit(|_| Ok(()))
-    })
+    action!(
+        "set-nice",
+        "<-1024..1024>",
+        ALL_EXCEPT_AFTER & !(CONNECTION | SESSION),
+        |context, args| {
+            args.number(i32::MIN..=i32::MAX)?;
+            context.warn_no_effect("set-nice", args.span);
+            edit(|_| Ok(()))
+        }
+    )
     .because("requests have no scheduling priority"),
     action!("set-priority-class", EXPRESSION, REQUEST | CONTENT, |context, args| {
         set(context.next_expression(args)?, |it, number| {
@@ -108,14 +113,14 @@ pub(super) static ROWS: &[Row] = &[
             Ok(())
         })
     }),
-    // A handshake is over before rules run.
+    // The handshake is always complete before rules run.
     action!("wait-for-handshake", "", REQUEST, |_, _| edit(|_| Ok(()))),
 ];
 
-/// Puts a number into its place.
+/// Stores a number in one field of the overrides.
 type Setter = fn(&mut Overrides, i64);
 
-/// Gives the request a number. Where the expression finds none, what earlier rules have set stays.
+/// An action that overrides a numeric setting. If the expression has no value, the earlier setting stays.
 fn set(value: Expression, set: Setter) -> Result<Action, Fault> {
     edit(move |message| {
         if let Some(number) = message.number(&value) {
@@ -125,12 +130,12 @@ fn set(value: Expression, set: Setter) -> Result<Action, Fault> {
     })
 }
 
-/// `None`: the usual limit counts. Maps have 0 for that.
+/// A timeout override. 0, which maps use for "no override", gives `None`, so the configured timeout applies.
 fn milliseconds(number: i64) -> Option<u64> {
     u64::try_from(number).ok().filter(|time| *time > 0)
 }
 
-/// `set-src` and `set-dst`; `end`: 0 where the client comes from, 1 where it leads to.
+/// `set-src` (`end` is 0) and `set-dst` (`end` is 1).
 fn ip(context: &mut Context<'_>, args: &mut Args<'_>, end: usize) -> Result<Action, Fault> {
     let value = context.next_expression(args)?;
     edit(move |message| {
@@ -150,7 +155,7 @@ fn port(context: &mut Context<'_>, args: &mut Args<'_>, end: usize) -> Result<Ac
     edit(move |message| {
         if let Some(port) = message.number(&value) {
             let mut ends = ends(message);
-            // A client of a unix socket has no address, and the rule that gives it one may come later.
+            // A unix socket client has no address, and the rule that sets one may come later.
             let unspecified = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
             ends[end].get_or_insert(unspecified).set_port(port as u16);
             message.set_addresses(ends);

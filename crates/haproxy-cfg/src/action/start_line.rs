@@ -2,7 +2,7 @@
 
 use http::{Head, url};
 
-use super::edit::{Message, Refused, edit, grown};
+use super::edit::{Message, Refused, edit, growth};
 use super::{Action, Row, action};
 use crate::arguments::{Args, Fault};
 use crate::context::Context;
@@ -24,7 +24,7 @@ pub(super) static ROWS: &[Row] = &[
         let format = context.format(args.need("exactly 1 argument <format>")?)?;
         edit(move |message| {
             let method = message.text(&format);
-            let more = grown(message.head().method(), &method);
+            let more = growth(message.head().method(), &method);
             if message.has_room(more)? {
                 message.head().set_method(&method);
             }
@@ -69,7 +69,7 @@ pub(super) static ROWS: &[Row] = &[
         let reason = reason.as_deref().unwrap_or_else(|| http::reason(status));
         let reason = sample::raw::show(reason.as_bytes()).into_owned();
         edit(move |message| {
-            let more = grown(message.head().reason(), &reason);
+            let more = growth(message.head().reason(), &reason);
             if message.has_room(more)? {
                 message.set_status(status, &reason);
             }
@@ -78,7 +78,7 @@ pub(super) static ROWS: &[Row] = &[
     }),
 ];
 
-/// `set-path` and its siblings
+/// `set-path`, `set-pathq`, `set-query` and `set-uri`
 fn set(context: &mut Context<'_>, args: &mut Args<'_>, part: Part) -> Result<Action, Fault> {
     let format = context.format(args.need("exactly 1 argument <format>")?)?;
     edit(move |message| {
@@ -87,7 +87,7 @@ fn set(context: &mut Context<'_>, args: &mut Args<'_>, part: Part) -> Result<Act
     })
 }
 
-/// `replace-path` and its siblings
+/// `replace-path`, `replace-pathq` and `replace-uri`
 fn replace(context: &mut Context<'_>, args: &mut Args<'_>, part: Part) -> Result<Action, Fault> {
     let what = "exactly 2 arguments <match-regex> and <replace-format>";
     let regex = context.regex(args.need(what)?)?;
@@ -116,12 +116,12 @@ impl Part {
     }
 }
 
-/// The target is `*` or `host:port`, or a URL that ends with its host.
+/// Whether the target is `*`, `host:port`, or a URL that ends with its host.
 fn has_no_path(request: &Head) -> bool {
     request.path_and_query().is_empty()
 }
 
-/// Gives a part of the target a new text.
+/// Replaces a part of the request target.
 fn put(message: &mut dyn Message, part: Part, new: &[u8]) -> Result<(), Refused> {
     let request = message.head();
     let target = match part {
@@ -130,7 +130,7 @@ fn put(message: &mut dyn Message, part: Part, new: &[u8]) -> Result<(), Refused>
         Part::PathAndQuery => url::with_path_and_query(request, new),
         Part::Query => url::with_path(request, None, Some(new)),
     };
-    let more = grown(request.target(), &target);
+    let more = growth(request.target(), &target);
     if !message.has_room(more)? {
         return Ok(());
     }

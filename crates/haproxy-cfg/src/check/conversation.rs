@@ -13,7 +13,7 @@ pub struct Conversation {
     pub protocol: &'static str,
     /// What is sent and expected, in this order.
     pub steps: Vec<Step>,
-    /// The connection ends with FIN instead of a reset: these servers log clients that vanish.
+    /// Close with FIN instead of RST, because these servers log aborted connections.
     pub ends_in_order: bool,
 }
 
@@ -22,13 +22,13 @@ impl Conversation {
         Self { protocol, steps: steps.into(), ends_in_order: false }
     }
 
-    pub(super) fn ending_in_order(self) -> Self {
+    pub(super) fn with_graceful_close(self) -> Self {
         Self { ends_in_order: true, ..self }
     }
 }
 
 impl PartialEq for Conversation {
-    /// The protocol decides all but the bytes that are sent.
+    /// The protocol determines everything except the bytes that are sent.
     fn eq(&self, other: &Self) -> bool {
         let is_same = |steps: (&Step, &Step)| match steps {
             (Step::Send(one), Step::Send(two)) => one == two,
@@ -44,27 +44,27 @@ impl PartialEq for Conversation {
 /// One step of a conversation.
 #[derive(Clone, Debug)]
 pub enum Step {
-    /// Sends this. Everything received before is forgotten.
+    /// Sends these bytes, and discards all input received so far.
     Send(Vec<u8>),
-    /// Sends what this function makes of the seconds since 1970.
+    /// Sends the bytes that this function builds from the Unix time.
     SendAt(fn(u32) -> Vec<u8>),
-    /// Waits for an answer.
+    /// Waits for a response.
     Expect(Answer),
     /// Logs in to the MySQL server whose greeting has been received.
     MysqlLogin(MysqlLogin),
 }
 
-/// What an answer means: `Ok` for the wanted one, whose verdict counts after the last step, `Err` for any other.
-/// `None`: more bytes are needed.
-pub(super) type Judgement = Option<Result<Verdict, Verdict>>;
+/// The evaluation of a response: `Ok` if it is the expected one, `Err` otherwise, and `None` if
+/// more bytes are needed. An `Ok` verdict is final only after the last step.
+pub(super) type Evaluation = Option<Result<Verdict, Verdict>>;
 
-/// An expected answer.
+/// An expected response.
 #[derive(Clone, Copy)]
 pub struct Answer {
-    judge: fn(&[u8], bool) -> Judgement,
-    /// The status of a server that ends the connection without a whole answer.
+    evaluate: fn(&[u8], bool) -> Evaluation,
+    /// The status if the server closes the connection before a complete response.
     pub refused: Status,
-    /// The status of a server that does not answer in time.
+    /// The status if the server does not respond in time.
     pub late: Status,
 }
 
@@ -75,10 +75,10 @@ impl fmt::Debug for Answer {
 }
 
 impl Answer {
-    /// Judges what came since the last step that sent something. Nothing more follows if `ended`.
-    pub fn judge(&self, input: &[u8], ended: bool) -> Judgement {
+    /// Evaluates the input since the last step that sent data. `ended`: the server has closed the connection.
+    pub fn judge(&self, input: &[u8], ended: bool) -> Evaluation {
         let unfinished = || ended.then(|| Err(Verdict::new(self.refused)));
-        (self.judge)(input, ended).or_else(unfinished)
+        (self.evaluate)(input, ended).or_else(unfinished)
     }
 }
 
@@ -86,29 +86,30 @@ pub(super) fn send(bytes: &[u8]) -> Step {
     Step::Send(bytes.to_vec())
 }
 
-/// Expects what `judge` accepts.
-pub(super) fn expect(judge: fn(&[u8], bool) -> Judgement) -> Step {
-    expect_or(Status::L7Response, judge)
+/// Expects a response that `evaluate` accepts.
+pub(super) fn expect(evaluate: fn(&[u8], bool) -> Evaluation) -> Step {
+    expect_or(Status::L7Response, evaluate)
 }
 
-/// The same, with the status of a server that ends the connection instead.
-pub(super) fn expect_or(refused: Status, judge: fn(&[u8], bool) -> Judgement) -> Step {
-    let late = if refused == Status::L6Response { Status::L6Timeout } else { Status::L7Timeout };
-    Step::Expect(Answer { judge, refused, late })
+/// Like [`expect`], with the status to report if the server closes the connection instead.
+pub(super) fn expect_or(on_close: Status, evaluate: fn(&[u8], bool) -> Evaluation) -> Step {
+    let on_timeout =
+        if on_close == Status::L6Response { Status::L6Timeout } else { Status::L7Timeout };
+    Step::Expect(Answer { evaluate, refused: on_close, late: on_timeout })
 }
 
-/// The wanted answer.
-pub(super) fn good(info: impl Into<String>) -> Judgement {
+/// The expected response.
+pub(super) fn pass(info: impl Into<String>) -> Evaluation {
     Some(Ok(Verdict::new(Status::L7Ok).quote(&info.into())))
 }
 
-/// An answer of this protocol that says no.
-pub(super) fn refusal(info: impl Into<String>) -> Judgement {
+/// A valid response that reports a failure.
+pub(super) fn failed(info: impl Into<String>) -> Evaluation {
     Some(Err(Verdict::new(Status::L7Status).quote(&info.into())))
 }
 
-/// Not an answer of this protocol, or one that cannot be used.
-pub(super) fn invalid(info: impl Into<String>) -> Judgement {
+/// A response in another protocol, or an unusable one.
+pub(super) fn invalid(info: impl Into<String>) -> Evaluation {
     Some(Err(Verdict::new(Status::L7Response).quote(&info.into())))
 }
 

@@ -6,9 +6,9 @@ use haproxy_cfg::model::server::{Host, Server};
 
 use super::*;
 
-/// Name servers may be out of reach when the proxy starts again.
+/// Name servers may be unreachable when the proxy restarts.
 #[test]
-fn servers_begin_where_they_were() {
+fn servers_start_with_their_saved_addresses() {
     let state = "1\n# header\n\
         2 b 1 one 198.51.100.1 2 0 1 1 9 1 0 2 0 0 0 0 one.invalid 80 - 0 0 - - 0\n\
         2 b 2 two 198.51.100.2 2 0 1 1 9 1 0 2 0 0 0 0 old.invalid 80 - 0 0 - - 0\n\
@@ -28,7 +28,7 @@ fn servers_begin_where_they_were() {
 }
 
 #[test]
-fn servers_that_the_state_file_does_not_know_are_looked_up() {
+fn servers_missing_from_the_state_file_are_resolved() {
     let state = "1\n2 b 1 t1 198.51.100.1 2 0 1 1 9 1 0 2 0 0 0 0 t.invalid 80 - 0 0 - - 0\n";
     let backend = "load-server-state-from-file global\n\
         server-template t 1-3 t.invalid:80 init-addr last,198.51.100.9\n";
@@ -38,13 +38,13 @@ fn servers_that_the_state_file_does_not_know_are_looked_up() {
 #[test]
 fn the_state_file_may_be_named_below_the_servers() {
     let state = "1\n2 b 1 s 198.51.100.1 2 0 1 1 9 1 0 2 0 0 0 0 s.invalid 80 - 0 0 - - 0\n";
-    for place in ["global", "local\nserver-state-file-name state"] {
-        let backend = format!("server s s.invalid:80\nload-server-state-from-file {place}\n");
-        assert_eq!(last_octets(&backend, state), [1], "{place}");
+    for scope in ["global", "local\nserver-state-file-name state"] {
+        let backend = format!("server s s.invalid:80\nload-server-state-from-file {scope}\n");
+        assert_eq!(last_octets(&backend, state), [1], "{scope}");
     }
 }
 
-/// Those of the servers of a backend with these lines.
+/// The last octet of each server's address, in a backend with these lines.
 fn last_octets(backend: &str, state: &str) -> Vec<u8> {
     let text = format!("global\n server-state-file state\nbackend b\n{backend}");
     let files = Memory::new().with("a.cfg", text).with("state", state);
@@ -53,7 +53,7 @@ fn last_octets(backend: &str, state: &str) -> Vec<u8> {
     config.proxies[0].servers.iter().map(last_octet).collect()
 }
 
-/// That of the address of a name; 0: it has none.
+/// The last octet of a server's resolved address; 0 if it is unresolved.
 fn last_octet(server: &Arc<Server>) -> u8 {
     match &server.address.host {
         Host::Name(_, Some(IpAddr::V4(ip))) => ip.octets()[3],
