@@ -18,6 +18,8 @@
 
 use std::net::IpAddr;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
 use http::Head;
 use serde::{Deserialize, Serialize};
 use status::Timestamp;
@@ -25,6 +27,10 @@ use status::Timestamp;
 use crate::neighbours::{is_proven, is_same};
 use crate::request::Problem;
 use crate::settings::Token;
+
+/// Decodes the digits of Basic credentials, without their padding.
+const BASE64: GeneralPurpose =
+    GeneralPurpose::new(&base64::alphabet::STANDARD, NO_PAD.with_decode_allow_trailing_bits(true));
 
 /// What a client may do, in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -141,7 +147,8 @@ impl Credentials {
         match scheme.to_ascii_lowercase().as_slice() {
             b"bearer" => Some(Self::Token(rest.to_vec())),
             b"basic" => {
-                let text = from_base64(rest)?;
+                let digits = rest.split(|&byte| byte == b'=').next()?;
+                let text = BASE64.decode(digits).ok()?;
                 let name = text.iter().position(|&byte| byte == b':')?;
                 Some(Self::Password(text[name + 1..].to_vec()))
             }
@@ -159,26 +166,6 @@ impl Credentials {
             Self::Proof(given) => is_proven(token, given, now).then_some(right.min(Right::Node)),
         }
     }
-}
-
-fn from_base64(text: &[u8]) -> Option<Vec<u8>> {
-    let (mut out, mut bits, mut count) = (Vec::new(), 0_u32, 0);
-    for byte in text.iter().take_while(|&&byte| byte != b'=') {
-        let value = match byte {
-            b'A'..=b'Z' => byte - b'A',
-            b'a'..=b'z' => byte - b'a' + 26,
-            b'0'..=b'9' => byte - b'0' + 52,
-            b'+' => 62,
-            b'/' => 63,
-            _ => return None,
-        };
-        (bits, count) = (bits << 6 | u32::from(value), count + 6);
-        if count >= 8 {
-            count -= 8;
-            out.push((bits >> count) as u8);
-        }
-    }
-    Some(out)
 }
 
 /// Whether a `Host` is an address or `localhost`: names of others may lead here.

@@ -1,5 +1,9 @@
 //! Hexadecimal, base64 and URL encoding.
 
+use base64::engine::general_purpose::{NO_PAD, PAD};
+use base64::engine::{Config as _, GeneralPurpose};
+use base64::{Engine as _, alphabet};
+
 /// The byte that two hexadecimal digits make.
 pub(crate) fn byte_of_hex(digits: &[u8]) -> Option<u8> {
     let [high, low] = digits else { return None };
@@ -21,34 +25,16 @@ pub(crate) fn to_hex(bytes: &[u8]) -> Vec<u8> {
         .collect()
 }
 
-/// The last two letters of base64, and whether `=` fills it up.
-pub(crate) type Base64 = (&'static [u8; 2], bool);
-/// The usual one.
-pub(crate) const STANDARD: Base64 = (b"+/", true);
-/// For URLs and tokens.
-pub(crate) const URL: Base64 = (b"-_", false);
+/// Base64 with mandatory padding. Like HAProxy, it ignores the unused bits of the last digit.
+pub(crate) const STANDARD: &GeneralPurpose =
+    &GeneralPurpose::new(&alphabet::STANDARD, PAD.with_decode_allow_trailing_bits(true));
+/// Base64url without padding, for URLs and tokens. It ignores the unused bits too.
+pub(crate) const URL: &GeneralPurpose =
+    &GeneralPurpose::new(&alphabet::URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
 
 /// Bytes as base64.
-pub(crate) fn to_base64(bytes: &[u8], (last, pad): Base64) -> Vec<u8> {
-    let letter = |bits: u32| match (bits & 63) as u8 {
-        bits @ 0..26 => b'A' + bits,
-        bits @ 26..52 => b'a' + bits - 26,
-        bits @ 52..62 => b'0' + bits - 52,
-        bits => last[usize::from(bits - 62)],
-    };
-    let mut out = Vec::with_capacity(bytes.len().div_ceil(3) * 4);
-    for chunk in bytes.chunks(3) {
-        let byte = |at: usize| u32::from(chunk.get(at).copied().unwrap_or(0));
-        let bits = byte(0) << 16 | byte(1) << 8 | byte(2);
-        for at in 0..4 {
-            if at <= chunk.len() {
-                out.push(letter(bits >> (18 - 6 * at)));
-            } else if pad {
-                out.push(b'=');
-            }
-        }
-    }
-    out
+pub(crate) fn to_base64(bytes: &[u8], engine: &GeneralPurpose) -> Vec<u8> {
+    engine.encode(bytes).into_bytes()
 }
 
 /// Bytes as base64, as HTTP and mail have it.
@@ -63,7 +49,7 @@ pub fn base64(text: &[u8]) -> Option<Vec<u8>> {
 
 /// Bytes as base64 without signs that mean something in a URL, as signed tokens have it.
 pub fn in_url_base64(bytes: &[u8]) -> String {
-    to_base64(bytes, URL).into_iter().map(char::from).collect()
+    URL.encode(bytes)
 }
 
 /// Bytes from base64 as [`in_url_base64`] has it.
@@ -71,29 +57,12 @@ pub fn url_base64(text: &[u8]) -> Option<Vec<u8>> {
     from_base64(text, URL)
 }
 
-/// Bytes from base64. `None`: it is none.
-pub(crate) fn from_base64(text: &[u8], (last, pad): Base64) -> Option<Vec<u8>> {
-    let end = text.iter().rposition(|&byte| byte != b'=').map_or(0, |at| at + 1);
-    let fill = text.len() - end;
-    if fill > 2 || end % 4 == 1 || (pad && !text.len().is_multiple_of(4)) {
-        return None;
+/// Decodes base64. Where padding is not required, up to two `=` may follow, whatever the length.
+pub(crate) fn from_base64(mut text: &[u8], engine: &GeneralPurpose) -> Option<Vec<u8>> {
+    if !engine.config().encode_padding() {
+        text = text.strip_suffix(b"==").or_else(|| text.strip_suffix(b"=")).unwrap_or(text);
     }
-    let mut out = Vec::with_capacity(end * 3 / 4);
-    for chunk in text[..end].chunks(4) {
-        let mut bits = 0;
-        for at in 0..4 {
-            bits <<= 6;
-            bits |= match chunk.get(at) {
-                None => 0,
-                Some(byte @ b'A'..=b'Z') => u32::from(byte - b'A'),
-                Some(byte @ b'a'..=b'z') => u32::from(byte - b'a') + 26,
-                Some(byte @ b'0'..=b'9') => u32::from(byte - b'0') + 52,
-                Some(byte) => last.iter().position(|it| it == byte)? as u32 + 62,
-            };
-        }
-        out.extend_from_slice(&bits.to_be_bytes()[1..chunk.len()]);
-    }
-    Some(out)
+    engine.decode(text).ok()
 }
 
 /// Text with all but letters, digits and `-._~` escaped.
@@ -143,4 +112,30 @@ pub fn put_number(mut value: u64, out: &mut Vec<u8>) {
         value = (value - 128) >> 7;
     }
     out.push(value as u8);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn padding_is_mandatory_in_base64_and_optional_in_base64url() {
+        for (text, standard, url) in [
+            ("", Some(""), Some("")),
+            ("YQ==", Some("a"), Some("a")),
+            ("YR==", Some("a"), Some("a")),
+            ("YQ=", None, Some("a")),
+            ("YQ", None, Some("a")),
+            ("YWJj=", None, Some("abc")),
+            ("Pj4+", Some(">>>"), None),
+            ("Pj4-", None, Some(">>>")),
+            ("YQ===", None, None),
+            ("YWJjY", None, None),
+            ("YQ==YQ==", None, None),
+            ("YWJj\n", None, None),
+        ] {
+            assert_eq!(base64(text.as_bytes()), standard.map(Vec::from), "{text}");
+            assert_eq!(url_base64(text.as_bytes()), url.map(Vec::from), "{text}");
+        }
+    }
 }
