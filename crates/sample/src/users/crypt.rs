@@ -1,12 +1,26 @@
 //! crypt(3) password hashes: MD5 (`$1$`), SHA-256 (`$5$`) and SHA-512 (`$6$`). Other methods depend on the host's
 //! support.
 
-use md5::Md5;
-use sha2::{Digest, Sha256, Sha512};
+use base64ct::{Base64ShaCrypt, Encoding as _};
+use md5::{Digest as _, Md5};
+use sha_crypt::{Params, sha256_crypt, sha512_crypt};
 
-const ALPHABET: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 /// The longest password that crypt(3) takes. The work grows with the square of the length, which a client chooses.
 const LONGEST: usize = 511;
+/// The rounds of a SHA-crypt hash that names none.
+const DEFAULT_ROUNDS: u32 = 5000;
+
+// The order in which each method encodes the bytes of its digest.
+const MD5_ORDER: [u8; 16] = [12, 6, 0, 13, 7, 1, 14, 8, 2, 15, 9, 3, 5, 10, 4, 11];
+const SHA256_ORDER: [u8; 32] = [
+    20, 10, 0, 11, 1, 21, 2, 22, 12, 23, 13, 3, 14, 4, 24, 5, 25, 15, 26, 16, 6, 17, 7, 27, 8, 28,
+    18, 29, 19, 9, 30, 31,
+];
+const SHA512_ORDER: [u8; 64] = [
+    42, 21, 0, 1, 43, 22, 23, 2, 44, 45, 24, 3, 4, 46, 25, 26, 5, 47, 48, 27, 6, 7, 49, 28, 29, 8,
+    50, 51, 30, 9, 10, 52, 31, 32, 11, 53, 54, 33, 12, 13, 55, 34, 35, 14, 56, 57, 36, 15, 16, 58,
+    37, 38, 17, 59, 60, 39, 18, 19, 61, 40, 41, 20, 62, 63,
+];
 
 /// The hash of a password with the method, the salt and the rounds of another hash. `None`: the method
 /// is not known, or the password is too long.
@@ -18,8 +32,8 @@ pub(super) fn crypt(password: &[u8], like: &str) -> Option<String> {
         like.strip_prefix('$').and_then(|it| it.split_once('$')).unwrap_or_default();
     match method {
         "1" => Some(md5(password, salt_of(rest, 8)?)),
-        "5" => sha::<Sha256>(password, rest, "$5$", &SHA256),
-        "6" => sha::<Sha512>(password, rest, "$6$", &SHA512),
+        "5" => sha(password, rest, "$5$", sha256_crypt, &SHA256_ORDER),
+        "6" => sha(password, rest, "$6$", sha512_crypt, &SHA512_ORDER),
         _ => sys::crypt::crypt(password, like),
     }
 }
@@ -30,17 +44,33 @@ fn salt_of(text: &str, longest: usize) -> Option<&str> {
     salt.get(..salt.len().min(longest))
 }
 
-/// Writes the low `6 * count` bits.
-fn encode(out: &mut String, mut bits: u32, count: usize) {
-    for _ in 0..count {
-        out.push(char::from(ALPHABET[(bits & 63) as usize]));
-        bits >>= 6;
-    }
+/// Encodes a digest in the base64 variant of crypt(3).
+fn encode(digest: &[u8], order: &[u8]) -> String {
+    let reordered: Vec<u8> = order.iter().map(|&index| digest[usize::from(index)]).collect();
+    Base64ShaCrypt::encode_string(&reordered)
 }
 
-/// So many bytes of a digest that is repeated.
-fn repeated(digest: &[u8], length: usize) -> Vec<u8> {
-    digest.iter().copied().cycle().take(length).collect()
+/// SHA-crypt. The setting is parsed here because the library's verifier rejects salts that crypt(3) and
+/// `openssl passwd` accept, such as an empty one or one with `_`.
+fn sha<const N: usize>(
+    password: &[u8],
+    setting: &str,
+    prefix: &str,
+    hash: fn(&[u8], &[u8], Params) -> [u8; N],
+    order: &[u8; N],
+) -> Option<String> {
+    let (params, rounds, rest) =
+        match setting.strip_prefix("rounds=").and_then(|it| it.split_once('$')) {
+            Some((rounds, rest)) => {
+                let rounds =
+                    rounds.parse::<u32>().ok()?.clamp(Params::ROUNDS_MIN, Params::ROUNDS_MAX);
+                (Params::new(rounds).ok()?, format!("rounds={rounds}$"), rest)
+            }
+            None => (Params::new(DEFAULT_ROUNDS).ok()?, String::new(), setting),
+        };
+    let salt = salt_of(rest, 16)?;
+    let digest = encode(&hash(password, salt.as_bytes(), params), order);
+    Some(format!("{prefix}{rounds}{salt}${digest}"))
 }
 
 fn md5(password: &[u8], salt: &str) -> String {
@@ -52,7 +82,7 @@ fn md5(password: &[u8], salt: &str) -> String {
     let inner = once(&[password, salt.as_bytes(), password]);
     let mut digest = Md5::new();
     digest.update([password, b"$1$", salt.as_bytes()].concat());
-    digest.update(repeated(&inner, password.len()));
+    password.chunks(inner.len()).for_each(|chunk| digest.update(&inner[..chunk.len()]));
     let mut length = password.len();
     while length > 0 {
         digest.update(if length & 1 == 1 { &[0][..] } else { &password[..1] });
@@ -71,91 +101,7 @@ fn md5(password: &[u8], salt: &str) -> String {
         parts.push(if odd { &sum } else { password });
         sum = once(&parts);
     }
-    let mut out = format!("$1${salt}$");
-    for [a, b, c] in [[0, 6, 12], [1, 7, 13], [2, 8, 14], [3, 9, 15], [4, 10, 5]] {
-        encode(&mut out, bits(&sum, [a, b, c]), 4);
-    }
-    encode(&mut out, u32::from(sum[11]), 2);
-    out
-}
-
-fn bits(sum: &[u8], [a, b, c]: [usize; 3]) -> u32 {
-    u32::from(sum[a]) << 16 | u32::from(sum[b]) << 8 | u32::from(sum[c])
-}
-
-/// How a digest is written: the first group of three bytes, the step to the next one, how many groups,
-/// and which bytes are left.
-struct Order {
-    first: [usize; 3],
-    turn: fn([usize; 3]) -> [usize; 3],
-    groups: usize,
-    last: (&'static [usize], usize),
-}
-
-const SHA256: Order = Order {
-    first: [0, 10, 20],
-    turn: |[a, b, c]| [c + 1, a + 1, b + 1],
-    groups: 10,
-    last: (&[31, 30], 3),
-};
-
-const SHA512: Order = Order {
-    first: [0, 21, 42],
-    turn: |[a, b, c]| [b + 1, c + 1, a + 1],
-    groups: 21,
-    last: (&[63], 2),
-};
-
-fn sha<D: Digest>(password: &[u8], rest: &str, prefix: &str, order: &Order) -> Option<String> {
-    let (rounds, rest) = match rest.strip_prefix("rounds=").and_then(|rest| rest.split_once('$')) {
-        Some((rounds, rest)) => (Some(rounds.parse::<u32>().ok()?.clamp(1000, 999_999_999)), rest),
-        None => (None, rest),
-    };
-    let salt = salt_of(rest, 16)?;
-    let once = |parts: &[&[u8]]| {
-        let mut digest = D::new();
-        parts.iter().for_each(|part| digest.update(part));
-        digest.finalize().to_vec()
-    };
-    let inner = once(&[password, salt.as_bytes(), password]);
-    let mut digest = D::new();
-    digest.update([password, salt.as_bytes()].concat());
-    digest.update(repeated(&inner, password.len()));
-    let mut length = password.len();
-    while length > 0 {
-        digest.update(if length & 1 == 1 { &inner[..] } else { password });
-        length >>= 1;
-    }
-    let mut sum = digest.finalize().to_vec();
-    let p = repeated(&once(&vec![password; password.len()]), password.len());
-    let s = once(&vec![salt.as_bytes(); 16 + usize::from(sum[0])]);
-    let s = repeated(&s, salt.len());
-    for round in 0..rounds.unwrap_or(5000) {
-        let odd = round & 1 == 1;
-        let mut parts: Vec<&[u8]> = vec![if odd { &p } else { &sum }];
-        if round % 3 != 0 {
-            parts.push(&s);
-        }
-        if round % 7 != 0 {
-            parts.push(&p);
-        }
-        parts.push(if odd { &sum } else { &p });
-        sum = once(&parts);
-    }
-    let mut out = prefix.to_owned();
-    if let Some(rounds) = rounds {
-        out.push_str(&format!("rounds={rounds}$"));
-    }
-    out.push_str(salt);
-    out.push('$');
-    let mut group = order.first;
-    for _ in 0..order.groups {
-        encode(&mut out, bits(&sum, group), 4);
-        group = (order.turn)(group);
-    }
-    let (left, letters) = order.last;
-    encode(&mut out, left.iter().fold(0, |bits, &at| bits << 8 | u32::from(sum[at])), letters);
-    Some(out)
+    format!("$1${salt}${}", encode(&sum, &MD5_ORDER))
 }
 
 #[cfg(test)]
@@ -193,6 +139,8 @@ mod tests {
             "rounds",
             "$6$rounds=1500$ab$FKHUD563Oql3ZPDBrNqSUkk5pLp051WmD/ZeSvm1vQu.dEnIGFIKj91QtOUSBbiY07vuHNQIWp78FMJ7DEmMq0",
         ),
+        ("salt", "$5$a_b-c$sd9dxPlTwJd5aighHrFzKQPntPX0O3SgiBZgKa2Hod3"),
+        ("salt", "$5$$qPaX92ruTQeLqSzvf/cBBwg223H0V1E5iANSBgKeBgC"),
     ];
 
     /// Made with `openssl passwd` and crypt(3).
@@ -205,5 +153,14 @@ mod tests {
         {
             assert_eq!(crypt(b"x", unknown), None, "{unknown}");
         }
+    }
+
+    #[test]
+    fn passwords_and_rounds_are_limited() {
+        assert!(crypt(&[b'x'; LONGEST], "$1$a$").is_some());
+        for setting in ["$1$a$", "$5$a$", "$6$a$"] {
+            assert_eq!(crypt(&[b'x'; LONGEST + 1], setting), None, "{setting}");
+        }
+        assert!(crypt(b"x", "$5$rounds=1$a$").unwrap().starts_with("$5$rounds=1000$a$"));
     }
 }
