@@ -1,18 +1,26 @@
 //! Converts timestamps to calendar dates for logs, headers and `utime`.
 
-const MONTHS: [&str; 12] =
-    ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-const DAYS: [&str; 7] =
-    ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
+use std::fmt::Write as _;
+
+use jiff::Timestamp;
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
+
+/// The calendar, weekdays included, repeats after this many years and seconds.
+const CYCLE_YEARS: i64 = 400;
+const CYCLE_SECONDS: i64 = 146_097 * 86_400;
+
+/// The directives that jiff formats as glibc does, and that are the same in every cycle.
+const JIFF_DIRECTIVES: &str = "aAbBdDeghHIjklmMnpPRStTuUVwWy";
 
 /// A moment in a time zone.
 pub(crate) struct Date {
     seconds: i64,
     offset: i32,
-    year: i64,
-    /// From 0.
-    month: usize,
-    day: i64,
+    /// The local time, moved by whole cycles: jiff ends at the year 9999, but a sample can be any number.
+    civil: DateTime,
+    /// The years to add to those of `civil`.
+    year_shift: i64,
 }
 
 /// `Thu, 01 Jan 1970 00:00:00`, so many seconds after 1970, in UTC.
@@ -39,72 +47,55 @@ impl Date {
     /// The date so many seconds after 1970, `offset` seconds ahead of UTC.
     pub(crate) fn new(seconds: i64, offset: i32) -> Self {
         let local = seconds.saturating_add(i64::from(offset));
-        let (year, month, day) = http::date::civil(local.div_euclid(86400));
-        let month = month as usize - 1;
-        Self { seconds, offset, year, month, day }
+        let in_cycle = Timestamp::from_second(local.rem_euclid(CYCLE_SECONDS));
+        let civil = Offset::UTC.to_datetime(in_cycle.expect("it is between 1970 and 2370"));
+        Self { seconds, offset, civil, year_shift: local.div_euclid(CYCLE_SECONDS) * CYCLE_YEARS }
     }
 
-    /// Numbers that clients send may be as large as they like.
-    fn local(&self) -> i64 {
-        self.seconds.saturating_add(i64::from(self.offset))
-    }
-
-    fn of_day(&self) -> i64 {
-        self.local().rem_euclid(86400)
-    }
-
-    fn week_day(&self) -> usize {
-        (self.local().div_euclid(86400) + 4).rem_euclid(7) as usize
+    fn year(&self) -> i64 {
+        i64::from(self.civil.year()) + self.year_shift
     }
 
     /// `+0100`
     pub(crate) fn zone(&self) -> String {
-        let sign = if self.offset < 0 { '-' } else { '+' };
-        let minutes = self.offset.abs() / 60;
-        format!("{sign}{:02}{:02}", minutes / 60, minutes % 60)
+        let mut out = String::with_capacity(5);
+        self.push_zone(&mut out);
+        out
     }
 
-    fn clock(&self) -> String {
-        let time = self.of_day();
-        format!("{:02}:{:02}:{:02}", time / 3600, time / 60 % 60, time % 60)
+    fn push_zone(&self, out: &mut String) {
+        let minutes = self.offset.abs() / 60;
+        out.push(if self.offset < 0 { '-' } else { '+' });
+        let _ = write!(out, "{:04}", minutes / 60 * 100 + minutes % 60);
     }
 
     /// `06/Feb/2009:12:14:14`
     pub(crate) fn log(&self) -> String {
-        format!("{:02}/{}/{:04}:{}", self.day, MONTHS[self.month], self.year, self.clock())
+        self.with_year("%d/%b/", ":%T")
     }
 
     /// `06/Feb/2009:12:14:14 +0100`
     pub(crate) fn log_with_zone(&self) -> String {
-        format!("{} {}", self.log(), self.zone())
+        let mut out = self.log() + " ";
+        self.push_zone(&mut out);
+        out
     }
 
     /// `Thu, 01 Jan 1970 00:00:00`, without ` GMT`.
     pub(crate) fn http(&self) -> String {
-        let (day, month) = (&DAYS[self.week_day()][..3], MONTHS[self.month]);
-        format!("{day}, {:02} {month} {:04} {}", self.day, self.year, self.clock())
+        self.with_year("%a, %d %b ", " %T")
     }
 
-    fn day_of_year(&self) -> i64 {
-        let leap = self.year % 4 == 0 && (self.year % 100 != 0 || self.year % 400 == 0);
-        let before = [0, 31, 59, 90, 120, 151, 181, 212, 243, 273, 304, 334][self.month];
-        before + self.day + i64::from(leap && self.month > 1)
+    /// Two formats with the year between them, in at least four digits.
+    fn with_year(&self, before: &str, after: &str) -> String {
+        let (before, after) = (self.civil.strftime(before), self.civil.strftime(after));
+        let mut out = String::with_capacity(32);
+        let _ = write!(out, "{before}{:04}{after}", self.year());
+        out
     }
 
-    /// The week of the year that has most of its days, and that year: ISO 8601.
-    fn week(&self) -> (i64, i64) {
-        let from_monday = (self.week_day() as i64 + 6) % 7;
-        let thursday = Self::new(self.local().saturating_add((3 - from_monday) * 86400), 0);
-        (thursday.year, (thursday.day_of_year() - 1) / 7 + 1)
-    }
-
-    /// As strftime(3) in the locale `C`. What it does not know stays as it is. `zone`: the name of the time
-    /// zone.
+    /// Formats like strftime(3) in the locale `C`, and copies unknown directives. `zone` is the text of `%Z`.
     pub(crate) fn format(&self, format: &str, zone: &str) -> String {
-        let time = self.of_day();
-        let hour = time / 3600;
-        let hour12 = (hour + 11) % 12 + 1;
-        let (month, day) = (MONTHS[self.month], DAYS[self.week_day()]);
         let mut out = String::with_capacity(format.len() * 2);
         let mut chars = format.chars();
         while let Some(c) = chars.next() {
@@ -113,78 +104,71 @@ impl Date {
                 continue;
             }
             let mut directive = chars.next();
-            let short = directive == Some('-');
-            if short {
+            let unpadded = directive == Some('-');
+            if unpadded {
                 directive = chars.next();
             }
-            let piece = match directive {
-                Some('Y') => self.year.to_string(),
-                Some('C') => format!("{:02}", self.year / 100),
-                Some('y') => format!("{:02}", self.year.rem_euclid(100)),
-                Some('m') => format!("{:02}", self.month + 1),
-                Some('d') => format!("{:02}", self.day),
-                Some('e') => format!("{:2}", self.day),
-                Some('H') => format!("{hour:02}"),
-                Some('k') => format!("{hour:2}"),
-                Some('I') => format!("{hour12:02}"),
-                Some('l') => format!("{hour12:2}"),
-                Some('M') => format!("{:02}", time / 60 % 60),
-                Some('S') => format!("{:02}", time % 60),
-                Some('p') => if hour < 12 { "AM" } else { "PM" }.to_owned(),
-                Some('P') => if hour < 12 { "am" } else { "pm" }.to_owned(),
-                Some('b' | 'h') => month.to_owned(),
-                Some('B') => [
-                    "January",
-                    "February",
-                    "March",
-                    "April",
-                    "May",
-                    "June",
-                    "July",
-                    "August",
-                    "September",
-                    "October",
-                    "November",
-                    "December",
-                ][self.month]
-                    .to_owned(),
-                Some('a') => day[..3].to_owned(),
-                Some('A') => day.to_owned(),
-                Some('j') => format!("{:03}", self.day_of_year()),
-                Some('u') => ((self.week_day() + 6) % 7 + 1).to_string(),
-                Some('w') => self.week_day().to_string(),
-                Some('s') => self.seconds.to_string(),
-                Some('z') => self.zone(),
-                Some('Z') => zone.to_owned(),
-                Some('U') => {
-                    format!("{:02}", (self.day_of_year() + 6 - self.week_day() as i64) / 7)
-                }
-                Some('W') => {
-                    format!(
-                        "{:02}",
-                        (self.day_of_year() + 6 - (self.week_day() as i64 + 6) % 7) / 7
-                    )
-                }
-                Some('G') => self.week().0.to_string(),
-                Some('g') => format!("{:02}", self.week().0.rem_euclid(100)),
-                Some('V') => format!("{:02}", self.week().1),
-                Some('F') => self.format("%Y-%m-%d", zone),
-                Some('T') => self.clock(),
-                Some('R') => self.format("%H:%M", zone),
-                Some('D' | 'x') => self.format("%m/%d/%y", zone),
-                Some('X') => self.clock(),
-                Some('r') => self.format("%I:%M:%S %p", zone),
-                Some('c') => self.format("%a %b %e %T %Y", zone),
-                Some('n') => "\n".to_owned(),
-                Some('t') => "\t".to_owned(),
-                Some('%') | None => "%".to_owned(),
-                Some(other) => format!("%{other}"),
-            };
-            // `%-d`: without what fills the place.
-            let filled = |it: &char| short && matches!(it, '0' | ' ');
-            let skipped = piece.chars().take_while(filled).count().min(piece.len().max(1) - 1);
-            out.push_str(&piece[skipped..]);
+            let start = out.len();
+            let _ = self.write_directive(directive.unwrap_or('%'), zone, &mut out);
+            while unpadded && matches!(out.as_bytes()[start..], [b'0' | b' ', _, ..]) {
+                out.remove(start);
+            }
         }
         out
+    }
+
+    fn write_directive(&self, directive: char, zone: &str, out: &mut String) -> std::fmt::Result {
+        let civil = self.civil;
+        match directive {
+            'Y' => write!(out, "{}", self.year()),
+            'C' => write!(out, "{:02}", self.year() / 100),
+            'G' => write!(out, "{}", i64::from(civil.iso_week_date().year()) + self.year_shift),
+            'F' => write!(out, "{}{}", self.year(), civil.strftime("-%m-%d")),
+            'c' => write!(out, "{} {}", civil.strftime("%a %b %e %T"), self.year()),
+            'x' => self.write_directive('D', zone, out),
+            'X' => self.write_directive('T', zone, out),
+            'r' => write!(out, "{}", civil.strftime("%I:%M:%S %p")),
+            's' => write!(out, "{}", self.seconds),
+            'z' => out.write_str(&self.zone()),
+            'Z' => out.write_str(zone),
+            '%' => out.write_char('%'),
+            _ if JIFF_DIRECTIVES.contains(directive) => {
+                write!(out, "{}", civil.strftime(&[b'%', directive as u8]))
+            }
+            _ => write!(out, "%{directive}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The expected texts are those of GNU `date -u`.
+    #[test]
+    fn dates_before_1970_and_after_9999() {
+        for (seconds, expected) in [
+            (-1, "Wed Dec 31 23:59:59 1969|19|12/31/69|11:59:59 PM|1970 70 01|365"),
+            (-11_644_473_600, "Mon Jan  1 00:00:00 1601|16|01/01/01|12:00:00 AM|1601 01 01|001"),
+            (12_622_780_800, "Thu Jan  1 00:00:00 2370|23|01/01/70|12:00:00 AM|2370 70 01|001"),
+            (
+                1_797_501_455_000,
+                "Fri Jul 21 23:43:20 58930|589|07/21/30|11:43:20 PM|58930 30 29|202",
+            ),
+        ] {
+            assert_eq!(Date::new(seconds, 0).format("%c|%C|%x|%r|%G %g %V|%j", "GMT"), expected);
+        }
+    }
+
+    #[test]
+    fn the_offset_applies_to_the_date_but_not_to_the_unix_time() {
+        let date = Date::new(0, -(3 * 3600 + 1800));
+        assert_eq!(date.log_with_zone(), "31/Dec/1969:20:30:00 -0330");
+        assert_eq!(date.format("%s %F %-I %Z", "NST"), "0 1969-12-31 8 NST");
+    }
+
+    #[test]
+    fn unknown_directives_are_copied() {
+        assert_eq!(Date::new(0, 0).format("%f %Q %é %%d %", "GMT"), "%f %Q %é %d %");
     }
 }

@@ -1,15 +1,14 @@
 //! Dates and times of day as seconds since 1970.
 
+use jiff::civil::{Date, date};
 use sys::logging::Local;
 
-/// Of a time in UTC: a date, and seconds since midnight.
+/// The Unix time of a UTC date and the seconds since midnight. As in mktime(3), a day past the end of the month
+/// continues in the next one. An invalid month, or a year after 9999, gives a time before 1970.
 pub(crate) fn at_utc(year: i64, month: u64, day: u64, time: u64) -> i64 {
-    // The year begins in March, so that the leap day is its last.
-    let year = if month <= 2 { year - 1 } else { year };
-    let month = (month + 9) % 12;
-    let days = 365 * year + year / 4 - year / 100 + year / 400;
-    let of_year = (153 * month + 2) / 5 + day - 1;
-    (days + of_year.cast_signed() - 719_468) * 86_400 + time.cast_signed()
+    let first = || Date::new(year.try_into().ok()?, month.try_into().ok()?, 1).ok();
+    let start = first().unwrap_or(Date::MIN).duration_since(date(1970, 1, 1)).as_secs();
+    start + ((day - 1) * 86_400 + time).cast_signed()
 }
 
 /// The same of a local time.
@@ -19,4 +18,16 @@ pub(crate) fn at_local(year: i64, month: u64, day: u64, time: u64) -> Option<u64
     let offset = |at: i64| i64::from(Local::of(u64::try_from(at).unwrap_or(0)).offset) * 60;
     let near = utc - offset(utc);
     u64::try_from(utc - offset(near)).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_day_past_the_end_of_the_month_continues_in_the_next() {
+        assert_eq!(at_utc(2024, 3, 1, 60), 1_709_251_260);
+        assert_eq!(at_utc(2024, 2, 30, 60), 1_709_251_260);
+        assert_eq!(at_utc(9999, 12, 31, 86_399), 253_402_300_799);
+    }
 }

@@ -1,10 +1,12 @@
 //! Formats local time without the C library's locale.
 
 use std::cell::Cell;
+use std::fmt::Display;
+
+use jiff::civil::DateTime;
 
 use crate::ffi::zeroed;
 
-const DAYS: [&str; 7] = ["Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat"];
 const MONTHS: [&str; 12] =
     ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
 
@@ -60,7 +62,18 @@ impl Local {
 
     /// `Jan` to `Dec`.
     pub fn month_name(&self) -> &'static str {
-        name(&MONTHS, i32::from(self.month) - 1)
+        MONTHS.get(usize::from(self.month).wrapping_sub(1)).unwrap_or(&"???")
+    }
+
+    /// Formats it with jiff's strftime directives. Years after 9999 appear as an earlier year with the same
+    /// calendar, so use [`Self::year`] instead of `%Y`. A leap second appears as 59.
+    pub fn strftime<'a>(&self, format: &'a str) -> impl Display + use<'a> {
+        let year = if self.year > 9999 { 9600 + self.year % 400 } else { self.year };
+        let [month, day, hour, minute, second] =
+            [self.month, self.day, self.hour, self.minute, self.second.min(59)]
+                .map(u8::cast_signed);
+        let civil = DateTime::new(year as i16, month, day, hour, minute, second, 0);
+        civil.unwrap_or_default().strftime(format)
     }
 }
 
@@ -71,34 +84,19 @@ pub(crate) fn prepare() {
 
 /// Seconds since 1970 in local time, as `Sat Nov 21 12:01:20 2026`.
 pub fn local_time(seconds: u64) -> String {
-    let time = broken_down(seconds);
-    format!("{} {}", syslog_day(&time), time.tm_year + 1900)
+    let time = Local::find(seconds);
+    format!("{} {}", time.strftime("%a %b %e %T"), time.year)
 }
 
 /// Microseconds since 1970 in local time, as `Sat Nov 21 12:01:20.242479 2026`.
 pub fn local_time_micros(micros: u64) -> String {
-    let time = broken_down(micros / 1_000_000);
-    format!("{}.{:06} {}", syslog_day(&time), micros % 1_000_000, time.tm_year + 1900)
+    let time = Local::find(micros / 1_000_000);
+    format!("{}.{:06} {}", time.strftime("%a %b %e %T"), micros % 1_000_000, time.year)
 }
 
-/// As RFC 3164 wants it: `Nov 21 12:01:20`.
+/// Seconds since 1970 in local time, as RFC 3164 wants it: `Nov 21 12:01:20`.
 pub(super) fn syslog_time(seconds: u64) -> String {
-    let time = broken_down(seconds);
-    stamp(&time)
-}
-
-fn syslog_day(time: &libc::tm) -> String {
-    format!("{} {}", name(&DAYS, time.tm_wday), stamp(time))
-}
-
-fn stamp(time: &libc::tm) -> String {
-    let month = name(&MONTHS, time.tm_mon);
-    let libc::tm { tm_mday, tm_hour, tm_min, tm_sec, .. } = time;
-    format!("{month} {tm_mday:2} {tm_hour:02}:{tm_min:02}:{tm_sec:02}")
-}
-
-fn name(names: &[&'static str], index: i32) -> &'static str {
-    usize::try_from(index).ok().and_then(|index| names.get(index)).unwrap_or(&"???")
+    Local::find(seconds).strftime("%b %e %T").to_string()
 }
 
 fn broken_down(seconds: u64) -> libc::tm {
