@@ -1,4 +1,4 @@
-//! HTTP messages for the proxy: version-independent heads, and a codec for each protocol. No I/O.
+//! HTTP messages: version-independent heads, and a codec for each protocol. No I/O.
 #![forbid(unsafe_code)]
 
 pub mod cache_control;

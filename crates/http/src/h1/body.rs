@@ -3,12 +3,15 @@
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use super::{Framing, Malformed, lines, write_chunk_size};
+use super::{Framing, Malformed, lines, tolerant, write_chunk_size};
 use crate::head::write_field;
 use crate::{Head, list};
 
 /// Bytes of a line with the size of a chunk. More is no chunk but an attack.
 pub const LONGEST_CHUNK_LINE: usize = 8192;
+
+/// The same for [`Body::tolerant`]: 4096 bytes and the LF.
+const LONGEST_TOLERATED_LINE: usize = 4097;
 
 /// Bytes of such a line that are judged before it has ended.
 const TELLING: usize = 32;
@@ -43,6 +46,8 @@ pub struct Body {
     held: Vec<u8>,
     /// Its trailers are checked, and do not go on.
     drops_trailers: bool,
+    /// See [`Self::tolerant`].
+    is_tolerant: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,7 +96,13 @@ impl Body {
             Framing::Chunked => State::Size,
             Framing::UntilClose => State::UntilClose,
         };
-        Self { state, held: Vec::new(), drops_trailers: false }
+        Self { state, held: Vec::new(), drops_trailers: false, is_tolerant: false }
+    }
+
+    /// A body that is never forwarded (see [`tolerant`]). Its chunk lines may end with a bare LF and have white space
+    /// around the size, and its trailers are skipped without validation.
+    pub fn tolerant(framing: Framing) -> Self {
+        Self { is_tolerant: true, ..Self::new(framing) }
     }
 
     /// Whether it goes on without its trailers.
@@ -164,6 +175,10 @@ impl Body {
                     self.state = State::EndLineFeed;
                     Ok(Piece { consumed: 1, ..Piece::default() })
                 }
+                b'\n' if self.is_tolerant => {
+                    self.state = State::Size;
+                    Ok(Piece { consumed: 1, ..Piece::default() })
+                }
                 b'\n' => Err(Malformed::new(BARE_LINE_FEED, 0)),
                 _ => Err(Malformed::new("a chunk is longer than its declared size", 0)),
             },
@@ -198,12 +213,19 @@ impl Body {
     fn size(&mut self, input: &[u8]) -> Result<Piece, Malformed> {
         let Some(length) = self.line(input)? else {
             // A sender that announces chunks and makes none may never end the line. Its begin tells enough.
-            size_line(self.held.get(..TELLING).unwrap_or(&self.held))?;
+            if !self.is_tolerant {
+                size_line(self.held.get(..TELLING).unwrap_or(&self.held))?;
+            }
             return Ok(Piece { consumed: input.len(), data: 0..0, instead: Some(Vec::new()) });
         };
         let whole = self.held.is_empty();
         let line = if whole { &input[..length] } else { &self.held };
-        let (size, plain) = size_line(line)?;
+        let (size, plain) = match self.is_tolerant {
+            true => {
+                (tolerant::chunk_size(line).ok_or(Malformed::new("invalid chunk size", 0))?, false)
+            }
+            false => size_line(line)?,
+        };
         self.held.clear();
         self.state = if size == 0 { State::Trailers } else { State::Data(size) };
         if !(whole && plain) {
@@ -226,7 +248,8 @@ impl Body {
     fn line(&mut self, input: &[u8]) -> Result<Option<usize>, Malformed> {
         let end = input.iter().position(|&byte| byte == b'\n');
         let length = end.map_or(input.len(), |end| end + 1);
-        if self.held.len() + length > LONGEST_CHUNK_LINE {
+        let longest = if self.is_tolerant { LONGEST_TOLERATED_LINE } else { LONGEST_CHUNK_LINE };
+        if self.held.len() + length > longest {
             return Err(Malformed::new("a chunk line is too long", 0));
         }
         if end.is_none() || !self.held.is_empty() {
@@ -245,6 +268,10 @@ impl Body {
         while let Some(end) = input[consumed..].iter().position(|&byte| byte == b'\n') {
             self.hold(&input[consumed..=consumed + end])?;
             consumed += end + 1;
+            if self.is_tolerant && tolerant::ends_trailers(&self.held) {
+                self.state = State::Done;
+                return Ok(Piece { consumed, data: 0..0, instead: Some(b"\r\n".to_vec()) });
+            }
             let last = self.held.strip_suffix(b"\r\n").or_else(|| self.held.strip_suffix(b"\n"));
             if last.is_some_and(|before| before.is_empty() || before.ends_with(b"\n")) {
                 let checked = trailers(&std::mem::take(&mut self.held))?;

@@ -8,6 +8,7 @@ mod fields;
 mod hijack;
 mod host;
 mod lines;
+pub mod tolerant;
 mod write;
 
 pub(crate) use body::longest_trailers;
