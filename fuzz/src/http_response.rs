@@ -3,6 +3,8 @@
 //!
 //! Input: two alternating chunk lengths, a selector for the expected regex, then the response.
 
+use http::Head;
+use http::h1::tolerant;
 use probe::http::response::{End, Malformed, Piece, Progress, Response};
 use probe::http::{HttpFailure, Judge, Page};
 use probe::regex::{Expression, Pattern};
@@ -25,7 +27,13 @@ pub fn run(data: &[u8]) {
     };
     let whole = read(&page, &mut [text].into_iter());
     assert_eq!(read(&page, &mut portions(text, [one, two])), whole);
-    let (_, body, _, judged) = whole;
+    let (head, body, _, judged) = whole;
+    // Webhooks pass the codec whatever has arrived; probes pass it only a complete head.
+    let length = tolerant::parse_response(text, &mut Head::default());
+    assert!(length.is_none_or(|length| text[..length].ends_with(b"\n")));
+    if !head.is_empty() {
+        assert_eq!(tolerant::parse_response(&head, &mut Head::default()), Some(head.len()));
+    }
     assert!(body.len() <= text.len());
     match judged {
         Ok(()) => {}

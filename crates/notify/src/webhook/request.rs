@@ -4,6 +4,8 @@ use std::fmt::Write as _;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::time::Duration;
 
+use http::Head;
+use http::h1::tolerant;
 use keepalived_conf::model::webhook::{Url, Webhooks};
 use probe::{Target, tls};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -116,12 +118,12 @@ async fn exchange(
     sys::closing::by_reset(socket);
     stream.write_all(request).await.map_err(later)?;
     stream.flush().await.map_err(later)?;
-    let mut answer = Vec::new();
+    let (mut answer, mut head) = (Vec::new(), Head::default());
     loop {
-        match answer.windows(4).position(|end| end == b"\r\n\r\n") {
-            // An interim answer, status 1xx: the verdict follows.
-            Some(end) if answer.starts_with(b"HTTP/1.1 1") => {
-                answer.drain(..end + 4);
+        match tolerant::parse_response(&answer, &mut head) {
+            // An informational response: the final one follows.
+            Some(length) if head.status() / 100 == 1 => {
+                answer.drain(..length);
                 continue;
             }
             None if answer.len() < HEAD => {}
@@ -136,31 +138,27 @@ async fn exchange(
         }
     }
     sys::closing::in_order(socket);
-    judge(&String::from_utf8_lossy(&answer))
+    judge(&answer)
 }
 
-/// What the head of an answer means.
-fn judge(head: &str) -> Result<(), Failure> {
-    let mut lines = head.lines();
-    let first = lines.next().unwrap_or_default();
-    let status = first.strip_prefix("HTTP/1.").and_then(|rest| rest.split(' ').nth(1));
-    let Some(status) = status.and_then(|status| status.parse::<u16>().ok()) else {
+/// Classifies a response by its head, which may be incomplete.
+fn judge(response: impl AsRef<[u8]>) -> Result<(), Failure> {
+    let mut head = Head::default();
+    tolerant::parse_response(response.as_ref(), &mut head);
+    let status = head.status();
+    if status == 0 || !response.as_ref().starts_with(b"HTTP/1.") {
         return Err(later("its response is not HTTP/1.1"));
-    };
-    let field = |wanted: &str| {
-        head.lines().skip(1).filter_map(|line| line.split_once(':')).find_map(|(name, value)| {
-            name.eq_ignore_ascii_case(wanted).then(|| value.trim().to_owned())
-        })
-    };
+    }
     match status {
         200..=299 => Ok(()),
         408 | 425 | 429 | 500.. => {
-            let wanted = field("retry-after").and_then(|value| value.parse().ok());
+            let wanted =
+                head.get(b"retry-after").and_then(|it| str::from_utf8(it).ok()?.parse().ok());
             Err(Failure::Later(format!("status {status}"), wanted.map(Duration::from_secs)))
         }
         300..=399 => Err(Failure::Refused(format!(
             "status {status}: redirects are not followed, so configure the target URL{}",
-            field("location").map_or_else(String::new, |_| " from the Location header".into())
+            if head.has(b"location") { " from the Location header" } else { "" }
         ))),
         _ => Err(Failure::Refused(format!("status {status}"))),
     }
@@ -174,7 +172,8 @@ mod tests {
     fn answers_are_judged_by_their_status() {
         assert_eq!(judge("HTTP/1.1 204 No Content\r\n\r\n"), Ok(()));
         assert_eq!(judge("HTTP/1.0 200\r\n"), Ok(()));
-        let status = |text: &str| judge(&format!("HTTP/1.1 {text}\r\n\r\n")).unwrap_err();
+        assert_eq!(judge("HTTP/1.1 200 OK\nno colon\nContent-Length: x\n\n"), Ok(()));
+        let status = |text: &str| judge(format!("HTTP/1.1 {text}\r\n\r\n")).unwrap_err();
         for text in ["301 Moved", "400 Bad", "401 No", "404 Not Found", "410 Gone"] {
             assert!(matches!(status(text), Failure::Refused(_)), "{text}");
         }

@@ -1,5 +1,4 @@
-//! Incremental parser for responses: status line, headers, and a body with a length, in chunks, or
-//! until the connection closes (RFC 9112 §4 to §7).
+//! Feeds a response to the HTTP/1 codec in its tolerant mode, and reports the head, the body and how it ended.
 //!
 //! ```text
 //!   bytes, in any chunks ────► Response ──► Piece::Head (once), Piece::Body, Piece::Framing
@@ -10,16 +9,15 @@
 //! The body is not stored; headers are stored until they are complete, up to [`MAX_HEAD`] bytes.
 //! The result does not depend on how the input is split.
 
+use http::Head;
+use http::h1::{Body, Framing, tolerant};
+
 use super::Version;
 
 /// Maximum size of the headers in bytes, informational responses included.
 pub const MAX_HEAD: usize = 64 * 1024;
 /// Bytes within which a response must show that it is HTTP.
 const UNDECIDED: usize = 40;
-/// Maximum length of a chunk header, in bytes.
-const MAX_CHUNK_LINE: usize = 4096;
-/// Maximum size of the trailer section, in bytes.
-const MAX_TRAILER: usize = 16 * 1024;
 
 /// A response that is being parsed.
 #[derive(Debug)]
@@ -29,38 +27,19 @@ pub struct Response {
     head: Vec<u8>,
     /// Bytes of informational responses (1xx) before it.
     skipped: usize,
-    /// Start of the current header line.
-    line: usize,
     status: Option<u16>,
     /// Total bytes received.
     taken: u64,
     /// Bytes of the body, without chunk headers.
     body: u64,
-    /// Whether a body that is announced in chunks may come without them.
-    may_be_plain: bool,
+    /// The first chunk line so far, while a body that is announced as chunked may still turn out to be plain.
+    first_chunk_line: Option<Vec<u8>>,
 }
 
 #[derive(Debug)]
 enum State {
     Head,
-    Length { left: u64, of: u64 },
-    UntilClose,
-    Chunk(Chunk),
-    Complete,
-}
-
-#[derive(Debug)]
-enum Chunk {
-    /// The chunk header with the next chunk's size.
-    Size(Vec<u8>),
-    Data(u64),
-    /// The line end after the data; `true` after its CR.
-    DataEnd(bool),
-    /// Trailer lines after the last chunk: bytes so far, and whether the current line is empty.
-    Trailer {
-        bytes: usize,
-        empty: bool,
-    },
+    Body(Framing, Body),
 }
 
 /// What was read.
@@ -79,7 +58,7 @@ pub enum Piece<'a> {
 pub enum Progress {
     /// More is to come.
     More,
-    /// The state of a response when the connection was closed.
+    /// The body has ended.
     Complete,
 }
 
@@ -130,18 +109,17 @@ impl Response {
             state: State::Head,
             head: Vec::new(),
             skipped: 0,
-            line: 0,
             status: None,
             taken: 0,
             body: 0,
-            may_be_plain: false,
+            first_chunk_line: None,
         }
     }
 
     /// The response to a request of this version. HTTP/1.0 has no chunks: servers leave them out,
     /// but pass on a `Transfer-Encoding` that their application has set.
     pub fn to(request: Version) -> Self {
-        Self { may_be_plain: request != Version::V11, ..Self::new() }
+        Self { first_chunk_line: (request != Version::V11).then(Vec::new), ..Self::new() }
     }
 
     /// The final status code, as soon as its line is complete.
@@ -174,57 +152,43 @@ impl Response {
         each: &mut dyn FnMut(Piece<'_>),
     ) -> Result<Progress, Malformed> {
         self.taken = self.taken.saturating_add(length(bytes));
-        while let [first, rest @ ..] = bytes {
-            match &mut self.state {
+        while let [first, ..] = bytes {
+            let consumed = match &mut self.state {
                 State::Head => {
-                    self.head.push(*first);
-                    bytes = rest;
                     self.head_byte(*first, each)?;
+                    1
                 }
-                State::Length { left, .. } => {
-                    let part = front(bytes, *left);
-                    *left -= length(part);
-                    self.body += length(part);
-                    each(Piece::Body(part));
-                    bytes = &bytes[part.len()..];
-                    if *left == 0 {
-                        self.state = State::Complete;
+                State::Body(_, body) if body.is_done() => break,
+                State::Body(_, body) if body.plain() > 0 => {
+                    let data = front(bytes, body.plain());
+                    body.passed(length(data));
+                    self.body += length(data);
+                    each(Piece::Body(data));
+                    data.len()
+                }
+                State::Body(_, body) => {
+                    if let Some(line) =
+                        self.first_chunk_line.take_if(|line| !continues_size(line, *first))
+                    {
+                        self.body = length(&line);
+                        each(Piece::Body(&line));
+                        self.state =
+                            State::Body(Framing::UntilClose, Body::tolerant(Framing::UntilClose));
+                        continue;
                     }
-                }
-                State::UntilClose => {
-                    self.body += length(bytes);
-                    each(Piece::Body(bytes));
-                    bytes = &[];
-                }
-                State::Chunk(Chunk::Data(left)) => {
-                    let part = front(bytes, *left);
-                    *left -= length(part);
-                    self.body += length(part);
-                    each(Piece::Body(part));
-                    bytes = &bytes[part.len()..];
-                    if *left == 0 {
-                        self.state = State::Chunk(Chunk::DataEnd(false));
+                    match &mut self.first_chunk_line {
+                        Some(line) if *first != b'\n' => line.push(*first),
+                        line => *line = None,
                     }
+                    // Byte by byte, so that the codec returns no data together with the framing.
+                    each(Piece::Framing(&bytes[..1]));
+                    body.advance(&bytes[..1]).map_err(|_| Malformed::BadChunk)?.consumed
                 }
-                State::Chunk(Chunk::Size(line))
-                    if self.may_be_plain && self.body == 0 && !continues_size(line, *first) =>
-                {
-                    self.body = length(line);
-                    each(Piece::Body(line));
-                    self.state = State::UntilClose;
-                }
-                State::Chunk(chunk) => {
-                    each(Piece::Framing(std::slice::from_ref(first)));
-                    bytes = rest;
-                    if let Some(next) = framing_byte(chunk, *first)? {
-                        self.state = next;
-                    }
-                }
-                State::Complete => break,
-            }
+            };
+            bytes = &bytes[consumed..];
         }
-        Ok(match self.state {
-            State::Complete => Progress::Complete,
+        Ok(match &self.state {
+            State::Body(_, body) if body.is_done() => Progress::Complete,
             _ => Progress::More,
         })
     }
@@ -240,83 +204,44 @@ impl Response {
                 true => Err(Malformed::CutHead(self.taken)),
                 false => Err(Malformed::NotHttp),
             },
-            State::Length { left, of } => Ok(End::Cut { came: of - left, of: Some(*of) }),
-            State::Chunk(_) => Ok(End::Cut { came: self.body, of: None }),
-            State::UntilClose | State::Complete => Ok(End::Complete),
+            State::Body(_, body) if body.may_close() => Ok(End::Complete),
+            State::Body(Framing::Length(of), _) => Ok(End::Cut { came: self.body, of: Some(*of) }),
+            State::Body(..) => Ok(End::Cut { came: self.body, of: None }),
         }
     }
 
     fn begins_as_response(&self) -> bool {
-        self.status.is_some() || starts_as_http(&self.head) || status_code(&self.head).is_some()
+        self.status.is_some()
+            || starts_as_http(&self.head)
+            || tolerant::status(&self.head).is_some()
     }
 
     fn head_byte(&mut self, byte: u8, each: &mut dyn FnMut(Piece<'_>)) -> Result<(), Malformed> {
+        self.head.push(byte);
         // What has no status code so far is another protocol: its first line may never end.
-        if self.head.len() == UNDECIDED && self.line == 0 && !self.begins_as_response() {
+        if self.head.len() == UNDECIDED && !self.begins_as_response() {
             return Err(Malformed::NotHttp);
         }
         if self.skipped + self.head.len() > MAX_HEAD {
             return Err(Malformed::HeadTooLong);
         }
-        if byte != b'\n' {
+        if byte == b'\n' && self.status.is_none() {
+            self.status = Some(tolerant::status(&self.head).ok_or(Malformed::NotHttp)?);
+        }
+        if !matches!(*self.head, [.., b'\n', b'\n'] | [.., b'\n', b'\r', b'\n']) {
             return Ok(());
         }
-        let line = trimmed(&self.head[self.line..]);
-        let first = self.line == 0;
-        let empty = line.is_empty();
-        if first {
-            self.status = Some(status_code(line).ok_or(Malformed::NotHttp)?);
-        }
-        self.line = self.head.len();
-        if first || !empty {
+        let text = std::mem::take(&mut self.head);
+        if self.status.take_if(|status| is_informational(*status)).is_some() {
+            self.skipped += text.len();
             return Ok(());
         }
-        let head = std::mem::take(&mut self.head);
-        self.line = 0;
-        match self.status {
-            Some(status) if is_informational(status) => {
-                self.skipped += head.len();
-                self.status = None;
-                return Ok(());
-            }
-            _ => each(Piece::Head(&head)),
-        }
-        self.state = self.framing(&head);
+        each(Piece::Head(&text));
+        let mut head = Head::default();
+        tolerant::parse_response(&text, &mut head);
+        let framing = tolerant::framing(&head);
+        self.state = State::Body(framing, Body::tolerant(framing));
         Ok(())
-    }
-
-    /// How the body is framed (RFC 9112 §6.3). A length that is not a number or contradicts another one is
-    /// ignored, as in Keepalived: then the body ends with the connection.
-    fn framing(&self, head: &[u8]) -> State {
-        if matches!(self.status, Some(101 | 204 | 304)) {
-            return State::Complete;
-        }
-        let (mut lengths, mut coded) = (Vec::new(), None);
-        for line in head.split(|byte| *byte == b'\n').skip(1) {
-            let line = trimmed(line);
-            let Some(colon) = line.iter().position(|byte| *byte == b':') else { continue };
-            let (name, value) = (line[..colon].trim_ascii(), line[colon + 1..].trim_ascii());
-            // A line that starts with a space continues the previous header.
-            if line.first().is_some_and(u8::is_ascii_whitespace) {
-                continue;
-            }
-            if name.eq_ignore_ascii_case(b"content-length") {
-                lengths
-                    .extend(value.split(|byte| *byte == b',').map(|it| decimal(it.trim_ascii())));
-            } else if name.eq_ignore_ascii_case(b"transfer-encoding") {
-                coded = value.rsplit(|byte| *byte == b',').next().map(<[u8]>::trim_ascii);
-            }
-        }
-        lengths.dedup();
-        let announced = if let [only] = *lengths { only } else { None };
-        match (coded, announced) {
-            (Some(last), _) if last.eq_ignore_ascii_case(b"chunked") => {
-                State::Chunk(Chunk::Size(Vec::new()))
-            }
-            (Some(_), _) | (None, None) => State::UntilClose,
-            (None, Some(0)) => State::Complete,
-            (None, Some(of)) => State::Length { left: of, of },
-        }
     }
 }
 
@@ -332,85 +257,10 @@ fn starts_as_http(head: &[u8]) -> bool {
     head.iter().zip(PREFIX).all(|(came, wanted)| came.eq_ignore_ascii_case(wanted))
 }
 
-/// `HTTP/1.1 200 OK`. Many servers omit the reason phrase and the space before it. The first word
-/// does not count, as in Keepalived: servers of RTSP, SIP and SHOUTcast are checked this way too.
-fn status_code(line: &[u8]) -> Option<u16> {
-    let space = line.iter().position(|byte| *byte == b' ')?;
-    let rest = line[space..].trim_ascii_start();
-    match rest {
-        [a @ b'1'..=b'9', b @ b'0'..=b'9', c @ b'0'..=b'9', rest @ ..]
-            if matches!(rest.first(), None | Some(b' ')) =>
-        {
-            let digit = |byte: &u8| u16::from(*byte - b'0');
-            Some(digit(a) * 100 + digit(b) * 10 + digit(c))
-        }
-        _ => None,
-    }
-}
-
 /// Whether a chunk header that begins with `line` can go on with `byte`.
 fn continues_size(line: &[u8], byte: u8) -> bool {
     let ends_number = !line.is_empty() && (byte == b';' || byte.is_ascii_whitespace());
     byte.is_ascii_hexdigit() || ends_number || line.contains(&b';')
-}
-
-/// Parses a byte of the chunk framing. Returns the next state if it changes.
-fn framing_byte(chunk: &mut Chunk, byte: u8) -> Result<Option<State>, Malformed> {
-    match chunk {
-        Chunk::Size(line) if byte == b'\n' => {
-            let size = line.split(|byte| *byte == b';').next().unwrap_or_default();
-            let size = hexadecimal(size.trim_ascii()).ok_or(Malformed::BadChunk)?;
-            Ok(Some(State::Chunk(match size {
-                0 => Chunk::Trailer { bytes: 0, empty: true },
-                size => Chunk::Data(size),
-            })))
-        }
-        Chunk::Size(line) if line.len() >= MAX_CHUNK_LINE => Err(Malformed::BadChunk),
-        Chunk::Size(line) => {
-            line.push(byte);
-            Ok(None)
-        }
-        Chunk::DataEnd(cr) => match byte {
-            b'\r' if !*cr => {
-                *cr = true;
-                Ok(None)
-            }
-            b'\n' => Ok(Some(State::Chunk(Chunk::Size(Vec::new())))),
-            _ => Err(Malformed::BadChunk),
-        },
-        Chunk::Trailer { bytes, empty } => {
-            *bytes += 1;
-            match byte {
-                b'\n' if *empty => return Ok(Some(State::Complete)),
-                b'\n' => *empty = true,
-                b'\r' => {}
-                _ => *empty = false,
-            }
-            if *bytes > MAX_TRAILER { Err(Malformed::BadChunk) } else { Ok(None) }
-        }
-        // The caller handles data in blocks.
-        Chunk::Data(_) => Ok(None),
-    }
-}
-
-/// The line without its line end.
-fn trimmed(line: &[u8]) -> &[u8] {
-    let line = line.strip_suffix(b"\n").unwrap_or(line);
-    line.strip_suffix(b"\r").unwrap_or(line)
-}
-
-fn decimal(text: &[u8]) -> Option<u64> {
-    if text.is_empty() || !text.iter().all(u8::is_ascii_digit) {
-        return None;
-    }
-    std::str::from_utf8(text).ok()?.parse().ok()
-}
-
-fn hexadecimal(text: &[u8]) -> Option<u64> {
-    if text.is_empty() || !text.iter().all(u8::is_ascii_hexdigit) {
-        return None;
-    }
-    u64::from_str_radix(std::str::from_utf8(text).ok()?, 16).ok()
 }
 
 fn length(bytes: &[u8]) -> u64 {
