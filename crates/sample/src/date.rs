@@ -33,6 +33,11 @@ pub fn log_date(seconds: i64) -> String {
     Date::new(seconds, 0).log_with_zone()
 }
 
+/// Formats a Unix time in UTC, with the directives of the converter `utime`.
+pub fn utc_date(seconds: i64, format: &str) -> String {
+    Date::new(seconds, 0).format(format, "GMT")
+}
+
 /// A format with the digits of these nanoseconds in place of `%N`, and the first three in place of `%3N`.
 pub(crate) fn with_fraction(format: &str, nanos: i64) -> String {
     let digits = format!("{nanos:09}");

@@ -45,7 +45,7 @@ pub use condition::{Condition, Holds, Series};
 pub use convert::codes::{base64, from_hex, in_base64, in_url_base64, put_number, url_base64};
 pub use convert::digest::{crc32c, sha1, xxh32, xxh64};
 pub use convert::json::PublicKeys;
-pub use date::{http_date, log_date};
+pub use date::{http_date, log_date, utc_date};
 pub use error::Error;
 pub use expression::{Expression, Needs};
 pub use format::{Format, Lookup, Makes, decimal, ip};

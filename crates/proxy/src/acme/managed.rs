@@ -320,14 +320,12 @@ fn remarks(state: &State, directory: &str) -> String {
 
 /// The UTC date of a Unix time: `2031-08-06`.
 pub(super) fn date(time: i64) -> String {
-    let (year, month, day) = http::date::civil(time.div_euclid(86_400));
-    format!("{year}-{month:02}-{day:02}")
+    sample::utc_date(time, "%F")
 }
 
 /// A Unix time in RFC 3339 format: `2031-08-06T04:05:06Z`.
 pub(super) fn timestamp(time: i64) -> String {
-    let (hour, minute, second) = clock(time);
-    format!("{}T{hour:02}:{minute:02}:{second:02}Z", date(time))
+    sample::utc_date(time, "%FT%TZ")
 }
 
 /// The hours, minutes and seconds beyond whole days.

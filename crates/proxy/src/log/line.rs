@@ -88,16 +88,7 @@ impl Identity {
 
 /// `Dec 17 09:57:46`
 pub(super) fn stamp(now: Duration) -> String {
-    let local = Local::of(now.as_secs());
-    let Local { day, hour, minute, second, .. } = local;
-    let digit = |value: u8| char::from(b'0' + value % 10);
-    let mut text = String::with_capacity(15);
-    text.push_str(local.month_name());
-    text.extend([' ', if day < 10 { ' ' } else { digit(day / 10) }, digit(day)]);
-    for (before, value) in [(' ', hour), (':', minute), (':', second)] {
-        text.extend([before, digit(value / 10), digit(value)]);
-    }
-    text
+    sys::logging::syslog_time(now.as_secs())
 }
 
 /// `2026-12-17T09:57:46.985566+00:00`
@@ -115,12 +106,7 @@ pub(super) fn iso(now: Duration) -> String {
 pub(crate) fn accept_date(time: SystemTime) -> String {
     let since = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let local = Local::of(since.as_secs());
-    let Local { year, day, hour, minute, second, .. } = local;
-    let month = local.month_name();
-    format!(
-        "{day:02}/{month}/{year}:{hour:02}:{minute:02}:{second:02}.{:03}",
-        since.subsec_millis()
-    )
+    format!("{}.{:03}", local.strftime("%d/%b/%Y:%T"), since.subsec_millis())
 }
 
 /// The line of a proxy without a log format.

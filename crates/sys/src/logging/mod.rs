@@ -35,7 +35,7 @@ use nix::unistd::write;
 use crate::clock::unix_now;
 use crate::fsafe;
 
-pub use time::{Local, local_time, local_time_micros};
+pub use time::{Local, local_time, local_time_micros, syslog_time};
 
 const SYSLOG_SOCKET: &str = "/dev/log";
 const JOURNAL_SOCKET: &str = "/run/systemd/journal/socket";

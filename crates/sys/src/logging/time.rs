@@ -1,14 +1,11 @@
 //! Formats local time without the C library's locale.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::fmt::Display;
 
 use jiff::civil::DateTime;
 
 use crate::ffi::zeroed;
-
-const MONTHS: [&str; 12] =
-    ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
 
 /// A local time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,11 +57,6 @@ impl Local {
         }
     }
 
-    /// `Jan` to `Dec`.
-    pub fn month_name(&self) -> &'static str {
-        MONTHS.get(usize::from(self.month).wrapping_sub(1)).unwrap_or(&"???")
-    }
-
     /// Formats it with jiff's strftime directives. Years after 9999 appear as an earlier year with the same
     /// calendar, so use [`Self::year`] instead of `%Y`. A leap second appears as 59.
     pub fn strftime<'a>(&self, format: &'a str) -> impl Display + use<'a> {
@@ -95,8 +87,19 @@ pub fn local_time_micros(micros: u64) -> String {
 }
 
 /// Seconds since 1970 in local time, as RFC 3164 wants it: `Nov 21 12:01:20`.
-pub(super) fn syslog_time(seconds: u64) -> String {
-    Local::find(seconds).strftime("%b %e %T").to_string()
+pub fn syslog_time(seconds: u64) -> String {
+    thread_local! {
+        /// Caches the last second, because each line of an access log needs this text.
+        static LAST: RefCell<Option<(u64, String)>> = const { RefCell::new(None) };
+    }
+    let format = || Local::of(seconds).strftime("%b %e %T").to_string();
+    let cached = LAST.try_with(|last| {
+        let mut last = last.borrow_mut();
+        last.take_if(|(cached, _)| *cached != seconds);
+        last.get_or_insert_with(|| (seconds, format())).1.clone()
+    });
+    // A thread can still log while its thread-local storage is destroyed.
+    cached.unwrap_or_else(|_| format())
 }
 
 fn broken_down(seconds: u64) -> libc::tm {
@@ -122,8 +125,9 @@ mod tests {
         let (day, rest) = text.split_once(' ').unwrap();
         let stamp = rest.strip_suffix(" 2026").unwrap();
         assert_eq!(syslog_time(1_793_491_200), stamp);
+        assert_eq!(syslog_time(1_793_491_201), format!("{}1", &stamp[..14]));
         let local = Local::of(1_793_491_200);
-        assert_eq!(format!("{} {:2}", local.month_name(), local.day), stamp[..6]);
+        assert_eq!(format!("{} {:2}", local.strftime("%b"), local.day), stamp[..6]);
         assert_eq!(
             format!("{:02}:{:02}:{:02}", local.hour, local.minute, local.second),
             stamp[7..]
