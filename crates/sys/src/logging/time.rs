@@ -1,12 +1,11 @@
 //! Formats local time without the C library's locale.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::fmt::Display;
+
+use jiff::civil::DateTime;
 
 use crate::ffi::zeroed;
-
-const DAYS: [&str; 7] = ["Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat"];
-const MONTHS: [&str; 12] =
-    ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
 
 /// A local time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,9 +57,15 @@ impl Local {
         }
     }
 
-    /// `Jan` to `Dec`.
-    pub fn month_name(&self) -> &'static str {
-        name(&MONTHS, i32::from(self.month) - 1)
+    /// Formats it with jiff's strftime directives. Years after 9999 appear as an earlier year with the same
+    /// calendar, so use [`Self::year`] instead of `%Y`. A leap second appears as 59.
+    pub fn strftime<'a>(&self, format: &'a str) -> impl Display + use<'a> {
+        let year = if self.year > 9999 { 9600 + self.year % 400 } else { self.year };
+        let [month, day, hour, minute, second] =
+            [self.month, self.day, self.hour, self.minute, self.second.min(59)]
+                .map(u8::cast_signed);
+        let civil = DateTime::new(year as i16, month, day, hour, minute, second, 0);
+        civil.unwrap_or_default().strftime(format)
     }
 }
 
@@ -71,34 +76,30 @@ pub(crate) fn prepare() {
 
 /// Seconds since 1970 in local time, as `Sat Nov 21 12:01:20 2026`.
 pub fn local_time(seconds: u64) -> String {
-    let time = broken_down(seconds);
-    format!("{} {}", syslog_day(&time), time.tm_year + 1900)
+    let time = Local::find(seconds);
+    format!("{} {}", time.strftime("%a %b %e %T"), time.year)
 }
 
 /// Microseconds since 1970 in local time, as `Sat Nov 21 12:01:20.242479 2026`.
 pub fn local_time_micros(micros: u64) -> String {
-    let time = broken_down(micros / 1_000_000);
-    format!("{}.{:06} {}", syslog_day(&time), micros % 1_000_000, time.tm_year + 1900)
+    let time = Local::find(micros / 1_000_000);
+    format!("{}.{:06} {}", time.strftime("%a %b %e %T"), micros % 1_000_000, time.year)
 }
 
-/// As RFC 3164 wants it: `Nov 21 12:01:20`.
-pub(super) fn syslog_time(seconds: u64) -> String {
-    let time = broken_down(seconds);
-    stamp(&time)
-}
-
-fn syslog_day(time: &libc::tm) -> String {
-    format!("{} {}", name(&DAYS, time.tm_wday), stamp(time))
-}
-
-fn stamp(time: &libc::tm) -> String {
-    let month = name(&MONTHS, time.tm_mon);
-    let libc::tm { tm_mday, tm_hour, tm_min, tm_sec, .. } = time;
-    format!("{month} {tm_mday:2} {tm_hour:02}:{tm_min:02}:{tm_sec:02}")
-}
-
-fn name(names: &[&'static str], index: i32) -> &'static str {
-    usize::try_from(index).ok().and_then(|index| names.get(index)).unwrap_or(&"???")
+/// Seconds since 1970 in local time, as RFC 3164 wants it: `Nov 21 12:01:20`.
+pub fn syslog_time(seconds: u64) -> String {
+    thread_local! {
+        /// Caches the last second, because each line of an access log needs this text.
+        static LAST: RefCell<Option<(u64, String)>> = const { RefCell::new(None) };
+    }
+    let format = || Local::of(seconds).strftime("%b %e %T").to_string();
+    let cached = LAST.try_with(|last| {
+        let mut last = last.borrow_mut();
+        last.take_if(|(cached, _)| *cached != seconds);
+        last.get_or_insert_with(|| (seconds, format())).1.clone()
+    });
+    // A thread can still log while its thread-local storage is destroyed.
+    cached.unwrap_or_else(|_| format())
 }
 
 fn broken_down(seconds: u64) -> libc::tm {
@@ -124,8 +125,9 @@ mod tests {
         let (day, rest) = text.split_once(' ').unwrap();
         let stamp = rest.strip_suffix(" 2026").unwrap();
         assert_eq!(syslog_time(1_793_491_200), stamp);
+        assert_eq!(syslog_time(1_793_491_201), format!("{}1", &stamp[..14]));
         let local = Local::of(1_793_491_200);
-        assert_eq!(format!("{} {:2}", local.month_name(), local.day), stamp[..6]);
+        assert_eq!(format!("{} {:2}", local.strftime("%b"), local.day), stamp[..6]);
         assert_eq!(
             format!("{:02}:{:02}:{:02}", local.hour, local.minute, local.second),
             stamp[7..]
