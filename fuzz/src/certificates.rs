@@ -3,7 +3,7 @@
 
 use sample::handshake::{ClientHello, RawHello, ServerHello};
 use x509::ocsp::{self, Response};
-use x509::{Certificate, Name, Purpose, RevocationList, Signed};
+use x509::{Certificate, EncryptedKey, Name, Purpose, RevocationList, Signed};
 
 pub fn run(data: &[u8]) {
     if let Some(signed) = Signed::parse(data) {
@@ -14,21 +14,25 @@ pub fn run(data: &[u8]) {
         named(&certificate.subject);
         let _ = (certificate.key_size(), certificate.modulus_bits());
         let _ = (x509::seconds(certificate.not_before), x509::seconds(certificate.not_after));
-        let _ = (x509::key_parts(certificate.whole_key), x509::numbers(certificate.key_bits));
+        let _ =
+            (x509::key_parts(certificate.whole_key), x509::rsa_components(certificate.key_bits));
+        let canonical = certificate.as_issued();
+        assert_eq!(
+            Certificate::parse(&canonical).map(|it| it.as_issued()),
+            Some(canonical.clone())
+        );
+        let _ = (certificate.printed_names(), certificate.names_issuer(&certificate));
         assert!(certificate.alternative_hosts().len() <= certificate.hosts().len());
         let _ = certificate.extension(&[0x55, 0x1d, 0x11]);
-        let _ = (
-            certificate.critical().count(),
-            certificate.may_sign(),
-            certificate.is_for(Purpose::Client),
-        );
+        let _ =
+            (certificate.authority(), certificate.may_sign(), certificate.is_for(Purpose::Client));
         let _ = certificate.has_key_for(Purpose::Server);
         assert!(
             ocsp::responder(&certificate)
                 .is_none_or(|url| url[..7].eq_ignore_ascii_case("http://"))
         );
         assert!(ocsp::request(&certificate, &certificate).ends_with(certificate.serial));
-        let _ = (certificate.allows(&certificate, true), certificate.is_in_scope(data));
+        let _ = (certificate.allows(&certificate, true), certificate.coverage(data));
         if let Some(response) = Response::parse(data) {
             let _ = response.is_for(&certificate);
         }
@@ -36,7 +40,7 @@ pub fn run(data: &[u8]) {
     if let Some(list) = RevocationList::parse(data) {
         named(&list.name);
         let _ = x509::seconds(list.since);
-        assert!(list.revoked().count() <= list.serials().count());
+        assert!(list.revoked().all(|(serial, date)| serial.len() + date.len() < data.len()));
     }
     if let Some(response) = Response::parse(data) {
         if let Ok(name) = &response.responder {
@@ -53,12 +57,15 @@ pub fn run(data: &[u8]) {
             let _ = x509::public_key(data);
         }
     }
-    assert!(x509::first(data).len() <= data.len());
+    if let Some(key) = EncryptedKey::parse(data) {
+        assert!(key.salt.len() + key.iv.len() + key.ciphertext.len() < data.len());
+    }
+    let _ = x509::pem::read(data);
     handshake(data);
 }
 
 fn named(name: &Name<'_>) {
-    let _ = (name.content(), name.one_line(), name.spaced(), name.rfc2253(), name.plain());
+    let _ = (name.one_line(), name.spaced(), name.rfc2253(), name.plain());
     let _ = (name.entry(b"CN", 1), name.entry(b"CN", -1), name.entry(b"OU", 2));
 }
 

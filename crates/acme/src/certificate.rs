@@ -4,19 +4,11 @@
 use std::net::IpAddr;
 
 use aws_lc_rs::digest;
-use x509::der::{
-    BITS, INTEGER, OBJECT, OCTETS, SEQUENCE, SET, common_name, element, extension, time,
-};
+use x509::issue::{self, AltName, Extension, Template};
 
 use crate::key::{Key, KeyError, pem};
 
 const DAY: u64 = 24 * 60 * 60;
-/// `subjectAltName`
-const ALTERNATIVE: &[u8] = &[0x55, 0x1d, 0x11];
-/// `acmeIdentifier` (RFC 8737)
-const IDENTIFIER: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 1, 31];
-/// `extensionRequest` (RFC 2985)
-const REQUESTED: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 13, 1, 9, 14];
 /// Maximum length of a common name.
 const LONGEST_NAME: usize = 64;
 
@@ -56,29 +48,24 @@ impl Subject {
     }
 }
 
-fn alternative_names(subjects: &[Subject]) -> Vec<u8> {
-    let name = |subject: &Subject| match subject {
-        Subject::Host(name) => element(0x82, &[name.as_bytes()]),
-        Subject::Address(IpAddr::V4(address)) => element(0x87, &[&address.octets()]),
-        Subject::Address(IpAddr::V6(address)) => element(0x87, &[&address.octets()]),
-    };
-    let names: Vec<u8> = subjects.iter().flat_map(name).collect();
-    extension(ALTERNATIVE, false, &element(SEQUENCE, &[&names]))
+fn alternative_names(subjects: &[Subject]) -> Vec<AltName<'_>> {
+    let names = subjects.iter().map(|subject| match subject {
+        Subject::Host(name) => AltName::Dns(name),
+        Subject::Address(address) => AltName::Ip(*address),
+    });
+    names.collect()
 }
 
 /// The distinguished name: the first host, if it fits.
 fn distinguished(subjects: &[Subject]) -> Vec<u8> {
     match subjects.first() {
-        Some(Subject::Host(name)) if name.len() <= LONGEST_NAME => {
-            element(SEQUENCE, &[&common_name(name)])
-        }
-        _ => element(SEQUENCE, &[]),
+        Some(Subject::Host(name)) if name.len() <= LONGEST_NAME => issue::name(None, Some(name)),
+        _ => issue::name(None, None),
     }
 }
 
 fn signed(key: &Key, content: &[u8]) -> Result<Vec<u8>, KeyError> {
-    let (algorithm, signature) = key.sign(content)?;
-    Ok(element(SEQUENCE, &[content, algorithm, &element(BITS, &[&[0], &signature])]))
+    Ok(issue::assemble(content, key.x509_algorithm(), &key.sign(content)?))
 }
 
 /// A certificate signing request (PKCS #10), as DER.
@@ -86,47 +73,31 @@ fn signed(key: &Key, content: &[u8]) -> Result<Vec<u8>, KeyError> {
 /// # Errors
 /// Out of memory.
 pub fn request(key: &Key, subjects: &[Subject]) -> Result<Vec<u8>, KeyError> {
-    let extensions = element(SEQUENCE, &[&alternative_names(subjects)]);
-    let wanted =
-        element(SEQUENCE, &[&element(OBJECT, &[REQUESTED]), &element(SET, &[&extensions])]);
-    let content = element(
-        SEQUENCE,
-        &[
-            &element(INTEGER, &[&[0]]),
-            &distinguished(subjects),
-            &key.public()?,
-            &element(0xa0, &[&wanted]),
-        ],
-    );
-    signed(key, &content)
+    let names = alternative_names(subjects);
+    let extensions = [Extension::AltNames(&names)];
+    signed(key, &issue::request_info(&distinguished(subjects), &key.public()?, &extensions))
 }
 
 /// A self-signed certificate that is valid from yesterday until 30 days from `now`.
 pub(crate) fn self_signed(
     key: &Key,
     subjects: &[Subject],
-    extensions: &[u8],
+    extensions: &[Extension<'_>],
     now: u64,
 ) -> Result<Vec<u8>, KeyError> {
     let mut serial = [1; 9];
     serial[1..].copy_from_slice(&now.to_be_bytes());
-    let (algorithm, _) = key.sign(&[])?;
     let name = distinguished(subjects);
-    let extensions = [&alternative_names(subjects), extensions].concat();
-    let content = element(
-        SEQUENCE,
-        &[
-            &element(0xa0, &[&element(INTEGER, &[&[2]])]),
-            &element(INTEGER, &[&serial]),
-            algorithm,
-            &name,
-            &element(SEQUENCE, &[&time(now.saturating_sub(DAY)), &time(now + 30 * DAY)]),
-            &name,
-            &key.public()?,
-            &element(0xa3, &[&element(SEQUENCE, &[&extensions])]),
-        ],
-    );
-    signed(key, &content)
+    let names = alternative_names(subjects);
+    let template = Template {
+        serial: &serial,
+        issuer: &name,
+        subject: &name,
+        validity: now.saturating_sub(DAY)..=now + 30 * DAY,
+        public_key: &key.public()?,
+        extensions: &[&[Extension::AltNames(&names)], extensions].concat(),
+    };
+    signed(key, &template.to_der(key.x509_algorithm()))
 }
 
 /// The certificate to serve until the CA has issued one, as PEM with its key.
@@ -148,7 +119,7 @@ pub fn tls_alpn(
     now: u64,
 ) -> Result<String, KeyError> {
     let digest = digest::digest(&digest::SHA256, key_authorization.as_bytes());
-    let identifier = extension(IDENTIFIER, true, &element(OCTETS, &[digest.as_ref()]));
+    let identifier = [Extension::AcmeIdentifier(digest.as_ref())];
     let subject = std::slice::from_ref(subject);
     Ok(pem("CERTIFICATE", &self_signed(key, subject, &identifier, now)?) + &key.to_pem()?)
 }
@@ -181,6 +152,10 @@ mod tests {
 
     use super::*;
     use crate::key::{Curve, KeyKind};
+
+    /// `acmeIdentifier` (RFC 8737)
+    const IDENTIFIER: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 1, 31];
+    const OCTETS: u8 = 4;
 
     fn subjects() -> Vec<Subject> {
         vec![Subject::Host("a.example".into()), Subject::Address([192, 0, 2, 1].into())]

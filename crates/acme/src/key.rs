@@ -12,6 +12,7 @@ use aws_lc_rs::signature::{
 use aws_lc_rs::{digest, hmac};
 use sample::{in_base64, in_url_base64};
 use serde_json::{Value, json};
+use x509::issue::Algorithm;
 
 /// `keytype` with `bits` or `curves`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -153,21 +154,21 @@ impl Key {
         made.map(|der| der.as_ref().to_vec()).map_err(|_| KeyError::Failed)
     }
 
-    /// An X.509 signature: the algorithm identifier and the value.
-    pub(crate) fn sign(&self, content: &[u8]) -> Result<(&'static [u8], Vec<u8>), KeyError> {
+    /// The algorithm of [`Self::sign`].
+    pub(crate) fn x509_algorithm(&self) -> Algorithm {
         match &self.0 {
-            Inner::Rsa(pair) => Ok((
-                &[0x30, 13, 6, 9, 0x2a, 0x86, 0x48, 0x86, 0xf7, 13, 1, 1, 11, 5, 0],
-                rsa_signature(pair, content)?,
-            )),
-            Inner::Ecdsa(curve, pair) => {
-                let algorithm: &[u8] = match curve {
-                    Curve::P256 => &[0x30, 10, 6, 8, 0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3, 2],
-                    Curve::P384 => &[0x30, 10, 6, 8, 0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3, 3],
-                    Curve::P521 => &[0x30, 10, 6, 8, 0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3, 4],
-                };
-                Ok((algorithm, ecdsa_signature(pair, content)?))
-            }
+            Inner::Rsa(_) => Algorithm::RsaSha256,
+            Inner::Ecdsa(Curve::P256, _) => Algorithm::EcdsaSha256,
+            Inner::Ecdsa(Curve::P384, _) => Algorithm::EcdsaSha384,
+            Inner::Ecdsa(Curve::P521, _) => Algorithm::EcdsaSha512,
+        }
+    }
+
+    /// Signs a certificate or a certificate signing request.
+    pub(crate) fn sign(&self, content: &[u8]) -> Result<Vec<u8>, KeyError> {
+        match &self.0 {
+            Inner::Rsa(pair) => rsa_signature(pair, content),
+            Inner::Ecdsa(_, pair) => ecdsa_signature(pair, content),
         }
     }
 
@@ -175,7 +176,8 @@ impl Key {
     fn public_json(&self) -> String {
         match &self.0 {
             Inner::Rsa(pair) => {
-                let (modulus, exponent) = numbers(pair.public_key().as_ref());
+                let (modulus, exponent) =
+                    x509::rsa_components(pair.public_key().as_ref()).unwrap_or_default();
                 let [modulus, exponent] = [modulus, exponent].map(in_url_base64);
                 format!(r#"{{"e":"{exponent}","kty":"RSA","n":"{modulus}"}}"#)
             }
@@ -296,13 +298,6 @@ fn rsa_signature(pair: &rsa::KeyPair, content: &[u8]) -> Result<Vec<u8>, KeyErro
 fn ecdsa_signature(pair: &EcdsaKeyPair, content: &[u8]) -> Result<Vec<u8>, KeyError> {
     let made = pair.sign(&SystemRandom::new(), content);
     made.map(|signature| signature.as_ref().to_vec()).map_err(|_| KeyError::Failed)
-}
-
-/// Modulus and exponent of an RSA key, without the byte that keeps them positive.
-fn numbers(key: &[u8]) -> (&[u8], &[u8]) {
-    let both = x509::numbers(key).unwrap_or_default();
-    let [modulus, exponent] = [both.0, both.1].map(|it| it.strip_prefix(&[0]).unwrap_or(it));
-    (modulus, exponent)
 }
 
 /// A block of a PEM file.

@@ -115,7 +115,7 @@ impl RenewalInfo {
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
-    use x509::der::{SEQUENCE, element, extension};
+    use x509::issue::Extension;
 
     use super::*;
     use crate::HOUR;
@@ -155,16 +155,12 @@ mod tests {
     #[test]
     fn the_identifier_joins_the_issuer_key_and_the_serial_number() {
         let key = Key::generate(KeyKind::Ecdsa(Curve::P256)).unwrap();
-        let id = |extensions: &[u8]| {
+        let id = |extensions: &[Extension<'_>]| {
             let der = self_signed(&key, &[], extensions, 0x6000_0000).unwrap();
             Leaf::from_pem(pem("CERTIFICATE", &der).as_bytes()).unwrap().id
         };
-        let key_id = element(SEQUENCE, &[&element(0x80, &[&[0xfb, 0xff]])]);
         // The serial number is 01 00 00 00 00 60 00 00 00.
-        assert_eq!(
-            id(&extension(&[0x55, 0x1d, 0x23], false, &key_id)).unwrap(),
-            "-_8.AQAAAABgAAAA"
-        );
+        assert_eq!(id(&[Extension::AuthorityKeyId(&[0xfb, 0xff])]).unwrap(), "-_8.AQAAAABgAAAA");
         assert_eq!(id(&[]), None);
     }
 

@@ -18,9 +18,11 @@ use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
+use crate::der::{Oid, Sequence, decode};
+use crate::schema::TrustSettings;
+use crate::signed::algorithm_oid;
 use crate::{
-    Certificate, NETSCAPE_KIND, Purpose, RevocationList, Signed, Violation, is_trusted_for, ocsp,
-    seconds,
+    Certificate, Coverage, Purpose, RevocationList, Signed, Violation, ocsp, oid, seconds,
 };
 
 /// The signatures that the library can check.
@@ -310,8 +312,9 @@ impl Judge {
             // Nobody else speaks of a root.
             return None;
         }
-        let is_for_it =
-            |list: &&List| list.scope.as_ref().is_none_or(|scope| it.is_in_scope(scope));
+        let is_for_it = |list: &&List| {
+            list.scope.as_ref().is_none_or(|scope| it.coverage(scope) == Coverage::Complete)
+        };
         let mut flaw = NO_LIST;
         for list in lists.filter(|list| !list.is_partial).filter(is_for_it) {
             let is_forged = match &list.signer {
@@ -352,7 +355,7 @@ fn lists(files: [&[u8]; 2], authorities: &[CertificateDer<'_>]) -> Result<Vec<Li
             },
             issuer,
             until: list.until.and_then(seconds),
-            serials: list.serials().map(<[u8]>::to_vec).collect(),
+            serials: list.revoked().map(|(serial, _)| serial.to_vec()).collect(),
             is_partial: list.is_partial,
             scope: list.scope.map(<[u8]>::to_vec),
             key_id: list.key_id.map(<[u8]>::to_vec),
@@ -451,7 +454,8 @@ impl Search<'_> {
             let between = below.clone().count().saturating_sub(1);
             let numbers = [
                 dated(it, self.now).err(),
-                (!is_known && !it.critical().all(is_understood)).then_some(NOT_UNDERSTOOD),
+                (!is_known && !it.extensions.critical().all(is_understood))
+                    .then_some(NOT_UNDERSTOOD),
                 (!it.is_for(self.purpose) || depth == 0 && !it.has_key_for(self.purpose))
                     .then_some(OTHER_PURPOSE),
                 (depth > 0 && !is_known && self.judge.rejects(it)).then_some(REJECTED),
@@ -501,12 +505,24 @@ impl Flaw {
 /// An extension that may be critical: key usages, alternative names, basic constraints, constraints of names, where
 /// lists are; and those of policies, which HAProxy does not ask for.
 fn is_understood(extension: &[u8]) -> bool {
-    matches!(extension, [0x55, 0x1d, 0x0f | 0x25 | 0x11 | 0x13 | 0x1e..=0x21 | 0x24 | 0x36])
-        || extension == NETSCAPE_KIND
+    matches!(
+        extension,
+        oid::KEY_USAGE
+            | oid::EXTENDED_KEY_USAGE
+            | oid::NETSCAPE_CERT_TYPE
+            | oid::SUBJECT_ALT_NAME
+            | oid::BASIC_CONSTRAINTS
+            | oid::NAME_CONSTRAINTS
+            | oid::CRL_DISTRIBUTION_POINTS
+            | oid::CERTIFICATE_POLICIES
+            | oid::POLICY_MAPPINGS
+            | oid::POLICY_CONSTRAINTS
+            | oid::INHIBIT_ANY_POLICY
+    )
 }
 
 fn is_self_issued(it: &Certificate<'_>) -> bool {
-    it.issuer.plain() == it.subject.plain()
+    it.is_self_issued()
 }
 
 /// Whether a certificate is of this time.
@@ -530,9 +546,8 @@ fn is_signed(signed: &Signed<'_>, by: &Certificate<'_>) -> bool {
 /// Whether the owner of that certificate has signed this revocation list, OCSP response or certificate. Some still do
 /// so with SHA-1.
 pub fn has_signed(by: &Certificate<'_>, list: &[u8]) -> bool {
-    const RSA_SHA1: &[u8] = &[6, 9, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 5];
     let Some(signed) = Signed::parse(list) else { return false };
-    let is_old = signed.algorithm.starts_with(RSA_SHA1);
+    let is_old = algorithm_oid(signed.algorithm) == Some(oid::RSA_SHA1);
     let old =
         || UnparsedPublicKey::new(&SHA1, by.key_bits).verify(signed.content, signed.signature);
     is_signed(&signed, by) || is_old && old().is_ok()
@@ -634,7 +649,21 @@ pub fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> 
 }
 
 fn bare(der: &CertificateDer<'_>) -> CertificateDer<'static> {
-    crate::first(der).to_vec().into()
+    decode::<Sequence<'_>>(der).map_or(&**der, |it| it.der).to_vec().into()
+}
+
+/// Whether the trust settings of a `TRUSTED CERTIFICATE` (`openssl x509 -addtrust`, `-addreject`) allow
+/// this purpose. A certificate without settings is trusted for any.
+fn is_trusted_for(der: &[u8], purpose: Purpose) -> bool {
+    let settings = decode::<Sequence<'_>>(der).and_then(|it| decode(&der[it.der.len()..]));
+    let Some(TrustSettings { trust, reject }) = settings else { return true };
+    let matches = |usage: Oid<'_>| match usage.content {
+        oid::SERVER_AUTH => purpose == Purpose::Server,
+        oid::CLIENT_AUTH => purpose == Purpose::Client,
+        other => other == oid::ANY_EXTENDED_KEY_USAGE,
+    };
+    trust.is_none_or(|usages| usages.items().any(matches))
+        && !reject.is_some_and(|usages| usages.items().any(matches))
 }
 
 fn with_trust_marks(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {

@@ -3,62 +3,69 @@
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
-use super::{SEQUENCE, element, expect};
-use crate::der::BITS;
+use crate::der::{BIT_STRING, BMP_STRING, SEQUENCE, TELETEX_STRING, UNIVERSAL_STRING, decode};
+use crate::oid;
+use crate::schema::{AttributeTypeAndValue, RdnSequence};
 
 /// A distinguished name.
 #[derive(Clone, Debug)]
 pub struct Name<'a> {
     entries: Vec<Entry<'a>>,
-    /// The whole.
+    content: &'a [u8],
+    /// The name as DER.
     pub der: &'a [u8],
 }
 
-/// `CN=client`
+/// One attribute, such as `CN=client`.
 #[derive(Clone, Debug)]
 struct Entry<'a> {
     oid: &'a [u8],
-    /// The kind of string.
+    /// The string type.
     tag: u8,
     value: &'a [u8],
     /// The value with its tag and length.
     der: &'a [u8],
-    /// It forms one part of the name with the entry before it.
+    /// It is in the same multi-valued RDN as the previous attribute.
     is_joined: bool,
 }
 
 impl<'a> Name<'a> {
-    /// Splits a name off.
-    pub fn split(whole: &'a [u8]) -> Option<(Self, &'a [u8])> {
-        let (mut der, after) = expect(whole, SEQUENCE)?;
+    /// Parses a name, and returns it with the rest of the input.
+    pub fn split(input: &'a [u8]) -> Option<(Self, &'a [u8])> {
+        let name = Self::new(decode(input)?)?;
+        let rest = &input[name.der.len()..];
+        Some((name, rest))
+    }
+
+    pub(crate) fn new(name: RdnSequence<'a>) -> Option<Self> {
+        let (content, der) = (name.content, name.der);
         let mut entries = Vec::new();
-        while !der.is_empty() {
-            let (mut set, rest) = expect(der, 0x31)?;
-            der = rest;
-            let first = entries.len();
-            while !set.is_empty() {
-                let (pair, rest) = expect(set, SEQUENCE)?;
-                set = rest;
-                let (oid, der) = expect(pair, 6)?;
-                let (tag, content, _) = element(der)?;
-                let value = match tag {
-                    BITS => content.get(1..).unwrap_or_default(),
-                    SEQUENCE => der,
-                    _ => content,
-                };
-                entries.push(Entry { oid, tag, value, der, is_joined: entries.len() > first });
+        for rdn in name.checked_items() {
+            for (index, attribute) in rdn?.checked_items().enumerate() {
+                let AttributeTypeAndValue { kind, value } = attribute?;
+                entries.push(Entry {
+                    oid: kind.content,
+                    tag: value.tag,
+                    value: match value.tag {
+                        BIT_STRING => value.content.get(1..).unwrap_or_default(),
+                        SEQUENCE => value.der,
+                        _ => value.content,
+                    },
+                    der: value.der,
+                    is_joined: index > 0,
+                });
             }
         }
-        Some((Self { entries, der: &whole[..whole.len() - after.len()] }, after))
+        Some(Self { entries, content, der })
     }
 
-    /// Its entries in DER, without the frame.
-    pub fn content(&self) -> &'a [u8] {
-        expect(self.der, SEQUENCE).map_or(&[], |(content, _)| content)
+    /// The RDNs as DER, without the enclosing `SEQUENCE`.
+    pub(crate) fn content(&self) -> &'a [u8] {
+        self.content
     }
 
-    /// What is compared: case, spaces and the kind of string do not count (RFC 5280, section 7.1). The result for a
-    /// name that begins with another one begins with the result for that one.
+    /// The canonical form for comparisons, which ignores case, extra spaces and the string type (RFC
+    /// 5280, section 7.1). If one name is a prefix of another, so is its canonical form.
     pub fn plain(&self) -> Vec<u8> {
         let mut plain = Vec::new();
         for entry in &self.entries {
@@ -72,16 +79,21 @@ impl<'a> Name<'a> {
         plain
     }
 
+    /// Whether both names have the same canonical form.
+    pub(crate) fn matches(&self, other: &Name<'_>) -> bool {
+        self.der == other.der || self.plain() == other.plain()
+    }
+
     /// `/C=DE/O=Example/CN=client`
     pub fn one_line(&self) -> Vec<u8> {
-        let text = |it: &Entry<'_>| [b"/", it.word().as_bytes(), b"=", it.value].concat();
+        let text = |it: &Entry<'_>| [b"/", it.short_name().as_bytes(), b"=", it.value].concat();
         self.entries.iter().flat_map(text).collect()
     }
 
     /// `C = DE, O = Example, CN = client`
     pub fn spaced(&self) -> String {
         let text =
-            |it: &Entry<'_>| format!("{} = {}", it.word(), String::from_utf8_lossy(it.value));
+            |it: &Entry<'_>| format!("{} = {}", it.short_name(), String::from_utf8_lossy(it.value));
         self.entries.iter().map(text).collect::<Vec<_>>().join(", ")
     }
 
@@ -89,42 +101,44 @@ impl<'a> Name<'a> {
     pub fn rfc2253(&self) -> Vec<u8> {
         let mut out = Vec::new();
         for entry in self.entries.iter().rev() {
-            let word = entry.word();
-            // What has no name, or is no text, is written in hexadecimal.
-            let value = if matches!(word, Cow::Owned(_)) || matches!(entry.tag, BITS | SEQUENCE) {
+            let kind = entry.short_name();
+            // Unknown attributes, and values that are not strings, are written in hexadecimal.
+            let value = if matches!(kind, Cow::Owned(_))
+                || matches!(entry.tag, BIT_STRING | SEQUENCE)
+            {
                 let digits = entry.der.iter().flat_map(|byte| format!("{byte:02X}").into_bytes());
                 std::iter::once(b'#').chain(digits).collect()
             } else {
                 escaped(&entry.text())
             };
-            out.extend([word.as_bytes(), b"=", &value].concat());
+            out.extend([kind.as_bytes(), b"=", &value].concat());
             out.push(if entry.is_joined { b'+' } else { b',' });
         }
         out.pop();
         out
     }
 
-    /// Its common names in UTF-8, whatever kind of string they are.
-    pub(super) fn common_names(&self) -> Vec<Cow<'a, [u8]>> {
-        self.entries.iter().filter(|it| it.word() == "CN").map(Entry::text).collect()
+    /// The common names, converted to UTF-8.
+    pub(crate) fn common_names(&self) -> Vec<Cow<'a, [u8]>> {
+        self.entries.iter().filter(|it| it.oid == oid::COMMON_NAME).map(Entry::text).collect()
     }
 
-    /// The entry of that name: 1 is the first, −1 the last.
-    pub fn entry(&self, name: &[u8], place: i64) -> Option<&'a [u8]> {
+    /// The raw value of an attribute, by its short name. Occurrence 1 is the first, −1 the last.
+    pub fn entry(&self, name: &[u8], occurrence: i64) -> Option<&'a [u8]> {
         let mut all =
-            self.entries.iter().filter(|it| it.word().as_bytes().eq_ignore_ascii_case(name));
-        let found = if place < 0 {
-            all.nth_back(place.unsigned_abs() as usize - 1)
+            self.entries.iter().filter(|it| it.short_name().as_bytes().eq_ignore_ascii_case(name));
+        let found = if occurrence < 0 {
+            all.nth_back(occurrence.unsigned_abs() as usize - 1)
         } else {
-            all.nth(place.max(1) as usize - 1)
+            all.nth(occurrence.max(1) as usize - 1)
         };
         found.map(|it| it.value)
     }
 }
 
 impl<'a> Entry<'a> {
-    /// OpenSSL's short name of its kind, or else the numbers of that.
-    fn word(&self) -> Cow<'static, str> {
+    /// OpenSSL's short name of the attribute type, or else its dotted identifier.
+    fn short_name(&self) -> Cow<'static, str> {
         Cow::Borrowed(match self.oid {
             [0x55, 4, 3] => "CN",
             [0x55, 4, 4] => "SN",
@@ -176,13 +190,13 @@ impl<'a> Entry<'a> {
         })
     }
 
-    /// Its value in UTF-8.
+    /// The value in UTF-8.
     fn text(&self) -> Cow<'a, [u8]> {
-        // Bytes for each character of TeletexString, BMPString and UniversalString.
+        // Bytes per character.
         let width = match self.tag {
-            0x14 => 1,
-            0x1e => 2,
-            0x1c => 4,
+            TELETEX_STRING => 1,
+            BMP_STRING => 2,
+            UNIVERSAL_STRING => 4,
             _ => return Cow::Borrowed(self.value),
         };
         let number = |bytes: &[u8]| bytes.iter().fold(0, |sum, &it| sum << 8 | u32::from(it));
@@ -192,11 +206,11 @@ impl<'a> Entry<'a> {
     }
 }
 
-/// An object identifier as `1.2.3`.
+/// An object identifier as `1.2.3`. The library's formatter gets `2.999` wrong and stops at 64-bit arcs.
 fn dotted(oid: &[u8]) -> String {
     let number = |bytes: &[u8]| bytes.iter().fold(0, |sum, &it| sum << 7 | u128::from(it & 0x7f));
     let mut numbers = oid.split_inclusive(|byte| byte & 0x80 == 0).map(number);
-    // The first one stands for two.
+    // The first number encodes two arcs.
     let both = numbers.next().unwrap_or(0);
     let first = (both / 40).min(2);
     let mut text = format!("{first}.{}", both - first * 40);
@@ -207,7 +221,7 @@ fn dotted(oid: &[u8]) -> String {
     text
 }
 
-/// A value of a name with the escapes of RFC 2253, section 2.4; what is not ASCII is written in hexadecimal.
+/// Escapes a value (RFC 2253, section 2.4). Bytes outside printable ASCII are written in hexadecimal.
 fn escaped(value: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(value.len());
     for (at, &byte) in value.iter().enumerate() {
@@ -228,14 +242,14 @@ fn escaped(value: &[u8]) -> Vec<u8> {
 mod tests {
     use super::*;
 
-    /// A name of one entry.
+    /// A name with one attribute.
     fn der(number: u8, tag: u8, value: &[u8]) -> Vec<u8> {
         let n = value.len() as u8;
         [&[0x30, n + 11, 0x31, n + 9, 0x30, n + 7, 6, 3, 0x55, 4, number, tag, n], value].concat()
     }
 
     #[test]
-    fn parts_of_names_have_the_words_of_openssl() {
+    fn attributes_have_openssls_short_names() {
         let words =
             [(9, "street"), (41, "name"), (97, "organizationIdentifier"), (120, "2.5.4.120")];
         for (number, word) in words {
@@ -246,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn the_kind_of_string_does_not_make_another_name() {
+    fn comparison_ignores_the_string_type() {
         let plain = |tag, value| Name::split(&der(3, tag, value)).unwrap().0.plain();
         let usual = plain(12, "a \u{fc}".as_bytes());
         assert_eq!(plain(0x14, b" A  \xfc"), usual);

@@ -3,13 +3,19 @@
 use std::borrow::Cow;
 use std::path::Path;
 
+use asn1_rs::{FromBer as _, Header, Length};
+use base64::Engine as _;
+use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
 use textfile::NulByte;
 
-use crate::der::{BITS, INTEGER, OBJECT, OCTETS, SEQUENCE};
-use crate::{Certificate, RevocationList, decode_blocks, element, tidy_pem};
+use crate::der::{BIT_STRING, Element, INTEGER, OCTET_STRING, OID, SEQUENCE, Sequence, decode};
+use crate::{Certificate, RevocationList, oid, tidy_pem};
 
-/// 1.2.840.113549.1.7.2, the content type of a PKCS#7 certificate bundle.
-const SIGNED_DATA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 7, 2];
+/// OpenSSL ignores the unused bits of the last digit.
+const BASE64: GeneralPurpose = GeneralPurpose::new(
+    &base64::alphabet::STANDARD,
+    GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true),
+);
 const JAVA_KEY_STORE: &[u8] = &[0xfe, 0xed, 0xfe, 0xed];
 const CERTIFICATE_LABELS: [&str; 3] = ["CERTIFICATE", "TRUSTED CERTIFICATE", "X509 CERTIFICATE"];
 
@@ -30,6 +36,21 @@ pub fn read(bytes: &[u8]) -> Result<Vec<u8>, Unusable> {
         true => Err(Unusable::Format(Format::Pkcs7Pem)),
         false => Ok(pem),
     }
+}
+
+/// The first certificate of a PEM file, as DER.
+pub fn from_pem(pem: &[u8]) -> Option<Vec<u8>> {
+    block(pem, "CERTIFICATE")
+}
+
+/// The first block with this label, as DER. `None` if there is none, or it is damaged.
+pub fn block(pem: &[u8], label: &str) -> Option<Vec<u8>> {
+    decode_blocks(&String::from_utf8_lossy(pem), label).next()?
+}
+
+/// All undamaged blocks with this label, as DER.
+pub fn blocks(pem: &[u8], label: &str) -> Vec<Vec<u8>> {
+    decode_blocks(&String::from_utf8_lossy(pem), label).flatten().collect()
 }
 
 /// Checks that a PEM text has a block with a certificate.
@@ -176,18 +197,19 @@ fn binary_format(bytes: &[u8]) -> Option<Format> {
     if bytes.starts_with(JAVA_KEY_STORE) {
         return Some(Format::JavaKeyStore);
     }
-    let content = match bytes {
+    let (rest, header) = Header::from_ber(bytes).ok()?;
+    let content = match header.length() {
         // Java and Firefox write PKCS#12 and PKCS#7 with an indefinite length.
-        [SEQUENCE, 0x80, content @ ..] => content,
-        [SEQUENCE, ..] => element(bytes)?.1,
-        _ => return None,
+        Length::Indefinite if bytes.starts_with(&[SEQUENCE]) => rest,
+        _ => decode::<Sequence<'_>>(bytes)?.content,
     };
-    let (tag, first, rest) = element(content)?;
-    match (tag, first, *rest.first()?) {
+    let first: Element<'_> = decode(content)?;
+    let second_tag = *content.get(first.der.len())?;
+    match (first.tag, first.content, second_tag) {
         (INTEGER, [3], SEQUENCE) => Some(Format::Pkcs12),
-        (OBJECT, SIGNED_DATA, _) => Some(Format::Pkcs7Der),
-        (INTEGER, [0 | 1], _) | (SEQUENCE, [OBJECT, ..], OCTETS) => Some(Format::DerPrivateKey),
-        (SEQUENCE, [OBJECT, ..], BITS) => Some(Format::DerPublicKey),
+        (OID, oid::PKCS7_SIGNED_DATA, _) => Some(Format::Pkcs7Der),
+        (INTEGER, [0 | 1], _) | (SEQUENCE, [OID, ..], OCTET_STRING) => Some(Format::DerPrivateKey),
+        (SEQUENCE, [OID, ..], BIT_STRING) => Some(Format::DerPublicKey),
         _ if Certificate::parse(bytes).is_some() => Some(Format::DerCertificate),
         _ if RevocationList::parse(bytes).is_some() => Some(Format::DerRevocationList),
         _ => None,
@@ -218,6 +240,15 @@ fn typographic_dash(text: &[u8]) -> Option<(usize, char)> {
     })
 }
 
+/// Decodes the blocks with this label. A damaged one is `None`.
+fn decode_blocks(pem: &str, label: &str) -> impl Iterator<Item = Option<Vec<u8>>> {
+    sections(pem).filter(move |(found, _)| *found == label).map(|(_, rest)| {
+        let (digits, _) = rest.split_once("-----END")?;
+        let digits: Vec<u8> = digits.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect();
+        BASE64.decode(digits).ok()
+    })
+}
+
 /// The label of each block, and what follows it up to the next block.
 fn sections(pem: &str) -> impl Iterator<Item = (&str, &str)> {
     pem.split("-----BEGIN ").skip(1).filter_map(|block| block.split_once("-----"))
@@ -227,4 +258,17 @@ fn sections(pem: &str) -> impl Iterator<Item = (&str, &str)> {
 fn is_encrypted((label, rest): (&str, &str)) -> bool {
     label.ends_with("PRIVATE KEY")
         && (label.starts_with("ENCRYPTED") || rest.contains("Proc-Type: 4,ENCRYPTED"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_damaged_block_hides_no_other() {
+        let pem =
+            b"-----BEGIN A-----\n!\n-----END A-----\n-----BEGIN A-----\nYWJj\n-----END A-----\n";
+        assert_eq!(blocks(pem, "A"), [b"abc"]);
+        assert_eq!(block(pem, "A"), None);
+    }
 }

@@ -27,7 +27,7 @@ pub fn tidy_pem(pem: &[u8]) -> Vec<u8> {
     tidy.replace("----------BEGIN ", "-----\n-----BEGIN ").into_bytes()
 }
 
-/// There is surely nothing to do. One pass tells it: a revocation list may have many megabytes.
+/// Whether the text certainly needs no change. This takes one pass, because a CRL may have many megabytes.
 fn is_tidy(pem: &[u8]) -> bool {
     let (mut last, mut dashes) = (b'\n', 0_u8);
     for &byte in pem {
@@ -47,7 +47,7 @@ mod tests {
     use super::{is_tidy, tidy_pem};
 
     #[test]
-    fn what_passes_for_tidy_would_not_have_changed() {
+    fn the_fast_path_gives_the_same_result() {
         assert!(is_tidy(b"-----BEGIN X509 CRL-----\r\nAA+/\n-----END X509 CRL-----\n"));
         let parts = ["-----", "BEGIN ", "A", " ", "\t", "\r", "\n", "#", "\0", "\u{a0}"];
         for number in 0..10_000 {

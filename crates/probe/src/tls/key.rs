@@ -2,7 +2,6 @@
 //! OpenSSL's older form (`DEK-Info`).
 
 use std::fmt;
-use std::num::NonZeroU32;
 
 use aws_lc_rs::cipher::{self, AES_128, AES_192, AES_256, DecryptionContext};
 use aws_lc_rs::iv::FixedLength;
@@ -118,49 +117,12 @@ fn older(how: &str, data: &[u8], password: &[u8]) -> Result<Vec<u8>, KeyError> {
     decrypt(cipher, &key, &vector, data)
 }
 
-/// RFC 8018, section 6.2: `SEQUENCE { SEQUENCE { PBES2, SEQUENCE { key derivation, cipher } }, data }`.
+/// Decrypts a PKCS#8 key (RFC 8018, section 6.2).
 fn pbes2(der: &[u8], password: &[u8]) -> Result<Vec<u8>, KeyError> {
-    const PBES2: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 5, 13];
-    const PBKDF2: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 5, 12];
-    const HMAC: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 2];
-    const AES: &[u8] = &[0x60, 0x86, 0x48, 1, 0x65, 3, 4, 1];
-    let mut whole = Der(der).within(SEQUENCE)?;
-    let mut how = whole.within(SEQUENCE)?;
-    let data = whole.take(OCTETS)?;
-    if how.take(OBJECT)? != PBES2 {
-        return Err(KeyError::Unknown);
-    }
-    let mut parts = how.within(SEQUENCE)?;
-    let (mut derivation, mut encryption) = (parts.within(SEQUENCE)?, parts.within(SEQUENCE)?);
-    if derivation.take(OBJECT)? != PBKDF2 {
-        return Err(KeyError::Unknown);
-    }
-    let mut derivation = derivation.within(SEQUENCE)?;
-    let (salt, rounds) = (derivation.take(OCTETS)?, derivation.take(INTEGER)?);
-    let rounds =
-        rounds.iter().try_fold(0_u32, |all, byte| Some(all.checked_mul(256)? | u32::from(*byte)));
-    let rounds = rounds.and_then(NonZeroU32::new).ok_or(KeyError::Unknown)?;
-    // The length of the key is that of the cipher.
-    let _ = derivation.take(INTEGER);
-    let hash = match derivation.within(SEQUENCE).and_then(|mut it| it.take(OBJECT)) {
-        Err(_) => pbkdf2::PBKDF2_HMAC_SHA1,
-        Ok(object) => match object.strip_prefix(HMAC) {
-            Some([7]) => pbkdf2::PBKDF2_HMAC_SHA1,
-            Some([9]) => pbkdf2::PBKDF2_HMAC_SHA256,
-            Some([10]) => pbkdf2::PBKDF2_HMAC_SHA384,
-            Some([11]) => pbkdf2::PBKDF2_HMAC_SHA512,
-            _ => return Err(KeyError::Unknown),
-        },
-    };
-    let cipher = match encryption.take(OBJECT)?.strip_prefix(AES) {
-        Some([2]) => &AES_128,
-        Some([22]) => &AES_192,
-        Some([42]) => &AES_256,
-        _ => return Err(KeyError::Unknown),
-    };
-    let mut key = vec![0; length(cipher)];
-    pbkdf2::derive(hash, rounds, salt, password, &mut key);
-    decrypt(cipher, &key, encryption.take(OCTETS)?, data)
+    let encrypted = x509::EncryptedKey::parse(der).ok_or(KeyError::Unknown)?;
+    let mut key = vec![0; length(encrypted.cipher)];
+    pbkdf2::derive(encrypted.prf, encrypted.iterations, encrypted.salt, password, &mut key);
+    decrypt(encrypted.cipher, &key, encrypted.iv, encrypted.ciphertext)
 }
 
 fn length(cipher: &'static cipher::Algorithm) -> usize {
@@ -179,41 +141,4 @@ fn decrypt(
     let mut data = data.to_vec();
     let plain = key.decrypt(&mut data, DecryptionContext::Iv128(FixedLength::from(vector)));
     plain.map(|plain| plain.to_vec()).map_err(|_| KeyError::WrongPassword)
-}
-
-const INTEGER: u8 = 2;
-const OCTETS: u8 = 4;
-const OBJECT: u8 = 6;
-const SEQUENCE: u8 = 0x30;
-
-/// Elements of DER that follow each other.
-struct Der<'a>(&'a [u8]);
-
-impl<'a> Der<'a> {
-    /// The content of the next element, if it has this tag.
-    fn take(&mut self, tag: u8) -> Result<&'a [u8], KeyError> {
-        self.next(tag).ok_or(KeyError::Unknown)
-    }
-
-    fn within(&mut self, tag: u8) -> Result<Self, KeyError> {
-        self.take(tag).map(Self)
-    }
-
-    fn next(&mut self, tag: u8) -> Option<&'a [u8]> {
-        let [first, short, rest @ ..] = self.0 else { return None };
-        if *first != tag {
-            return None;
-        }
-        let (length, rest) = match *short {
-            0..=0x7f => (usize::from(*short), rest),
-            0x81..=0x83 => {
-                let (digits, rest) = rest.split_at_checked(usize::from(*short - 0x80))?;
-                (digits.iter().fold(0, |all, byte| all << 8 | usize::from(*byte)), rest)
-            }
-            _ => return None,
-        };
-        let (content, rest) = rest.split_at_checked(length)?;
-        self.0 = rest;
-        Some(content)
-    }
 }
