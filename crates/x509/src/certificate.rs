@@ -18,6 +18,7 @@ pub(crate) const NON_REPUDIATION: u8 = 0x40;
 pub(crate) const KEY_ENCIPHERMENT: u8 = 0x20;
 const KEY_AGREEMENT: u8 = 0x08;
 pub(crate) const KEY_CERT_SIGN: u8 = 0x04;
+pub(crate) const CRL_SIGN: u8 = 0x02;
 
 // Bits of `nsCertType`.
 const SSL_CLIENT: u8 = 0x80;
@@ -178,8 +179,12 @@ impl<'a> Certificate<'a> {
     /// Whether the issuer name matches `issuer`, and the key identifier too if both have one. The
     /// signature is not checked.
     pub fn names_issuer(&self, issuer: &Certificate<'_>) -> bool {
-        self.issuer.matches(&issuer.subject)
-            && self.issuer_key_id().zip(issuer.key_id()).is_none_or(|(wanted, own)| wanted == own)
+        self.issuer.matches(&issuer.subject) && issuer.may_have_key_id(self.issuer_key_id())
+    }
+
+    /// False only if its key identifier and `wanted` are both present, and differ.
+    pub(crate) fn may_have_key_id(&self, wanted: Option<&[u8]>) -> bool {
+        wanted.zip(self.key_id()).is_none_or(|(wanted, own)| wanted == own)
     }
 
     pub(crate) fn is_self_issued(&self) -> bool {

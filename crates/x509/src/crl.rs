@@ -25,6 +25,7 @@ pub struct RevocationList<'a> {
     pub scope: Option<&'a [u8]>,
     /// The key identifier in `authorityKeyIdentifier`.
     pub key_id: Option<&'a [u8]>,
+    pub(crate) is_delta: bool,
     entries: Option<SequenceOf<'a, RevokedCertificate<'a>>>,
 }
 
@@ -44,6 +45,7 @@ impl<'a> RevocationList<'a> {
             is_partial: !extensions.critical().all(is_supported),
             scope: extensions.value(oid::ISSUING_DISTRIBUTION_POINT),
             key_id: extensions.authority_key_id(),
+            is_delta: extensions.critical().any(|id| id == oid::DELTA_CRL_INDICATOR),
             entries: tbs.revoked_certificates,
         })
     }

@@ -81,7 +81,8 @@ impl<'a> Name<'a> {
 
     /// Whether both names have the same canonical form.
     pub(crate) fn matches(&self, other: &Name<'_>) -> bool {
-        self.der == other.der || self.plain() == other.plain()
+        self.der == other.der
+            || self.entries.len() == other.entries.len() && self.plain() == other.plain()
     }
 
     /// `/C=DE/O=Example/CN=client`

@@ -2,6 +2,7 @@
 
 use jiff::SignedDuration;
 use jiff::civil::{DateTime, datetime};
+use rustls::pki_types::UnixTime;
 
 use crate::der::{GENERALIZED_TIME, UTC_TIME, encode};
 
@@ -23,6 +24,10 @@ pub fn seconds(time: &[u8]) -> Option<i64> {
     let [month, day, hour, minute, second] = [0, 2, 4, 6, 8].map(|at| pair(rest, at).cast_signed());
     let time = DateTime::new(year, month, day, hour, minute, second, 0).ok()?;
     Some(time.duration_since(EPOCH).as_secs())
+}
+
+pub(crate) fn unix_seconds(time: UnixTime) -> i64 {
+    i64::try_from(time.as_secs()).unwrap_or(i64::MAX)
 }
 
 /// Encodes a Unix time: as a UTCTime until 2049, then as a GeneralizedTime.
