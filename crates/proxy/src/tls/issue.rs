@@ -9,7 +9,7 @@ use rustls::SignatureScheme;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::CertifiedKey;
 use x509::Certificate;
-use x509::der::{self, OCTETS, SEQUENCE, common_name, element, time};
+use x509::issue::{self, Algorithm, AltName, Extension, Template};
 
 use super::certified;
 use super::choice::Choice;
@@ -22,24 +22,12 @@ const KEPT: u64 = 30 * DAY;
 const MOST: usize = 1000;
 
 /// What the authority can sign by, and how that is called in a certificate.
-const ALGORITHMS: [(SignatureScheme, &[u8]); 5] = [
-    (
-        SignatureScheme::RSA_PKCS1_SHA256,
-        &[0x30, 13, 6, 9, 0x2a, 0x86, 0x48, 0x86, 0xf7, 13, 1, 1, 11, 5, 0],
-    ),
-    (
-        SignatureScheme::ECDSA_NISTP256_SHA256,
-        &[0x30, 10, 6, 8, 0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3, 2],
-    ),
-    (
-        SignatureScheme::ECDSA_NISTP384_SHA384,
-        &[0x30, 10, 6, 8, 0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3, 3],
-    ),
-    (
-        SignatureScheme::ECDSA_NISTP521_SHA512,
-        &[0x30, 10, 6, 8, 0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3, 4],
-    ),
-    (SignatureScheme::ED25519, &[0x30, 5, 6, 3, 0x2b, 0x65, 0x70]),
+const ALGORITHMS: [(SignatureScheme, Algorithm); 5] = [
+    (SignatureScheme::RSA_PKCS1_SHA256, Algorithm::RsaSha256),
+    (SignatureScheme::ECDSA_NISTP256_SHA256, Algorithm::EcdsaSha256),
+    (SignatureScheme::ECDSA_NISTP384_SHA384, Algorithm::EcdsaSha384),
+    (SignatureScheme::ECDSA_NISTP521_SHA512, Algorithm::EcdsaSha512),
+    (SignatureScheme::ED25519, Algorithm::Ed25519),
 ];
 
 /// An authority with what it has signed so far.
@@ -83,26 +71,27 @@ impl Issuer {
         let authority = Certificate::parse(self.authority.cert.first()?)?;
         let schemes = ALGORITHMS.map(|(scheme, _)| scheme);
         let signer = self.authority.key.choose_scheme(&schemes)?;
-        let (_, algorithm) = ALGORITHMS.iter().find(|(scheme, _)| *scheme == signer.scheme())?;
+        let (_, algorithm) =
+            ALGORITHMS.into_iter().find(|(scheme, _)| *scheme == signer.scheme())?;
         let own = Certificate::parse(of)?;
-        let content = element(
-            SEQUENCE,
-            &[
-                &element(0xa0, &[&[2, 1, 2]]),
-                &element(2, &[&serial(now)]),
-                algorithm,
-                authority.subject.der,
-                &element(SEQUENCE, &[&time(now - DAY), &time(now + 365 * DAY)]),
-                &element(SEQUENCE, &[authority.subject.content(), &common_name(name)]),
-                &element(
-                    SEQUENCE,
-                    &[&element(SEQUENCE, &[own.key_algorithm]), &element(3, &[&[0], own.key_bits])],
-                ),
-                &element(0xa3, &[&element(SEQUENCE, &[&extensions(name, &own, &authority)])]),
+        let authority_key_id =
+            authority.key_id().map_or_else(|| sample::sha1(authority.key_bits), <[u8]>::to_vec);
+        let content = Template {
+            serial: &serial(now),
+            issuer: authority.subject.der,
+            subject: &issue::name(Some(&authority.subject), Some(name)),
+            validity: now - DAY..=now + 365 * DAY,
+            public_key: own.whole_key,
+            extensions: &[
+                Extension::NotCa,
+                Extension::ServerKeyUsage,
+                Extension::SubjectKeyId(&sample::sha1(own.key_bits)),
+                Extension::AuthorityKeyId(&authority_key_id),
+                Extension::AltNames(&[AltName::Dns(name)]),
             ],
-        );
-        let signature = signer.sign(&content).ok()?;
-        Some(element(SEQUENCE, &[&content, algorithm, &element(3, &[&[0], &signature])]))
+        }
+        .to_der(algorithm);
+        Some(issue::assemble(&content, algorithm, &signer.sign(&content).ok()?))
     }
 }
 
@@ -113,20 +102,4 @@ fn serial(now: u64) -> [u8; 9] {
     let mut serial = [1; 9];
     serial[1..].copy_from_slice(&number.to_be_bytes());
     serial
-}
-
-fn extensions(name: &str, own: &Certificate<'_>, authority: &Certificate<'_>) -> Vec<u8> {
-    let extension = |kind: u8, value: &[u8]| der::extension(&[0x55, 0x1d, kind], false, value);
-    let key = |bits: &[u8]| sample::sha1(bits);
-    let known = authority.extension(&[0x55, 0x1d, 14]).and_then(|value| value.get(2..));
-    let signer = known.map_or_else(|| key(authority.key_bits), <[u8]>::to_vec);
-    [
-        // No authority, and for signatures and the exchange of keys.
-        extension(19, &[SEQUENCE, 0]),
-        extension(15, &[3, 2, 5, 0xe0]),
-        extension(14, &element(OCTETS, &[&key(own.key_bits)])),
-        extension(35, &element(SEQUENCE, &[&element(0x80, &[&signer])])),
-        extension(17, &element(SEQUENCE, &[&element(0x82, &[name.as_bytes()])])),
-    ]
-    .concat()
 }
