@@ -9,7 +9,7 @@ PREFIX ?= /usr/local
 # Every test is built with the features that the whole workspace asks for: nothing is compiled twice.
 TEST = $(CARGO) test --workspace --locked
 # So is the program that is tested (the test beside it brings the features of tests).
-PROGRAM = $(CARGO) build --workspace --locked --bin standfast --test any_program
+PROGRAM = $(CARGO) build --workspace --locked --bin standfast --bin standfast-lab --test any_program
 
 # Lints run beside the tests, and cargo lets only one command build in a folder. They need no fast dependencies.
 LINT = --locked --target-dir $(or $(CARGO_TARGET_DIR),target)/lints --config 'profile.dev.package."*".opt-level=0'
@@ -176,8 +176,8 @@ container: build ## A container image with nothing but the program (podman or do
 
 # Root often has no cargo: what `make build` made is installed as it is.
 install: ## Install under PREFIX=/usr/local (DESTDIR for packagers)
-	@[ -x target/release/standfast ] || $(MAKE) build
-	install -D -m 0755 target/release/standfast $(DESTDIR)$(PREFIX)/sbin/standfast
+	@[ -x target/release/standfast ] && [ -x target/release/standfast-lab ] || $(MAKE) build
+	install -D -m 0755 -t $(DESTDIR)$(PREFIX)/sbin target/release/standfast target/release/standfast-lab
 	@for name in keepalived genhash haproxy; do \
 		link=$(DESTDIR)$(PREFIX)/sbin/$$name; \
 		if [ -e $$link ] && [ "$$(readlink $$link)" != standfast ]; then \

@@ -6,6 +6,8 @@ use std::fs::{self, Metadata, Permissions};
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 
+use serde::{Deserialize, Serialize};
+
 use crate::cluster::Cluster;
 use crate::subject::Subject;
 use crate::{LabError, Namespace};
@@ -14,14 +16,14 @@ use crate::{LabError, Namespace};
 const SERVERS: usize = 3;
 
 /// A file beside a configuration.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct File {
     /// Its path in `/etc/keepalived` or `/etc/haproxy`.
     pub path: String,
     /// What it holds.
     pub text: String,
-    /// If not everybody may read it at home: the file itself, or the folder that hides it.
-    pub guard: Option<Metadata>,
+    /// `None`: everybody may read the original.
+    pub guard: Option<Guard>,
 }
 
 impl File {
@@ -31,20 +33,32 @@ impl File {
         let Some(guard) = self.guard.as_ref() else { return Ok(()) };
         let copy = machine.outside(&self.path);
         // Without root there is nobody to give it to.
-        let _ = chown(&copy, Some(guard.uid()), Some(guard.gid()));
-        fs::set_permissions(&copy, Permissions::from_mode(mode_behind(guard)))
+        let _ = chown(&copy, Some(guard.uid), Some(guard.gid));
+        fs::set_permissions(&copy, Permissions::from_mode(guard.mode))
             .map_err(|source| LabError::Io { what: format!("protect {}", self.path), source })
     }
 }
 
-/// The mode of a copy with this [`File::guard`]. In a folder those may read who may enter it.
-fn mode_behind(guard: &Metadata) -> u32 {
-    let mode = guard.mode();
-    if guard.is_dir() { ((mode & 0o110) << 2) | (mode & 0o220) } else { mode & 0o660 }
+/// The owner and mode of a copy that not everybody may read.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct Guard {
+    uid: u32,
+    gid: u32,
+    mode: u32,
+}
+
+impl From<&Metadata> for Guard {
+    /// Takes the original file, or the directory that hides it. Users who may enter that directory may read the copy.
+    fn from(original: &Metadata) -> Self {
+        let mode = original.mode();
+        let mode =
+            if original.is_dir() { ((mode & 0o110) << 2) | (mode & 0o220) } else { mode & 0o660 };
+        Self { uid: original.uid(), gid: original.gid(), mode }
+    }
 }
 
 /// What one node has.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Node {
     /// keepalived.conf
     pub failover: String,
@@ -57,7 +71,7 @@ pub struct Node {
 }
 
 /// Two nodes, and what they expect round them.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Own {
     /// n1 and n2.
     pub nodes: [Node; 2],
@@ -161,7 +175,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         for (mode, copy) in [(0o710, 0o640), (0o750, 0o640), (0o740, 0o600), (0o700, 0o600)] {
             fs::set_permissions(folder.path(), Permissions::from_mode(mode)).unwrap();
-            assert_eq!(mode_behind(&folder.path().metadata().unwrap()), copy, "{mode:o}");
+            assert_eq!(Guard::from(&folder.path().metadata().unwrap()).mode, copy, "{mode:o}");
         }
     }
 }

@@ -49,6 +49,17 @@ pub const ALL: [Scenario; 3 + incident::ALL.len()] = {
     all
 };
 
+/// The names of [`ALL`]. A program that uses only this constant does not link the scenarios.
+pub const NAMES: [&str; ALL.len()] = {
+    let mut names = [""; ALL.len()];
+    let mut index = 0;
+    while index < names.len() {
+        names[index] = ALL[index].name;
+        index += 1;
+    }
+    names
+};
+
 const SETUPS: [Scenario; 3] = [
     Scenario {
         name: "demo",

@@ -197,12 +197,6 @@ impl Subject {
         (answer.status.success() && ours).then(|| Self::like_keepalived(STANDFAST, program))
     }
 
-    /// Standfast, which is the calling program itself.
-    #[must_use]
-    pub fn this_program() -> Option<Self> {
-        std::env::current_exe().ok().map(|program| Self::like_keepalived(STANDFAST, program))
-    }
-
     /// Ours, by whatever name it is called.
     #[must_use]
     pub fn is_standfast(&self) -> bool {

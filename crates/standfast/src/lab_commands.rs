@@ -1,78 +1,67 @@
-//! `standfast demo` and `standfast lab`: runs this program on the test network of the `lab` crate.
+//! `standfast demo` and `standfast lab`: executes `standfast-lab`, which is installed beside this program.
+//!
+//! That program has no configuration parser. For `standfast lab FILE…` it calls back: see [`print_plan`].
 
 mod own;
 
-use std::io::{stderr, stdin, stdout};
+use std::ffi::{OsStr, OsString};
+use std::io::{self, Write as _};
+use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
-
-use lab::LabError;
-use lab::scenario::Scenario;
-use lab::subject::Subject;
+use std::process::Command;
 
 use crate::cli::standfast::LabAction;
 
+/// The word after `role` that selects [`print_plan`].
+pub(crate) const PLAN_WORD: &str = "lab-plan";
+
+/// The file name of the lab's program.
+const PROGRAM: &str = "standfast-lab";
+
 /// `standfast demo`.
 pub(crate) fn demo() -> u8 {
-    told(play_demo())
-}
-
-fn play_demo() -> Result<(), LabError> {
-    lab::enter()?;
-    let this = this_program()?;
-    lab::demo::run(&this, &this, &mut stdout().lock()).map(drop)
+    exec("demo", [""; 0])
 }
 
 /// `standfast lab`.
 pub(crate) fn lab(scenario: &str, files: &[PathBuf], action: Option<&LabAction>) -> u8 {
     match action {
-        None if !files.is_empty() => play_own(files),
-        None => told(play_lab(scenario)),
-        // On success the shell replaces this process.
+        None if files.is_empty() => exec("scenario", [scenario]),
+        None => exec("files", files),
         Some(LabAction::Shell { node, command }) => {
-            told(Err(lab::interactive::join(node, command)))
+            exec("shell", [node].into_iter().chain(command))
         }
     }
 }
 
-fn play_lab(name: &str) -> Result<(), LabError> {
-    let scenario =
-        Scenario::find(name).ok_or_else(|| LabError::Gone(format!("scenario {name}")))?;
-    lab::enter_known_as(Some(&lab::interactive::register()))?;
-    let this = this_program()?;
-    lab::interactive::run(&scenario, [&this, &this], &mut stdin().lock(), &mut stdout())
-}
-
-/// With somebody's own files.
-fn play_own(files: &[PathBuf]) -> u8 {
-    if let Err(error) = lab::enter_known_as(Some(&lab::interactive::register())) {
-        return told(Err(error));
-    }
-    // Read inside: what comes through a pipe can be read once only.
-    let (own, about) = match own::plan(files) {
-        Ok(plan) => plan,
+/// Replaces this process with the lab's program. Returns only if that fails.
+fn exec(mode: &str, args: impl IntoIterator<Item = impl AsRef<OsStr>>) -> u8 {
+    let this = match std::env::current_exe() {
+        Ok(path) => path,
         Err(error) => {
-            eprintln!("{error}");
+            eprintln!("cannot find the path of the running binary: {error}");
             return 1;
         }
     };
-    told(this_program().and_then(|this| {
-        lab::protect_system()?;
-        let subjects = [&this, &this];
-        lab::interactive::run_own(&own, &about, subjects, &mut stdin().lock(), &mut stdout())
-    }))
+    let program = this.with_file_name(PROGRAM);
+    let error = Command::new(&program).arg(&this).arg(mode).args(args).exec();
+    eprintln!(
+        "cannot run {}: {error}; install {PROGRAM} in the same directory as standfast",
+        program.display()
+    );
+    1
 }
 
-fn this_program() -> Result<Subject, LabError> {
-    Subject::this_program().ok_or_else(|| LabError::Gone("the path of the running binary".into()))
-}
-
-fn told(result: Result<(), LabError>) -> u8 {
-    match result {
-        Ok(()) => 0,
-        Err(error) => {
-            use std::io::Write as _;
-            let _ = writeln!(stderr(), "{error}");
-            1
-        }
+/// `standfast role lab-plan FILE…`: prints the test network for these files and its description, as a JSON pair.
+pub(crate) fn print_plan(files: impl Iterator<Item = OsString>) -> u8 {
+    let files: Vec<PathBuf> = files.map(PathBuf::from).collect();
+    // Lua scripts in the files may print too.
+    let printed = sys::terminal::take_output().and_then(|mut output| {
+        let plan = own::plan(&files).map_err(io::Error::other)?;
+        output.write_all(&serde_json::to_vec(&plan)?)
+    });
+    if let Err(error) = &printed {
+        eprintln!("{error}");
     }
+    u8::from(printed.is_err())
 }

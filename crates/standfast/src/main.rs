@@ -82,6 +82,9 @@ fn main() -> ExitCode {
     {
         return ExitCode::from(journal_reader::run(journals));
     }
+    if let [supervisor::ROLE_WORD, lab_commands::PLAN_WORD, ..] = words.as_slice() {
+        return ExitCode::from(lab_commands::print_plan(std::env::args_os().skip(3)));
+    }
     let role = match words.as_slice() {
         [supervisor::ROLE_WORD, kind, ..] => Kind::called(kind),
         _ => None,

@@ -96,6 +96,29 @@ fn files_without_a_virtual_ip_are_refused_with_the_reason() {
     assert!(said.contains("no valid virtual IP"), "{said}");
 }
 
+#[test]
+fn files_can_come_from_standard_input() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("lb1.conf");
+    std::fs::write(&path, vrrp(11, 12, 150)).unwrap();
+    let mut lab = Command::new(env!("CARGO_BIN_EXE_standfast"));
+    lab.args(["lab", "-"]).stdin(File::open(path).unwrap()).env("XDG_RUNTIME_DIR", folder.path());
+    let output = lab.output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stdout).contains("ens18 is renamed"), "{output:?}");
+}
+
+#[test]
+fn a_missing_lab_program_is_named() {
+    // On the file system of the binary, for the hard link.
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let alone = folder.path().canonicalize().unwrap().join("standfast");
+    std::fs::hard_link(env!("CARGO_BIN_EXE_standfast"), &alone).unwrap();
+    let output = Command::new(&alone).arg("demo").output().unwrap();
+    assert_eq!(output.status.code(), Some(1));
+    let expected = format!("cannot run {}-lab: ", alone.display());
+    assert!(String::from_utf8_lossy(&output.stderr).starts_with(&expected), "{output:?}");
+}
+
 /// Runs the lab, with `commands`, until n1 has the address and `then` is done. Returns what it has said.
 fn play(folder: &Path, files: &[(&str, String)], commands: &str, then: impl FnOnce()) -> String {
     play_with(Command::new(env!("CARGO_BIN_EXE_standfast")), folder, files, commands, then)

@@ -234,8 +234,8 @@ pub(crate) enum Command {
         #[arg(value_name = "FILE", conflicts_with = "scenario")]
         files: Vec<PathBuf>,
         /// The scenario to build
-        #[arg(long, value_name = "NAME", default_value = lab::scenario::ALL[0].name,
-              value_parser = lab::scenario::ALL.map(|it| it.name))]
+        #[arg(long, value_name = "NAME", default_value = lab::scenario::NAMES[0],
+              value_parser = lab::scenario::NAMES)]
         scenario: String,
         #[command(subcommand)]
         action: Option<LabAction>,

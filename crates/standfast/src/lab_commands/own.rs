@@ -10,7 +10,7 @@ use haproxy_cfg::model::server::{Host, Port};
 use keepalived_conf::model::vrrp::Transport;
 use keepalived_conf::model::{Instance, Model};
 use keepalived_conf::tree::{Item, Words};
-use lab::own::{File, Own};
+use lab::own::{File, Guard, Own};
 
 use crate::check::{self, Checked};
 
@@ -269,7 +269,7 @@ fn gather(folder: &Path, target: &str, above: Option<&Metadata>, found: &mut Vec
             let Ok(text) = fs::read_to_string(entry.path()) else { continue };
             let guard = lacking(&entry.path(), 0o004).or_else(|| closed.clone());
             // A script must run, whoever has made this copy of it.
-            let guard = guard.filter(|_| !text.starts_with("#!"));
+            let guard = guard.as_ref().filter(|_| !text.starts_with("#!")).map(Guard::from);
             found.push(File { path: target, text, guard });
         }
     }
