@@ -2,11 +2,11 @@
 //!
 //! | called as | does |
 //! |---|---|
-//! | `standfast COMMAND` | [`modern`]: check, doctor, status, explain, run, … |
-//! | `keepalived [OPTION…]` | [`keepalived`]: Keepalived's command line |
-//! | `genhash OPTION…` | [`genhash`]: digests for HTTP_GET |
-//! | `haproxy OPTION…` | [`haproxy`]: HAProxy's command line, and the proxy |
-//! | `… role failover`, `… role balancer` | [`role`]: what the supervisor starts |
+//! | `standfast COMMAND` | `modern`: check, doctor, status, explain, run, … |
+//! | `keepalived [OPTION…]` | `keepalived`: Keepalived's command line |
+//! | `genhash OPTION…` | `genhash`: digests for HTTP_GET |
+//! | `haproxy OPTION…` | `haproxy`: HAProxy's command line, and the proxy |
+//! | `… role failover`, `… role balancer` | `role`: what the supervisor starts |
 #![forbid(unsafe_code)]
 
 mod calendar;
@@ -54,10 +54,8 @@ use supervisor::kind::Kind;
 /// Exit status of `standfast status` when two nodes are MASTER, or reject each other's adverts.
 const SPLIT: u8 = 3;
 
-#[global_allocator]
-static ALLOCATOR: sys::heap::Counting = sys::heap::Counting;
-
-fn main() -> ExitCode {
+/// Runs the command or role that the name and arguments of the process select.
+pub fn main() -> ExitCode {
     sys::memory::fit_address_space();
     sys::process::remember_program();
     let args: Vec<String> =
