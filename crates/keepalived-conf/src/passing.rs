@@ -53,16 +53,21 @@ impl std::error::Error for PassingError {}
 /// # Errors
 /// When writing fails, or a path of the model is no text.
 pub fn encode(model: &Model, share: Share, mut to: impl io::Write) -> io::Result<()> {
+    write_model(model, share, &mut to)
+}
+
+/// Not generic, so that the serializers are compiled once, and at this crate's optimisation level.
+fn write_model(model: &Model, share: Share, to: &mut dyn io::Write) -> io::Result<()> {
     let servers = if share == Share::Failover { &[][..] } else { &model.virtual_servers };
     let mut frame = Vec::new();
-    write_outside(&mut to, &mut frame, &model.outside, share)?;
+    write_outside(to, &mut frame, &model.outside, share)?;
     to.write_all(&length(servers.len())?)?;
-    write_frame(&mut to, &mut frame, &part(model, share))?;
+    write_frame(to, &mut frame, &part(model, share))?;
     for server in servers {
         if share == Share::Shown {
-            write_frame(&mut to, &mut frame, &shown_server(server))?;
+            write_frame(to, &mut frame, &shown_server(server))?;
         } else {
-            write_frame(&mut to, &mut frame, server)?;
+            write_frame(to, &mut frame, server)?;
         }
     }
     Ok(())
@@ -85,7 +90,7 @@ pub fn encode_anew(
 
 /// Keys are for the failover role.
 fn write_outside(
-    to: &mut impl io::Write,
+    to: &mut dyn io::Write,
     frame: &mut Vec<u8>,
     outside: &Outside,
     share: Share,
@@ -101,7 +106,7 @@ fn write_outside(
 
 /// The length goes first. `frame` is memory to be used again.
 fn write_frame(
-    to: &mut impl io::Write,
+    to: &mut dyn io::Write,
     frame: &mut Vec<u8>,
     value: &impl Serialize,
 ) -> io::Result<()> {
