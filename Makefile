@@ -11,8 +11,16 @@ TEST = $(CARGO) test --workspace --locked
 # So is the program that is tested (the test beside it brings the features of tests).
 PROGRAM = $(CARGO) build --workspace --locked --bin standfast --bin standfast-lab --test any_program
 
+TARGET = $(or $(CARGO_TARGET_DIR),target)
+
+# Cargo's release profile drops the symbols. These builds keep them, and $(call SPLIT,DIRECTORY) moves them to *.debug.
+SYMBOLS = --config 'profile.release.package.standfast.strip="debuginfo"'
+RELEASE = $(CARGO) build --release --locked $(SYMBOLS) -p standfast
+SPLIT = packaging/split-symbols $(TARGET)/$(1)/standfast $(TARGET)/$(1)/standfast-lab
+MUSL = $(shell uname -m)-unknown-linux-musl
+
 # Lints run beside the tests, and cargo lets only one command build in a folder. They need no fast dependencies.
-LINT = --locked --target-dir $(or $(CARGO_TARGET_DIR),target)/lints --config 'profile.dev.package."*".opt-level=0'
+LINT = --locked --target-dir $(TARGET)/lints --config 'profile.dev.package."*".opt-level=0'
 
 # It would replace the tests of Standfast by those of the originals. Only `make compare` sets it.
 unexport STANDFAST_COMPARE
@@ -34,15 +42,16 @@ bare: ## `make test` in a new Debian 12 that has only Rust, git and make
 build: ## Build the release binary: target/release/standfast; PGO=1 builds twice, for a faster proxy
 ifeq ($(PGO),1)
 	@tools/deps pgo
-	tools/pgo/build
+	tools/pgo/build $(SYMBOLS)
 else
-	$(CARGO) build --release --locked -p standfast
+	$(RELEASE)
 endif
+	$(call SPLIT,release)
 
 demo: ## See failures with your own eyes: two nodes with virtual IP and proxy, web servers, a client, one minute
 	@tools/deps demo
-	$(CARGO) build --release --locked -p standfast
-	@target/release/standfast demo
+	@$(MAKE) --no-print-directory build
+	@$(TARGET)/release/standfast demo
 
 check: deps ## The inner loop: format, lints and unit tests
 	@tools/stages fmt shellcheck unit --idle clippy
@@ -147,17 +156,20 @@ deny: ## Licences, sources and bans of dependencies
 
 bench: ## Side by side with Keepalived, as ratios (minutes)
 	@tools/deps test
-	$(CARGO) build --release --locked -p standfast -p standfast-bench
+	$(RELEASE) -p standfast-bench
+	$(call SPLIT,release)
 	target/release/standfast-bench
 
 bench-proxy: ## The proxy side by side with HAProxy (minutes)
 	@tools/deps bench
-	$(CARGO) build --release --locked -p standfast -p standfast-bench
+	$(RELEASE) -p standfast-bench
+	$(call SPLIT,release)
 	target/release/standfast-bench proxy
 
 bench-balancing: ## The same for load balancing, on a kernel with IPVS (minutes)
 	@tools/deps test
-	$(CARGO) build --release --locked -p standfast -p standfast-bench
+	$(RELEASE) -p standfast-bench
+	$(call SPLIT,release)
 	tools/vm --if-needed --memory 3072 --limit 3600 -- target/release/standfast-bench balancing
 
 fuzz: ## Fuzz every parser of outside bytes for EACH=60 seconds, from where the last run ended
@@ -169,7 +181,8 @@ deb: build ## Debian packages in target/deb
 
 static: ## A binary that needs no library, for every distribution: target/*-linux-musl/release/standfast
 	@tools/deps static
-	$(CARGO) build --release --locked -p standfast --target $(shell uname -m)-unknown-linux-musl
+	$(RELEASE) --target $(MUSL)
+	$(call SPLIT,$(MUSL)/release)
 
 container: build ## A container image with nothing but the program (podman or docker)
 	@packaging/container/build
