@@ -28,10 +28,10 @@ mod machine;
 mod names;
 mod pages;
 mod plan;
+mod process;
 mod reading;
 mod role;
 mod services;
-mod successor;
 mod supervisor;
 mod systemd;
 mod terminal;
@@ -65,25 +65,25 @@ fn main() -> ExitCode {
     let name = called::name();
     let name = called::original(&name).unwrap_or(&name);
     let words: Vec<&str> = args.iter().skip(1).map(String::as_str).collect();
-    if words == [supervisor::ROLE_WORD, supervisor::queries::ANSWER_WORD] {
+    if words == [process::ROLE_WORD, supervisor::queries::ANSWER_WORD] {
         return ExitCode::from(supervisor::queries::answer());
     }
-    if name == "haproxy" && words.ends_with(&[supervisor::ROLE_WORD, haproxy::WORKER_WORD]) {
+    if name == "haproxy" && words.ends_with(&[process::ROLE_WORD, haproxy::WORKER_WORD]) {
         return ExitCode::from(haproxy::worker());
     }
-    if words == [supervisor::ROLE_WORD, haproxy::CERTIFICATE_WRITER_WORD] {
+    if words == [process::ROLE_WORD, haproxy::CERTIFICATE_WRITER_WORD] {
         return ExitCode::from(haproxy::certificate_writer());
     }
-    if let [supervisor::ROLE_WORD, successor::TRIAL_WORD, directory, ..] = words.as_slice() {
-        return ExitCode::from(successor::answer(name, directory, &args[4..]));
+    if let [process::ROLE_WORD, process::upgrade::TRIAL_WORD, directory, ..] = words.as_slice() {
+        return ExitCode::from(process::upgrade::answer(name, directory, &args[4..]));
     }
-    if let [supervisor::ROLE_WORD, journal_reader::JOURNAL_READER_WORD, journals @ ..] =
+    if let [process::ROLE_WORD, journal_reader::JOURNAL_READER_WORD, journals @ ..] =
         words.as_slice()
     {
         return ExitCode::from(journal_reader::run(journals));
     }
     let role = match words.as_slice() {
-        [supervisor::ROLE_WORD, kind, ..] => Kind::called(kind),
+        [process::ROLE_WORD, kind, ..] => Kind::called(kind),
         _ => None,
     };
     if let Some(kind) = role {

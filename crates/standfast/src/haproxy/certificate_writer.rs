@@ -31,7 +31,7 @@ use super::passing::send;
 use super::start;
 use super::worker::CHANNEL;
 use crate::cli::haproxy::Options;
-use crate::supervisor::ROLE_WORD;
+use crate::process::ROLE_WORD;
 
 /// The hidden word, after `role`, by which the program knows that it is one.
 pub(crate) const CERTIFICATE_WRITER_WORD: &str = "files";

@@ -11,7 +11,7 @@ use sys::signals::Signal;
 use super::replacement::Wait;
 use super::watched::WatchSocket;
 use super::worker::{self, CHANNEL, WORKER_WORD};
-use crate::supervisor::ROLE_WORD;
+use crate::process::ROLE_WORD;
 
 /// The worker has said something.
 pub(super) const MESSAGE: Token = Token(2);

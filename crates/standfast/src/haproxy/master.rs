@@ -33,13 +33,13 @@ use super::start::{self, Paused};
 use super::upgrade::Predecessor;
 use super::watched::WatchSocket;
 use crate::cli::haproxy::Options;
+use crate::process::SIGKILL;
 
 const SIGNALS: Token = Token(1);
 const PROGRAM: Token = Token(4);
 /// A worker that was told to stop requests something.
 pub(super) const DISMISSED: Token = Token(7);
 pub(super) const TRIED: Token = Token(6);
-pub(super) const SIGKILL: i32 = 9;
 /// A worker that ran for less than this is restarted after this time, others at once.
 const PAUSE: u64 = 1_000_000_000;
 /// After so many failed starts in a row we end: our sockets take clients whom nobody answers.

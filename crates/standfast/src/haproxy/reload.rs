@@ -14,7 +14,7 @@ use super::replacement::Wait;
 use super::virtual_ips::VirtualIps;
 use super::{orders, start};
 use crate::cli::haproxy::Options;
-use crate::successor::{self, Trial};
+use crate::process::upgrade::{self, Trial};
 
 /// A configuration, what was read for it, and its sockets.
 type Prepared = (start::Read, Record, Listeners);
@@ -61,7 +61,7 @@ impl Master {
             return;
         }
         // A worker of the program before may not understand us, and has other sockets.
-        if self.is_behind || sys::process::is_outdated() || successor::has_old_libraries() {
+        if self.is_behind || sys::process::is_outdated() || upgrade::has_old_libraries() {
             match Trial::begin(&crate::called::name(), &self.directory, &[], &self.events, TRIED) {
                 Ok(trial) => return self.upgrading = Some(Upgrading::Asked(trial)),
                 Err(reason) => stay(&reason),

@@ -10,9 +10,10 @@ use sys::event_loop::Interest;
 use sys::signals::Signal;
 
 use super::child::Worker;
-use super::master::{DISMISSED, Master, SIGKILL};
+use super::master::{DISMISSED, Master};
 use super::orders;
 use super::watched::WatchSocket;
+use crate::process::SIGKILL;
 
 /// Time for a worker to answer a reload, beside [`READINGS`] times as long as we took to read the files.
 const HANG_TIMEOUT: u64 = 10_000_000_000;

@@ -32,7 +32,7 @@ use super::reload;
 use super::replacement::Wait;
 use super::start::{self, Read};
 use crate::cli::haproxy::Options;
-use crate::successor;
+use crate::process::upgrade;
 
 /// The name of the memfd with what is left to the new program. Later versions look for it.
 const MESSAGE: &str = "haproxy-predecessor";
@@ -73,7 +73,7 @@ pub(super) struct Predecessor {
 impl Predecessor {
     /// What was left to this program, if another one has become it.
     pub(super) fn take() -> Result<Option<Self>, TooNew> {
-        let left: Option<Self> = successor::handover(MESSAGE, MOST_BYTES)?;
+        let left: Option<Self> = upgrade::handover(MESSAGE, MOST_BYTES)?;
         Ok(left.map(|left| Self { entered: std::env::current_dir().ok(), ..left }))
     }
 
@@ -97,7 +97,7 @@ impl Predecessor {
         };
         of_files.or_else(|reason| {
             let record: Record = running
-                .and_then(|file| successor::unseal(&file.into(), Format::RoleState))
+                .and_then(|file| upgrade::unseal(&file.into(), Format::RoleState))
                 .map_err(|error| {
                     format!("{reason}; the running configuration cannot be restored: {error}")
                 })?;
@@ -171,7 +171,7 @@ impl Master {
             (worker.child.id(), process, channel, files)
         };
         let workers = self.worker.iter().chain(&self.former).map(worker).collect();
-        let record = successor::seal("haproxy-record", Format::RoleState, &self.generation.record);
+        let record = upgrade::seal("haproxy-record", Format::RoleState, &self.generation.record);
         let record = match record {
             Ok(file) => file,
             Err(error) => return error.to_string(),
@@ -191,7 +191,7 @@ impl Master {
             refusal: None,
             entered: None,
         };
-        let file = match successor::seal(MESSAGE, Format::Handover, &predecessor) {
+        let file = match upgrade::seal(MESSAGE, Format::Handover, &predecessor) {
             Ok(file) => file,
             Err(error) => return error.to_string(),
         };
@@ -203,7 +203,7 @@ impl Master {
         log::info!("The binary was replaced: upgrading to {}", program.display());
         log::logger().flush();
         self.history.pause();
-        let error = process::replace(&successor::again(program), file.as_fd(), &kept).to_string();
+        let error = process::replace(&upgrade::again(program), file.as_fd(), &kept).to_string();
         self.history.resume(&self.options);
         error
     }

@@ -8,12 +8,11 @@ use status::control::fd;
 use status::journal;
 use sys::process::Command;
 
+use super::Supervisor;
 use super::settings::{Settings, moved_for};
-use super::{ROLE_WORD, Supervisor};
 use crate::cli::keepalived::Options;
 use crate::journal_reader::JOURNAL_READER_WORD;
-
-const SIGKILL: i32 = 9;
+use crate::process::{ROLE_WORD, SIGKILL};
 
 /// Maximum number of readers, more than the console has clients. One that waits for a disk outlives its question, and
 /// takes a descriptor of ours.

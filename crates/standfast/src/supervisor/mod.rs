@@ -15,7 +15,7 @@
 //! | the properties of each role | `kind` |
 //! | the roles' listening sockets | `sockets` |
 //! | scheduled reloads | `schedule` |
-//! | restart backoff | `respawn` |
+//! | restart backoff | [`crate::process::restart`] |
 //! | reloads | `reload`, `settings` |
 //! | looking up users, scripts and keys | `queries` |
 //! | requests and commands from the API | `orders` |
@@ -28,9 +28,7 @@ pub(crate) mod kind;
 pub(crate) mod orders;
 mod process;
 pub(crate) mod queries;
-pub(crate) use process::ROLE_WORD;
 mod reload;
-mod respawn;
 mod role;
 mod roles;
 mod schedule;

@@ -17,14 +17,10 @@ use super::process_name;
 use super::queries::Known;
 use super::sessions::PendingStates;
 use super::sockets::Sockets;
+use crate::process::{ROLE_WORD, SIGKILL};
 
-/// SIGKILL's number.
-const SIGKILL: i32 = 9;
 /// Time for a dying process to end. It cannot while one of its threads waits for a disk, but it does nothing any more.
 const DYING: Duration = Duration::from_secs(1);
-
-/// The hidden argument that starts a role.
-pub(crate) const ROLE_WORD: &str = "role";
 
 /// The parameters of a new role process.
 pub(super) struct ProcessParameters<'a> {

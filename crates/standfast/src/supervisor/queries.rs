@@ -18,9 +18,10 @@ use sys::memfd::{self, Mapped};
 use sys::process::{Child, Command};
 use sys::signals::Signals;
 
+use super::Supervisor;
 use super::orders::Requester;
 use super::startup::{self, PendingSignal};
-use super::{ROLE_WORD, Supervisor};
+use crate::process::{ROLE_WORD, SIGKILL};
 use crate::reading::Read;
 
 /// Event loop token: the answers are available.
@@ -37,8 +38,6 @@ const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(120);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 /// The same while a check or key in use is missing: the node is unfit or in FAULT until it is found.
 const URGENT_PAUSE: Duration = Duration::from_secs(4);
-
-const SIGKILL: i32 = 9;
 
 /// Maximum size of messages in bytes.
 const MAX_QUESTIONS: u64 = 64 << 20;

@@ -13,9 +13,9 @@ use sys::pidfile::{PidFile, PidFileError};
 
 use super::kind::{Kind, Sign};
 use super::process::Process;
-use super::respawn::Respawn;
 use super::settings::Paths;
 use super::sockets::Sockets;
+use crate::process::restart::Respawn;
 
 /// The name of a state store. Other versions know a running daemon by it.
 pub(super) const STORE: &str = "standfast-state";

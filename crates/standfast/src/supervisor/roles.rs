@@ -11,11 +11,11 @@ use sys::caps::{self, Capability};
 use super::journals;
 use super::kind::{Keep, Kind, Sign};
 use super::process::{Process, ProcessParameters};
-use super::respawn::Verdict;
 use super::role::Role;
 use super::sockets::Sockets;
 use super::{Supervisor, exit, log_options};
 use crate::cli::keepalived::Only;
+use crate::process::restart::Verdict;
 
 /// Timeout and interval for waiting until a predecessor has ended.
 const PREDECESSOR: Duration = Duration::from_secs(5);

@@ -31,8 +31,8 @@ use super::process::Process;
 use super::reload::missing;
 use super::{ORIGINAL, Supervisor, queries};
 use crate::cli::keepalived::{Action, parse};
+use crate::process::upgrade::{self, Trial};
 use crate::reading::{self, Read, Text};
-use crate::successor::{self, Trial};
 
 /// The name of the memfd with what is left to the new program. Later versions look for it.
 const MESSAGE: &str = "standfast-predecessor";
@@ -110,13 +110,13 @@ struct Left {
 impl Predecessor {
     /// What was left to this program, if another one has become it.
     pub(super) fn take() -> Result<Option<Self>, TooNew> {
-        successor::handover(MESSAGE, MOST_BYTES)
+        upgrade::handover(MESSAGE, MOST_BYTES)
     }
 
     /// The text of its configuration. Only the first call gets it.
     pub(super) fn configuration(&self) -> Option<Text> {
         sys::inherited::take(self.configuration)
-            .and_then(|file| successor::unseal(&file.into(), Format::Handover))
+            .and_then(|file| upgrade::unseal(&file.into(), Format::Handover))
             .inspect_err(|error| {
                 log::error!("cannot inherit the configuration, reading the file instead: {error}");
             })
@@ -289,7 +289,7 @@ impl Supervisor {
             Left { role: kind.word.to_owned(), store: role.store.as_raw_fd(), process }
         };
         let configuration =
-            successor::seal("standfast-configuration", Format::Handover, self.orders.running());
+            upgrade::seal("standfast-configuration", Format::Handover, self.orders.running());
         let configuration = match configuration {
             Ok(file) => file,
             Err(error) => return error.to_string(),
@@ -311,7 +311,7 @@ impl Supervisor {
             roles: Kind::all().into_iter().map(left).collect(),
             abandoned: abandoned.iter().map(|it| (it.id(), it.as_fd().as_raw_fd())).collect(),
         };
-        let file = match successor::seal(MESSAGE, Format::Handover, &predecessor) {
+        let file = match upgrade::seal(MESSAGE, Format::Handover, &predecessor) {
             Ok(file) => file,
             Err(error) => return error.to_string(),
         };
@@ -322,7 +322,7 @@ impl Supervisor {
             kept.extend(role.process.iter().flat_map(Process::descriptors));
         }
         log::logger().flush();
-        process::replace(&successor::again(program), file.as_fd(), &kept).to_string()
+        process::replace(&upgrade::again(program), file.as_fd(), &kept).to_string()
     }
 }
 
@@ -346,7 +346,7 @@ pub(crate) fn could_run(args: &[String]) -> u8 {
 /// What this program would miss on the machine, and the running one does not: that one tracks less of the same text, or
 /// has the last good value of a key or check.
 fn misses_more(model: &Model) -> Option<String> {
-    let before = successor::missing_before();
+    let before = upgrade::missing_before();
     missing(model).into_iter().find(|it| !before.contains(it)).or_else(|| {
         let mut unusable = queries::unusable(model).into_iter();
         let new = unusable.find(|it| it.is_used && !before.contains(&it.what))?;

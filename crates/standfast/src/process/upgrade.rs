@@ -16,7 +16,7 @@ use sys::event_loop::{EventLoop, Interest, Token};
 use sys::process::{Child, Command, Stdio};
 use sys::signals::Signal;
 
-use crate::supervisor::ROLE_WORD;
+use super::{ROLE_WORD, SIGKILL};
 use crate::{haproxy, supervisor};
 
 /// The last line of an answer: a program that knows nothing of the question might end with status 0.
@@ -27,8 +27,6 @@ const FORMATS: &str = "formats ";
 const TRIAL: Duration = Duration::from_secs(30);
 /// Maximum size of the answer.
 const MOST_BYTES: u64 = 1 << 20;
-/// SIGKILL's number.
-const SIGKILL: i32 = 9;
 
 /// The hidden argument by which a program is asked whether it could run with these options, begun in
 /// this directory: `role trial DIRECTORY OPTION…`. Later versions must know it too.
