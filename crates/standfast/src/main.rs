@@ -74,8 +74,10 @@ fn main() -> ExitCode {
     if words == [process::ROLE_WORD, haproxy::CERTIFICATE_WRITER_WORD] {
         return ExitCode::from(haproxy::certificate_writer());
     }
-    if let [process::ROLE_WORD, process::upgrade::TRIAL_WORD, directory, ..] = words.as_slice() {
-        return ExitCode::from(process::upgrade::answer(name, directory, &args[4..]));
+    if let [process::ROLE_WORD, process::upgrade::CHECK_WORD, directory, ..] = words.as_slice() {
+        let can_run =
+            if name == "haproxy" { haproxy::can_run } else { supervisor::upgrade::can_run };
+        return ExitCode::from(process::upgrade::respond_to_check(directory, &args[4..], can_run));
     }
     if let [process::ROLE_WORD, journal_reader::JOURNAL_READER_WORD, journals @ ..] =
         words.as_slice()

@@ -29,9 +29,9 @@ use sys::signals::{Signal, Signals};
 use super::history::History;
 use super::passing::send;
 use super::start;
-use super::worker::CHANNEL;
 use crate::cli::haproxy::Options;
 use crate::process::ROLE_WORD;
+use crate::process::child::{ChildHandle, parent_channel};
 
 /// The hidden word, after `role`, by which the program knows that it is one.
 pub(crate) const CERTIFICATE_WRITER_WORD: &str = "files";
@@ -255,21 +255,19 @@ impl WriterClient {
         journal: bool,
     ) -> Result<(Self, Channel), String> {
         let failed = |error: io::Error| error.to_string();
-        let (ours, theirs) = Channel::pair().map_err(failed)?;
-        let child = Command::itself()
+        let command = Command::itself()
             .name(NAME)
             .args([ROLE_WORD, CERTIFICATE_WRITER_WORD])
             .stdout(Stdio::Null)
             .stderr(Stdio::Null)
             .blocking(&Signal::HAPROXY)
-            .env_remove("NOTIFY_SOCKET")
-            .descriptor(theirs.into(), CHANNEL)
-            .spawn()
-            .map_err(|error| error.to_string())?;
+            .env_remove("NOTIFY_SOCKET");
+        let ChildHandle { process, channel, .. } =
+            Channel::pair().and_then(|pair| ChildHandle::spawn(command, pair)).map_err(failed)?;
         let task = postcard::to_stdvec(&(WritablePaths::new(config), options, journal));
-        send(&ours, &task.map_err(|error| error.to_string())?, &[]).map_err(failed)?;
-        let events = ours.try_clone().map_err(failed)?;
-        Ok((Self { channel: Mutex::new(ours), _child: Some(child) }, events))
+        send(&channel, &task.map_err(|error| error.to_string())?, &[]).map_err(failed)?;
+        let events = channel.try_clone().map_err(failed)?;
+        Ok((Self { channel: Mutex::new(channel), _child: Some(process) }, events))
     }
 }
 
@@ -309,7 +307,7 @@ pub(crate) fn run() -> u8 {
     let serve = || -> io::Result<()> {
         // `killall /usr/sbin/haproxy` and signals for a group find this process too. It ends with the proxy.
         let _signals = Signals::block(&Signal::HAPROXY)?;
-        let channel = sys::inherited::take(CHANNEL).and_then(Channel::from_fd)?;
+        let channel = parent_channel()?;
         let mut events = EventLoop::new(Clock::Monotonic)?;
         events.register(&channel, Token(0), Interest::Readable)?;
         // The first message says which files there are. None that comes later can.

@@ -1,17 +1,19 @@
 //! The master's handle to a worker process.
 
 use std::io;
-use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd as _, OwnedFd, RawFd};
 
 use sys::channel::Channel;
 use sys::event_loop::{EventLoop, Interest, Token};
-use sys::process::{Child, Command, Stdio};
+use sys::process::{Command, Stdio};
 use sys::signals::Signal;
 
 use super::replacement::Wait;
 use super::watched::WatchSocket;
-use super::worker::{self, CHANNEL, WORKER_WORD};
+use super::worker::{self, WORKER_WORD};
 use crate::process::ROLE_WORD;
+use crate::process::child::{ChildHandle, inherit_channel};
+use crate::process::upgrade::Handover;
 
 /// The worker has said something.
 pub(super) const MESSAGE: Token = Token(2);
@@ -20,12 +22,13 @@ pub(super) const END: Token = Token(3);
 /// The worker wants a file written, or tells of an event.
 pub(super) const FILES: Token = Token(5);
 
+/// A worker that crosses a live upgrade: its pid, its pidfd, and the descriptors of its control and request channels.
+pub(super) type InheritedWorker = (u32, RawFd, RawFd, RawFd);
+
 pub(super) struct Worker {
-    pub(super) child: Child,
-    pub(super) channel: Channel,
+    pub(super) child: ChildHandle,
     /// By this one it has certificates written, and tells the journal and the states of its servers.
     pub(super) files: Channel,
-    pub(super) since: u64,
     /// It has not yet said what came of the last configuration.
     pub(super) is_loading: bool,
     /// How long we have waited for that. `None`: without a limit.
@@ -43,8 +46,7 @@ impl Worker {
         states: Option<&OwnedFd>,
         now: u64,
     ) -> io::Result<Self> {
-        let (ours, theirs) = Channel::pair()?;
-        let theirs: OwnedFd = theirs.as_fd().try_clone_to_owned()?;
+        let channels = Channel::pair()?;
         let (files, their_files) = Channel::pair()?;
         // Checks and monitoring find it by our command line, as they find HAProxy's. It does not read these words.
         let mut command = Command::itself()
@@ -57,7 +59,6 @@ impl Worker {
             // We may pass one on at once: SIGTTOU would stop the process, and SIGTTIN not wake it.
             .blocking(&Signal::HAPROXY)
             .env_remove("NOTIFY_SOCKET")
-            .descriptor(theirs, CHANNEL)
             .descriptor(their_files.into(), worker::FILES);
         if let Some(watched) = watched {
             let watched = watched.listener.as_fd().try_clone_to_owned()?;
@@ -66,14 +67,12 @@ impl Worker {
         if let Some(states) = states {
             command = command.descriptor(states.try_clone()?, worker::STATES);
         }
-        let child = command.spawn().map_err(io::Error::other)?;
-        log::info!("New worker ({}) forked", child.id());
+        let child = ChildHandle::spawn(command, channels)?;
+        log::info!("New worker ({}) forked", child.pid());
         let awaited = Some(Wait::begin(now));
         Ok(Self {
             child,
-            channel: ours,
             files,
-            since: now,
             is_loading: true,
             awaited,
             is_unanswered: false,
@@ -81,11 +80,32 @@ impl Worker {
         })
     }
 
+    /// Takes over a worker of the previous binary. `awaited` is set if the worker has yet to respond to its last reload.
+    pub(super) fn inherit(
+        (pid, pidfd, channel, files): InheritedWorker,
+        awaited: Option<Wait>,
+    ) -> io::Result<Self> {
+        Ok(Self {
+            child: ChildHandle::inherit((pid, pidfd, channel))?,
+            files: inherit_channel(files)?,
+            is_loading: awaited.is_some(),
+            awaited,
+            is_unanswered: false,
+            is_reloaded: true,
+        })
+    }
+
+    /// Passes the worker on to the next binary.
+    pub(super) fn hand_over<'a>(&'a self, handover: &mut Handover<'a>) -> InheritedWorker {
+        let (pid, pidfd, channel) = self.child.hand_over(handover);
+        (pid, pidfd, channel, handover.keep(&self.files))
+    }
+
     /// Sends it a signal. It has to see that SIGUSR1 is ours, also when `killall` has just sent one.
     pub(super) fn signal(&self, signal: Signal) -> io::Result<()> {
         match signal {
-            Signal::DumpData => self.child.signal_first_thread(signal.number()),
-            _ => self.child.signal(signal.number()),
+            Signal::DumpData => self.child.process.signal_first_thread(signal.number()),
+            _ => self.child.process.signal(signal.number()),
         }
     }
 
@@ -102,15 +122,14 @@ impl Worker {
         }
     }
 
-    /// Of its process and channels.
-    pub(super) fn descriptors(&self) -> [BorrowedFd<'_>; 3] {
-        [self.child.as_fd(), self.channel.as_fd(), self.files.as_fd()]
+    pub(super) fn register(&self, events: &EventLoop) -> io::Result<()> {
+        self.child.register(events, MESSAGE, END)?;
+        events.register(&self.files, FILES, Interest::Readable)
     }
 
-    pub(super) fn watch(&self, events: &EventLoop) -> io::Result<()> {
-        events.register(&self.channel, MESSAGE, Interest::Readable)?;
-        events.register(&self.child, END, Interest::Readable)?;
-        events.register(&self.files, FILES, Interest::Readable)
+    pub(super) fn deregister(&self, events: &EventLoop) {
+        self.child.deregister(events);
+        let _ = events.deregister(&self.files);
     }
 }
 

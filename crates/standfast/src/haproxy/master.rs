@@ -6,12 +6,12 @@ use std::os::fd::OwnedFd;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::PathBuf;
 use std::process::ExitStatus;
+use std::time::Duration;
 
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::section::Program;
 use proxy::listen::Listeners;
 use status::proxy::RELEASE_WITHIN;
-use sys::channel::Incoming;
 use sys::clock::Clock;
 use sys::daemon::Starting;
 use sys::event_loop::{EventLoop, Interest, Token};
@@ -34,16 +34,13 @@ use super::upgrade::Predecessor;
 use super::watched::WatchSocket;
 use crate::cli::haproxy::Options;
 use crate::process::SIGKILL;
+use crate::process::restart::{Policy, Restarts};
 
 const SIGNALS: Token = Token(1);
 const PROGRAM: Token = Token(4);
 /// A worker that was told to stop requests something.
 pub(super) const DISMISSED: Token = Token(7);
 pub(super) const TRIED: Token = Token(6);
-/// A worker that ran for less than this is restarted after this time, others at once.
-const PAUSE: u64 = 1_000_000_000;
-/// After so many failed starts in a row we end: our sockets take clients whom nobody answers.
-const MOST_STARTS: u64 = 10;
 /// How often we look whether the socket for `track_proxy` is still there.
 const SOCKET_LOOK: u64 = 1_000_000_000;
 /// Time until a terminated worker is killed: it may wait for those who depend on it first.
@@ -89,8 +86,7 @@ pub(super) struct Master {
     pub(super) max_reloads: Option<u32>,
     /// When to start a worker, if none is running.
     start_at: u64,
-    /// Workers in a row that could not start with a configuration that had served, while no other held their place.
-    failed_starts: u64,
+    restarts: Restarts,
     /// The signal that stops us, and when the worker is killed.
     pub(super) ending: Option<(Signal, Option<u64>)>,
     /// The foreground process that waits until we serve.
@@ -174,16 +170,16 @@ pub(super) fn run(
     let (mut former, mut states, mut undone) = (Vec::new(), None, None);
     if let Some(predecessor) = predecessor {
         states = predecessor.states();
-        programs.adopt(predecessor.programs(), &events, PROGRAM);
+        programs.inherit(&predecessor.programs, &events, PROGRAM);
         former = predecessor.workers(events.now());
         undone = predecessor.refusal;
     }
     for worker in former.iter().rev() {
-        if let Ok(channel) = worker.channel.try_clone() {
-            orders::lock(&overview).put_in_charge(worker.child.id(), channel);
+        if let Ok(channel) = worker.child.channel.try_clone() {
+            orders::lock(&overview).put_in_charge(worker.child.pid(), channel);
         }
-        if let Err(error) = events.register(&worker.child, END, Interest::Readable) {
-            log::warn!("worker {}: {error}", worker.child.id());
+        if let Err(error) = events.register(&worker.child.process, END, Interest::Readable) {
+            log::warn!("worker {}: {error}", worker.child.pid());
         }
     }
     // The worker of the program before answers on a socket of its own, and goes on if ours cannot serve.
@@ -196,7 +192,7 @@ pub(super) fn run(
         max_reloads: None,
         generation: Generation::new(options.clone(), record, &listeners),
         start_at: events.now(),
-        failed_starts: 0,
+        restarts: Restarts::new(Policy::ProxyWorker),
         worker: None,
         before: None,
         next_duties: None,
@@ -239,7 +235,7 @@ pub(super) fn run(
         paused.forget();
     } else if let Some(worker) = &mut master.worker {
         // Its sockets have to be closed before paused processes can listen again.
-        let _ = worker.child.signal(SIGKILL).and_then(|()| worker.child.wait());
+        worker.child.kill_and_wait();
     }
     status
 }
@@ -261,7 +257,8 @@ impl Master {
                     // Memory, processes or descriptors are used up, and may come back.
                     Err(error) if self.has_served => {
                         log::error!("[haproxy.main()] {error}");
-                        self.start_at = now + PAUSE;
+                        let decision = self.restarts.spawn_failed(Duration::from_nanos(now));
+                        self.start_at = now + decision.delay.as_nanos() as u64;
                         self.is_replaced |= self.before.is_none();
                     }
                     // The worker of the program before would end with us.
@@ -299,14 +296,14 @@ impl Master {
             {
                 self.programs.signal(SIGKILL);
                 for worker in self.worker.iter().chain(&self.former) {
-                    let _ = worker.child.signal(SIGKILL);
+                    let _ = worker.child.kill();
                 }
             }
             self.reap_programs();
             self.reap_former();
-            let ended = self.worker.take_if(|worker| worker.child.has_ended());
+            let ended = self.worker.take_if(|worker| worker.child.process.has_ended());
             if let Some(mut worker) = ended {
-                orders::lock(&self.overview).forget(worker.child.id());
+                orders::lock(&self.overview).forget(worker.child.pid());
                 // The new configuration may be the cause.
                 self.is_replaced |= self.before.is_none();
                 if self.before.is_some() {
@@ -314,14 +311,13 @@ impl Master {
                     orders::confirm(&self.overview, Err(reason));
                     self.undone = Some(reason.to_owned());
                 } else if worker.is_loading && self.has_served && self.replacement.is_none() {
-                    self.failed_starts += 1;
+                    // The configuration has worked before, and no other worker is serving.
+                    self.restarts.load_failed();
                     crate::called::hide();
                 }
                 self.return_to_before();
-                let _ = self.events.deregister(&worker.channel);
-                let _ = self.events.deregister(&worker.child);
-                let _ = self.events.deregister(&worker.files);
-                let status = worker.child.wait().map_err(failed)?;
+                worker.deregister(&self.events);
+                let status = worker.child.process.wait().map_err(failed)?;
                 if let Some(code) = self.worker_ended(&worker, status) {
                     self.programs.signal(Signal::Terminate.number());
                     return Ok(code);
@@ -348,7 +344,7 @@ impl Master {
         }
         if let Some(worker) = self.worker.as_ref().filter(|it| !it.is_loading)
             && self.is_watchable
-            && let Err(error) = WatchSocket::restore(&mut self.watched, &worker.channel)
+            && let Err(error) = WatchSocket::restore(&mut self.watched, &worker.child.channel)
         {
             // With `User=` we may not make the folder. `standfast doctor` tells of the socket.
             log::debug!("track_proxy: cannot recreate the socket: {error}");
@@ -363,13 +359,13 @@ impl Master {
             .as_ref()
             .filter(|_| self.replacement.is_none() || self.generation.is_renewal);
         // They may be the cause. Only for the last try: a short lack of memory must not end a maintenance.
-        let is_last_try = self.failed_starts == MOST_STARTS - 1 && self.before.is_none();
+        let is_last_try = self.restarts.is_last_attempt() && self.before.is_none();
         if is_last_try && states.take().is_some() {
             log::warn!("workers keep failing to start: retrying without the saved server states");
         }
         let worker = Worker::start(watched.as_ref(), states, now)?;
-        worker.watch(&self.events)?;
-        let (child, ours) = (&worker.child, &worker.channel);
+        worker.register(&self.events)?;
+        let (child, ours) = (&worker.child, &worker.child.channel);
         if self.has_served {
             // These have handed their tables to an earlier worker.
             self.generation.options.finish.clear();
@@ -377,15 +373,15 @@ impl Master {
         // As with `-sf`: it is to learn the tables of `peers` from the one that serves, before its own counts hold.
         let serving =
             self.former.first().filter(|_| self.replacement.is_some() || !self.has_served);
-        self.generation.options.finish.extend(serving.map(|it| it.child.id()));
+        self.generation.options.finish.extend(serving.map(|it| it.child.pid()));
         if let Err(error) = self.generation.send(&self.listeners, &Listeners::default(), ours) {
-            log::warn!("worker {}: {error}", child.id());
+            log::warn!("worker {}: {error}", child.pid());
             // It would wait for ever. One that has closed its channel ends by itself, and says why.
             if !matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset) {
-                let _ = child.signal(SIGKILL);
+                let _ = child.kill();
             }
         }
-        orders::lock(&self.overview).put_in_charge(child.id(), ours.try_clone()?);
+        orders::lock(&self.overview).put_in_charge(child.pid(), ours.try_clone()?);
         if self.is_behind {
             // This worker gets the program and the files that were held back.
             self.refusal = None;
@@ -399,7 +395,7 @@ impl Master {
         let code = programs::code(status);
         let text = format!(
             "Current worker ({}) exited with {}",
-            worker.child.id(),
+            worker.child.pid(),
             programs::said(status)
         );
         match code {
@@ -431,11 +427,12 @@ impl Master {
             log::warn!("All workers exited. Exiting... (0)");
             return Some(0);
         }
-        if self.failed_starts >= MOST_STARTS {
+        let now = self.events.now();
+        let decision = self.restarts.crashed(worker.child.uptime(now), Duration::from_nanos(now));
+        if decision.give_up {
             self.fail(1);
         }
-        let now = self.events.now();
-        self.start_at = if now - worker.since < PAUSE { now + PAUSE } else { now };
+        self.start_at = now + decision.delay.as_nanos() as u64;
         None
     }
 
@@ -451,12 +448,11 @@ impl Master {
 
     /// Removes former workers that have ended their last requests.
     fn reap_former(&mut self) {
-        for mut former in self.former.extract_if(.., |it| it.child.has_ended()) {
-            orders::lock(&self.overview).forget(former.child.id());
-            let _ = self.events.deregister(&former.child);
-            let _ = self.events.deregister(&former.files);
-            if let Ok(status) = former.child.wait() {
-                let (pid, said) = (former.child.id(), programs::said(status));
+        for mut former in self.former.extract_if(.., |it| it.child.process.has_ended()) {
+            orders::lock(&self.overview).forget(former.child.pid());
+            former.deregister(&self.events);
+            if let Ok(status) = former.child.process.wait() {
+                let (pid, said) = (former.child.pid(), programs::said(status));
                 log::warn!("Former worker ({pid}) exited with {said}");
             }
         }
@@ -468,15 +464,14 @@ impl Master {
             return false;
         }
         let former = self.former.remove(0);
-        log::error!("the previous worker ({}) keeps serving", former.child.id());
-        let _ = self.events.deregister(&former.child);
-        let _ = self.events.deregister(&former.files);
-        if let Err(error) = former.watch(&self.events) {
-            log::warn!("worker {}: {error}", former.child.id());
+        log::error!("the previous worker ({}) keeps serving", former.child.pid());
+        former.deregister(&self.events);
+        if let Err(error) = former.register(&self.events) {
+            log::warn!("worker {}: {error}", former.child.pid());
         }
         self.has_served = true;
-        if let Ok(channel) = former.channel.try_clone() {
-            orders::lock(&self.overview).put_in_charge(former.child.id(), channel);
+        if let Ok(channel) = former.child.channel.try_clone() {
+            orders::lock(&self.overview).put_in_charge(former.child.pid(), channel);
         }
         self.worker = Some(former);
         true
@@ -553,13 +548,14 @@ impl Master {
     fn hear_worker(&mut self) -> Result<(), String> {
         loop {
             let Some(worker) = &mut self.worker else { return Ok(()) };
-            match worker.channel.receive() {
-                Ok(Incoming::Message { bytes, .. }) if bytes == SERVING => {
+            let Ok(Some(message)) = worker.child.receive(&self.events) else { return Ok(()) };
+            match &message[..] {
+                SERVING => {
                     worker.is_loading = false;
                     self.serving()?;
                     orders::confirm(&self.overview, Ok(()));
                 }
-                Ok(Incoming::Message { bytes, .. }) if bytes == REFUSED => {
+                REFUSED => {
                     worker.is_loading = false;
                     orders::lock(&self.overview).reloads.1 += 1;
                     self.return_to_before();
@@ -568,30 +564,22 @@ impl Master {
                     tell_of_failure();
                     orders::confirm(&self.overview, Err("see the log for the cause"));
                 }
-                Ok(Incoming::Message { bytes, .. }) if bytes == HANGING => {
+                HANGING => {
                     worker.is_loading = false;
                     self.replace_hung_worker("has a hung thread");
                 }
                 // Somebody else has told it. We would end with it anyway, and our sockets take clients until then.
-                Ok(Incoming::Message { bytes, .. })
-                    if bytes == STOPPING && self.ending.is_none() =>
-                {
+                STOPPING if self.ending.is_none() => {
                     self.obey(Signal::DumpData);
                 }
-                Ok(Incoming::Message { .. }) => {}
-                // The pidfd reports its end; until then there are no messages.
-                Ok(Incoming::Closed) => {
-                    let _ = self.events.deregister(&worker.channel);
-                    return Ok(());
-                }
-                Ok(Incoming::Empty) | Err(_) => return Ok(()),
+                _ => {}
             }
         }
     }
 
     /// The worker serves the latest configuration.
     fn serving(&mut self) -> Result<(), String> {
-        self.failed_starts = 0;
+        self.restarts.started();
         crate::called::show();
         let is_reloaded = self.before.take().is_some();
         let undone = self.undone.take().filter(|_| !is_reloaded);
@@ -647,7 +635,7 @@ impl Master {
             log::error!("{reason}; the previous configuration is active: reload again");
             self.stays(reason);
         } else if let (Some(reason), Some(worker)) = (&self.refusal, &self.worker) {
-            passing::tell_refusal(reason, &worker.channel);
+            passing::tell_refusal(reason, &worker.child.channel);
             tell_of_failure();
         }
         if std::mem::take(&mut self.is_replaced) {

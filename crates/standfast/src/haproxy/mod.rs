@@ -76,14 +76,8 @@ pub(crate) fn run(args: &[String]) -> u8 {
     }
 }
 
-/// Whether the program could run with these options: 0, or another status and errors.
-pub(crate) fn could_run(args: &[String]) -> u8 {
-    let Err(reason) = try_options(args) else { return 0 };
-    println!("{reason}");
-    1
-}
-
-fn try_options(args: &[String]) -> Result<(), String> {
+/// For an upgrade check: whether this binary can run with these options, or why not.
+pub(crate) fn can_run(args: &[String]) -> Result<(), String> {
     let Ok(Action::Run(options)) = parse(args) else {
         return Err("invalid command line".to_owned());
     };

@@ -1,7 +1,7 @@
 //! `program` sections: processes that the master starts alongside the worker, restarts on reload and stops.
 
 use std::ffi::{OsStr, OsString};
-use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, RawFd};
+use std::os::fd::RawFd;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 use std::time::Instant;
@@ -9,6 +9,11 @@ use std::time::Instant;
 use haproxy_cfg::model::section::Program;
 use sys::event_loop::{EventLoop, Interest, Token};
 use sys::process::{Child, Command, Credentials, Group, Stdio, in_path};
+
+use crate::process::upgrade::{Handover, inherit_process};
+
+/// A program that crosses a live upgrade: its name, pid and pidfd.
+pub(super) type InheritedProgram = (String, u32, RawFd);
 
 /// What runs.
 #[derive(Debug, Default)]
@@ -51,29 +56,30 @@ impl Programs {
         Ok(())
     }
 
-    /// Programs of the master before, which are stopping.
-    pub(super) fn adopt(
+    /// Takes over the programs of the previous binary, which has already signalled them to stop.
+    pub(super) fn inherit(
         &mut self,
-        all: impl Iterator<Item = (String, Child)>,
+        programs: &[InheritedProgram],
         events: &EventLoop,
         token: Token,
     ) {
-        for (name, child) in all {
-            if events.register(&child, token, Interest::Readable).is_ok() {
-                self.0.push(Running { name, child, since: Instant::now(), outlived: 1 });
+        for (name, pid, pidfd) in programs {
+            if let Ok(child) = inherit_process(*pid, *pidfd)
+                && events.register(&child, token, Interest::Readable).is_ok()
+            {
+                self.0.push(Running {
+                    name: name.clone(),
+                    child,
+                    since: Instant::now(),
+                    outlived: 1,
+                });
             }
         }
     }
 
-    /// What [`Self::adopt`] needs: name, pid, descriptor.
-    pub(super) fn inheritance(&self) -> Vec<(String, u32, RawFd)> {
-        let of = |it: &Running| (it.name.clone(), it.child.id(), it.child.as_fd().as_raw_fd());
-        self.0.iter().map(of).collect()
-    }
-
-    /// The descriptors of the processes.
-    pub(super) fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
-        self.0.iter().map(|running| running.child.as_fd())
+    /// Passes the programs on to the next binary.
+    pub(super) fn hand_over<'a>(&'a self, handover: &mut Handover<'a>) -> Vec<InheritedProgram> {
+        self.0.iter().map(|it| (it.name.clone(), it.child.id(), handover.keep(&it.child))).collect()
     }
 
     /// On reload: tells the programs of earlier configurations to stop. One that stays hears of each reload in this way, as

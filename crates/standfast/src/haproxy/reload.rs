@@ -14,7 +14,7 @@ use super::replacement::Wait;
 use super::virtual_ips::VirtualIps;
 use super::{orders, start};
 use crate::cli::haproxy::Options;
-use crate::process::upgrade::{self, Trial};
+use crate::process::upgrade::{self, UpgradeCheck};
 
 /// A configuration, what was read for it, and its sockets.
 type Prepared = (start::Read, Record, Listeners);
@@ -22,7 +22,7 @@ type Prepared = (start::Read, Record, Listeners);
 /// How far a reload is that brings another program.
 pub(super) enum Upgrading {
     /// The installed program is asked whether it could run.
-    Asked(Trial),
+    Asked(UpgradeCheck),
     /// It takes over when the worker has loaded the files.
     Decided(PathBuf),
 }
@@ -31,7 +31,7 @@ impl Upgrading {
     /// When [`Master::go_on_with_reload`] is due without an event.
     pub(super) fn poll_timeout(&self) -> Option<u64> {
         match self {
-            Self::Asked(trial) => trial.poll_timeout(),
+            Self::Asked(check) => check.poll_timeout(),
             Self::Decided(_) => None,
         }
     }
@@ -46,7 +46,7 @@ impl Master {
         log::info!("Reloading HAProxy");
         crate::systemd::reloading();
         if let Some(worker) = self.worker.as_ref().filter(|it| it.is_loading) {
-            let pid = worker.child.id();
+            let pid = worker.child.pid();
             log::info!("the reload is waiting for worker {pid} to load the previous configuration");
         }
         self.is_reload_due = true;
@@ -61,9 +61,15 @@ impl Master {
             return;
         }
         // A worker of the program before may not understand us, and has other sockets.
-        if self.is_behind || sys::process::is_outdated() || upgrade::has_old_libraries() {
-            match Trial::begin(&crate::called::name(), &self.directory, &[], &self.events, TRIED) {
-                Ok(trial) => return self.upgrading = Some(Upgrading::Asked(trial)),
+        if self.is_behind || sys::process::is_outdated() || upgrade::has_outdated_libraries() {
+            match UpgradeCheck::start(
+                &crate::called::name(),
+                &self.directory,
+                &[],
+                &self.events,
+                TRIED,
+            ) {
+                Ok(check) => return self.upgrading = Some(Upgrading::Asked(check)),
                 Err(reason) => stay(&reason),
             }
         }
@@ -74,7 +80,7 @@ impl Master {
     fn go_on_with_upgrade(&mut self) {
         let is_loading = self.is_loading();
         let answer = match &mut self.upgrading {
-            Some(Upgrading::Asked(trial)) => trial.answer(&self.events),
+            Some(Upgrading::Asked(check)) => check.poll_result(&self.events),
             Some(Upgrading::Decided(program)) => (!is_loading).then(|| Ok(program.clone())),
             None => None,
         };
@@ -169,7 +175,7 @@ impl Master {
     /// The same without the service manager.
     pub(super) fn tell_refusal(&mut self, reason: String) {
         if let Some(worker) = &self.worker {
-            passing::tell_refusal(&reason, &worker.channel);
+            passing::tell_refusal(&reason, &worker.child.channel);
         }
         self.refusal = Some(reason.clone());
         self.history.refused(reason);
@@ -223,7 +229,7 @@ impl Master {
         if let Some(worker) = &mut self.worker {
             let now = self.events.now();
             // One whose channel stays full hangs, and is replaced like any that does not answer.
-            if let Err(error) = generation.send(&listeners, &self.listeners, &worker.channel)
+            if let Err(error) = generation.send(&listeners, &self.listeners, &worker.child.channel)
                 && error.kind() != io::ErrorKind::TimedOut
             {
                 return Err(format!("the worker does not respond: {error}"));

@@ -13,7 +13,6 @@ use super::child::Worker;
 use super::master::{DISMISSED, Master};
 use super::orders;
 use super::watched::WatchSocket;
-use crate::process::SIGKILL;
 
 /// Time for a worker to answer a reload, beside [`READINGS`] times as long as we took to read the files.
 const HANG_TIMEOUT: u64 = 10_000_000_000;
@@ -86,7 +85,7 @@ impl Master {
     /// The worker cannot take the configuration that it was sent: a new one gets it.
     pub(super) fn replace_hung_worker(&mut self, symptom: &str) {
         let Some(worker) = self.worker.as_ref().filter(|_| self.ending.is_none()) else { return };
-        log::error!("worker {} {symptom}: starting a new worker", worker.child.id());
+        log::error!("worker {} {symptom}: starting a new worker", worker.child.pid());
         self.set_worker_aside();
     }
 
@@ -109,7 +108,7 @@ impl Master {
             let former = &mut self.former[place];
             former.awaited = None;
             // It hears no signal either, and its other threads may go on accepting clients.
-            if matches!(former.channel.receive(), Ok(Incoming::Empty)) {
+            if matches!(former.child.channel.receive(), Ok(Incoming::Empty)) {
                 kill(former);
             }
         } else if self.awaited_worker().is_some_and(is_late) {
@@ -129,9 +128,9 @@ impl Master {
     fn set_worker_aside(&mut self) {
         let Some(mut worker) = self.worker.take() else { return };
         worker.awaited = None;
-        let _ = self.events.deregister(&worker.channel);
+        let _ = self.events.deregister(&worker.child.channel);
         let _ = self.events.deregister(&worker.files);
-        let (pid, is_hard) = (worker.child.id(), self.is_hard);
+        let (pid, is_hard) = (worker.child.pid(), self.is_hard);
         self.replacement = Some(Replacement { pid, is_hard, watched: WatchSocket::hidden() });
         self.former.insert(0, worker);
     }
@@ -146,14 +145,14 @@ impl Master {
             Err(error) => log::error!("track_proxy cannot monitor this proxy: {error}"),
         }
         // A stop has told it already.
-        let old = self.former.first().filter(|it| it.child.id() == pid && self.ending.is_none());
+        let old = self.former.first().filter(|it| it.child.pid() == pid && self.ending.is_none());
         if let Some(old) = old {
             self.dismiss(old);
             self.former[0].awaited = Some(Wait::begin(self.events.now()));
         }
         for old in self.former.iter().filter(|_| is_hard) {
-            log::warn!("hard-reload: closing the connections of worker {}", old.child.id());
-            let _ = old.child.signal(Signal::Terminate.number());
+            log::warn!("hard-reload: closing the connections of worker {}", old.child.pid());
+            let _ = old.child.process.signal(Signal::Terminate.number());
         }
     }
 
@@ -161,7 +160,7 @@ impl Master {
     pub(super) fn dismiss(&self, old: &Worker) {
         let mut signal = Signal::DumpData;
         if self.is_overdue(old) {
-            let pid = old.child.id();
+            let pid = old.child.pid();
             log::warn!("worker {pid} exceeded mworker-max-reloads: closing its connections");
             signal = Signal::Terminate;
         }
@@ -174,7 +173,7 @@ impl Master {
     pub(super) fn serve_dismissed(&self) {
         let (writable_paths, replaced) =
             (self.writable_paths.without_files(), self.replacement.as_ref().map(|it| it.pid));
-        for former in self.former.iter().filter(|it| Some(it.child.id()) != replaced) {
+        for former in self.former.iter().filter(|it| Some(it.child.pid()) != replaced) {
             if !writable_paths.serve(&former.files, &mut Vec::new()) {
                 let _ = self.events.deregister(&former.files);
             }
@@ -184,19 +183,19 @@ impl Master {
     /// Ends old workers that have outlived too many reloads. The one that is being relieved gets its own word.
     pub(super) fn end_overdue(&self) {
         let replaced = self.replacement.as_ref().map(|it| it.pid);
-        let others = self.former.iter().filter(|it| Some(it.child.id()) != replaced);
+        let others = self.former.iter().filter(|it| Some(it.child.pid()) != replaced);
         others.filter(|it| self.is_overdue(it)).for_each(|it| self.dismiss(it));
     }
 
     fn is_overdue(&self, old: &Worker) -> bool {
-        let outlived = orders::lock(&self.overview).outlived(old.child.id());
+        let outlived = orders::lock(&self.overview).outlived(old.child.pid());
         self.max_reloads.is_some_and(|most| outlived > most)
     }
 
     /// The new worker has ended before it served. `true`: the old one goes on.
     pub(super) fn cancel_replacement(&mut self) -> bool {
         let Some(replacement) = self.replacement.take() else { return false };
-        match self.former.first().filter(|it| it.child.id() == replacement.pid) {
+        match self.former.first().filter(|it| it.child.pid() == replacement.pid) {
             // It may yet apply the configuration that we have given up: the next worker relieves it.
             Some(old) if old.is_loading => self.replacement = Some(replacement),
             Some(_) => return self.return_to_former(),
@@ -207,9 +206,9 @@ impl Master {
 }
 
 fn kill(worker: &mut Worker) {
-    log::error!("worker {} is hung: killing it", worker.child.id());
+    log::error!("worker {} is hung: killing it", worker.child.pid());
     worker.awaited = None;
-    let _ = worker.child.signal(SIGKILL);
+    let _ = worker.child.kill();
 }
 
 #[cfg(test)]

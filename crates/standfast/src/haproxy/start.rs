@@ -202,11 +202,9 @@ pub(super) fn run(mut options: Options) -> u8 {
     else {
         return 1;
     };
-    if let Some(predecessor) = &predecessor {
+    if predecessor.is_some() {
         // Its worker serves.
         crate::called::show();
-        // Without it only relative paths go astray, and the errors will name them.
-        let _ = std::env::set_current_dir(&predecessor.directory);
         // Their numbers may belong to other processes now.
         (options.finish, options.terminate) = (Vec::new(), Vec::new());
         // Its workers need a master, also if the file no longer says `master-worker`.

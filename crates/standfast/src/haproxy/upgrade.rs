@@ -11,47 +11,38 @@
 //! If the files cannot be read or an address cannot be bound, the new master runs the previously active configuration
 //! and refuses the reload.
 
-use std::io;
-use std::os::fd::{AsFd as _, AsRawFd, BorrowedFd, OwnedFd, RawFd};
+use std::os::fd::{OwnedFd, RawFd};
 use std::path::{Path, PathBuf};
 
 use haproxy_cfg::model::bind::Network;
-use proxy::listen::{Listener, Listeners};
+use proxy::listen::Listeners;
 use serde::{Deserialize, Serialize};
 use status::format::{Format, TooNew};
-use sys::channel::Channel;
-use sys::process::{self, Child};
 use sys::signals::Signal;
 
-use super::child::Worker;
+use super::child::{InheritedWorker, Worker};
 use super::master::Master;
 use super::orders;
 use super::passing::SocketEndpoint;
+use super::programs::InheritedProgram;
 use super::record::{Record, Recorder};
 use super::reload;
 use super::replacement::Wait;
 use super::start::{self, Read};
 use crate::cli::haproxy::Options;
-use crate::process::upgrade;
-
-/// The name of the memfd with what is left to the new program. Later versions look for it.
-const MESSAGE: &str = "haproxy-predecessor";
-/// Maximum size of what is left to the new program: addresses of listening sockets.
-const MOST_BYTES: u64 = 1 << 28;
+use crate::process::upgrade::{self, Handover, HandoverMessage};
 
 /// What a master leaves to the program that it becomes. Fields are added, never renamed.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Predecessor {
     /// The directory that it was started in: relative paths of the command line begin there.
-    pub(super) directory: PathBuf,
+    directory: PathBuf,
     sockets: Vec<(SocketEndpoint, Option<String>, Option<String>, RawFd)>,
-    /// The worker that serves, and older ones. Of each: pid, and the descriptors of process, channel and
-    /// the channel for files.
-    workers: Vec<(u32, RawFd, RawFd, RawFd)>,
+    /// The serving worker, then older ones.
+    workers: Vec<InheritedWorker>,
     /// Those of them that are killed unless they answer their last reload soon.
     silent: Vec<u32>,
-    /// Sections `program`: name, pid, descriptor of the process.
-    programs: Vec<(String, u32, RawFd)>,
+    pub(super) programs: Vec<InheritedProgram>,
     /// What the worker knew of its servers, as a server state file of HAProxy. A change of the columns that we add to it
     /// needs a new version of [`Format::RoleState`].
     states: Option<RawFd>,
@@ -70,11 +61,21 @@ pub(super) struct Predecessor {
     entered: Option<PathBuf>,
 }
 
+impl HandoverMessage for Predecessor {
+    const MEMFD: &str = "haproxy-predecessor";
+    /// Most of the message is the addresses of listening sockets.
+    const MAX_BYTES: u64 = 1 << 28;
+
+    fn start_directory(&self) -> &Path {
+        &self.directory
+    }
+}
+
 impl Predecessor {
     /// What was left to this program, if another one has become it.
     pub(super) fn take() -> Result<Option<Self>, TooNew> {
-        let left: Option<Self> = upgrade::handover(MESSAGE, MOST_BYTES)?;
-        Ok(left.map(|left| Self { entered: std::env::current_dir().ok(), ..left }))
+        let entered = std::env::current_dir().ok();
+        Ok(upgrade::take_handover()?.map(|message| Self { entered, ..message }))
     }
 
     /// The configuration to go on with, and its sockets: that of the files, or else the one in force.
@@ -122,26 +123,13 @@ impl Predecessor {
 
     /// Its workers: the first still serves.
     pub(super) fn workers(&self, now: u64) -> Vec<Worker> {
-        let inherited = |number| sys::inherited::take(number).and_then(Channel::from_fd);
-        let worker = |&(pid, process, channel, files)| {
-            let child = Child::inherited(pid, sys::inherited::take(process)?);
-            let (channel, files) = (inherited(channel)?, inherited(files)?);
-            let is_loading = self.silent.contains(&pid);
-            let awaited = is_loading.then(|| Wait::begin(now));
-            io::Result::Ok(Worker {
-                child,
-                channel,
-                files,
-                since: 0,
-                is_loading,
-                awaited,
-                is_unanswered: false,
-                is_reloaded: true,
-            })
+        let inherit = |&worker: &InheritedWorker| {
+            let awaited = self.silent.contains(&worker.0).then(|| Wait::begin(now));
+            Worker::inherit(worker, awaited)
+                .inspect_err(|error| log::error!("cannot take over a previous worker: {error}"))
+                .ok()
         };
-        let complain =
-            |error: &io::Error| log::error!("cannot take over a previous worker: {error}");
-        self.workers.iter().filter_map(|it| worker(it).inspect_err(complain).ok()).collect()
+        self.workers.iter().filter_map(inherit).collect()
     }
 
     /// What its worker knew of servers last, if that applies to the configuration that [`Self::prepare`] has chosen.
@@ -149,63 +137,50 @@ impl Predecessor {
         let states = sys::inherited::take(self.states?).ok();
         states.filter(|_| !self.has_old_states || self.refusal.is_some())
     }
-
-    /// Its programs, which were told to stop.
-    pub(super) fn programs(&self) -> impl Iterator<Item = (String, Child)> {
-        self.programs.iter().filter_map(|(name, pid, process)| {
-            let process = sys::inherited::take(*process).ok()?;
-            Some((name.clone(), Child::inherited(*pid, process)))
-        })
-    }
 }
 
 impl Master {
     /// Becomes another program. Returns only if that is impossible: why.
     pub(super) fn become_program(&mut self, program: &Path, has_old_states: bool) -> String {
-        let socket = |it: &Listener| {
-            let Network { interface, namespace } = it.network.clone();
-            (SocketEndpoint::from(&it.endpoint), interface, namespace, it.as_fd().as_raw_fd())
-        };
-        let worker = |worker: &Worker| {
-            let [process, channel, files] = worker.descriptors().map(|it| it.as_raw_fd());
-            (worker.child.id(), process, channel, files)
-        };
-        let workers = self.worker.iter().chain(&self.former).map(worker).collect();
         let record = upgrade::seal("haproxy-record", Format::RoleState, &self.generation.record);
         let record = match record {
             Ok(file) => file,
             Err(error) => return error.to_string(),
         };
         self.programs.retire(Signal::DumpData.number());
+        let mut handover = Handover::default();
+        let sockets = self
+            .listeners
+            .iter()
+            .map(|it| {
+                let Network { interface, namespace } = it.network.clone();
+                (SocketEndpoint::from(&it.endpoint), interface, namespace, handover.keep(it))
+            })
+            .collect();
+        let workers = self.worker.iter().chain(&self.former);
         let silent = self.former.iter().filter(|it| it.silence().is_some());
         let predecessor = Predecessor {
             directory: self.directory.clone(),
-            sockets: self.listeners.iter().map(socket).collect(),
-            workers,
-            silent: silent.map(|it| it.child.id()).collect(),
-            programs: self.programs.inheritance(),
-            states: self.states.as_ref().map(AsRawFd::as_raw_fd),
+            sockets,
+            workers: workers.map(|it| it.hand_over(&mut handover)).collect(),
+            silent: silent.map(|it| it.child.pid()).collect(),
+            programs: self.programs.hand_over(&mut handover),
+            states: self.states.as_ref().map(|it| handover.keep(it)),
             has_old_states,
-            record: record.as_raw_fd(),
+            record: handover.keep(&record),
             reloads: orders::lock(&self.overview).reloads.0 + 1,
             refusal: None,
             entered: None,
         };
-        let file = match upgrade::seal(MESSAGE, Format::Handover, &predecessor) {
+        let message = match predecessor.seal() {
             Ok(file) => file,
             Err(error) => return error.to_string(),
         };
-        let mut kept: Vec<BorrowedFd<'_>> = self.listeners.iter().map(Listener::as_fd).collect();
-        kept.extend(self.worker.iter().chain(&self.former).flat_map(Worker::descriptors));
-        kept.extend(self.programs.descriptors());
-        kept.extend(self.states.as_ref().map(|it| it.as_fd()));
-        kept.push(record.as_fd());
         log::info!("The binary was replaced: upgrading to {}", program.display());
-        log::logger().flush();
         self.history.pause();
-        let error = process::replace(&upgrade::again(program), file.as_fd(), &kept).to_string();
+        let error = handover.exec(program, &message);
         self.history.resume(&self.options);
-        error
+        error.to_string()
     }
 }
 

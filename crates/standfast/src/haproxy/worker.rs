@@ -2,7 +2,6 @@
 //! sockets; it drops privileges and serves.
 
 use proxy::listen::Listeners;
-use sys::channel::Channel;
 use sys::clock::Clock;
 use sys::daemon::DevNull;
 use sys::event_loop::{EventLoop, Interest, Token};
@@ -12,11 +11,10 @@ use super::certificate_writer::{self, WriterClient};
 use super::passing::{Inbox, MasterMessage};
 use super::serve::Server;
 use super::{say, start};
+use crate::process::child::{inherit_channel, parent_channel};
 
 /// The hidden argument after `role` that starts a worker. Both follow the master's arguments.
 pub(crate) const WORKER_WORD: &str = "haproxy";
-/// The file descriptor of its end of the channel.
-pub(super) const CHANNEL: i32 = 3;
 /// That of its end of the channel by which it has files written.
 pub(super) const FILES: i32 = 4;
 
@@ -46,8 +44,8 @@ pub(crate) fn run() -> u8 {
 fn begin() -> Result<Server, String> {
     let failed = |error: std::io::Error| error.to_string();
     let signals = Signals::block(&Signal::HAPROXY).map_err(failed)?;
-    let channel = sys::inherited::take(CHANNEL).and_then(Channel::from_fd).map_err(failed)?;
-    let files = sys::inherited::take(FILES).and_then(Channel::from_fd).map_err(failed)?;
+    let channel = parent_channel().map_err(failed)?;
+    let files = inherit_channel(FILES).map_err(failed)?;
     let events_to = files.try_clone().map_err(failed)?;
     let states_to = files.try_clone().map_err(failed)?;
     certificate_writer::delegate_sockets(files.try_clone().map_err(failed)?);

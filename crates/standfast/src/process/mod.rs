@@ -1,5 +1,12 @@
-//! Process management that the supervisor and the proxy's master share.
+//! Process management that the supervisor and the proxy's master share. Each has its own event loop.
+//!
+//! | task | module |
+//! |---|---|
+//! | a child process and the channel to it | [`child`] |
+//! | when to restart a child, and when to give up | [`restart`] |
+//! | executing the installed binary in a live upgrade | [`upgrade`] |
 
+pub(crate) mod child;
 pub(crate) mod restart;
 pub(crate) mod upgrade;
 

@@ -1,11 +1,18 @@
-//! Replaces the running process with the installed binary, which may be another version.
+//! A live upgrade: the running process executes the installed binary, which may be another version.
 //!
-//! The supervisor and the proxy's master share this procedure: they ask the installed binary whether it could run, then
-//! execute it, keeping the pid and the descriptors that it needs.
+//! ```text
+//!  old binary   UpgradeCheck      asks the installed binary whether it can run; keeps running if not
+//!      │        Handover          collects the descriptors that the message names, and executes the binary
+//!      ▼
+//!  new binary   take_handover     reads the message; the pid, the children and the kept descriptors are the same
+//! ```
+//!
+//! The two binaries may be different releases, so the arguments, variables and responses of this protocol must not change.
 
 use std::fmt::Display;
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Write as _};
+use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, RawFd};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -13,72 +20,39 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use status::format::{Format, Supported, TooNew};
 use sys::event_loop::{EventLoop, Interest, Token};
-use sys::process::{Child, Command, Stdio};
+use sys::process::{Child, Command, SpawnError, Stdio};
 use sys::signals::Signal;
 
 use super::{ROLE_WORD, SIGKILL};
-use crate::{haproxy, supervisor};
 
-/// The last line of an answer: a program that knows nothing of the question might end with status 0.
-const YES: &str = "can run";
-/// Starts the line of an answer with the format versions that the program can take over, as JSON.
-const FORMATS: &str = "formats ";
-/// Time for the answer.
-const TRIAL: Duration = Duration::from_secs(30);
-/// Maximum size of the answer.
-const MOST_BYTES: u64 = 1 << 20;
+/// The hidden argument of an upgrade check, `role trial DIRECTORY OPTION…`. It asks whether the binary can run with these
+/// options when started in this directory.
+pub(crate) const CHECK_WORD: &str = "trial";
+/// The environment variable of a check that lists what the running binary already lacks on this machine, one item per line.
+const MISSING_VARIABLE: &str = "STANDFAST_MISSING";
+/// The last line of a positive response. Exit status 0 is not enough: a program that does not know the check may return it.
+const CAN_RUN: &str = "can run";
+/// The prefix of the response line that lists, as JSON, the format versions that the binary can read.
+const FORMATS_PREFIX: &str = "formats ";
+const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
+const MAX_RESPONSE_BYTES: u64 = 1 << 20;
 
-/// The hidden argument by which a program is asked whether it could run with these options, begun in
-/// this directory: `role trial DIRECTORY OPTION…`. Later versions must know it too.
-pub(crate) const TRIAL_WORD: &str = "trial";
-
-/// The variable that comes with the question: what the asking program misses on this machine, a line each.
-const MISSING: &str = "STANDFAST_MISSING";
-
-/// What the program that asks misses too.
-pub(crate) fn missing_before() -> Vec<String> {
-    std::env::var(MISSING).unwrap_or_default().lines().map(str::to_owned).collect()
-}
-
-/// Answers that question.
-pub(crate) fn answer(name: &str, directory: &str, options: &[String]) -> u8 {
-    // It may have been a temporary one. Without it only relative paths go astray, and the errors will name them.
-    let _ = std::env::set_current_dir(directory);
-    let status = match name {
-        "haproxy" => haproxy::could_run(options),
-        _ => supervisor::upgrade::could_run(options),
-    };
-    if status == 0 {
-        println!("{FORMATS}{}\n{YES}", serde_json::json!(Supported::OURS));
-    }
-    status
-}
-
-/// Whether libraries that we use were replaced, as by a security update of the C library.
-pub(crate) fn has_old_libraries() -> bool {
-    fs::read_to_string("/proc/self/maps").is_ok_and(|maps| names_old_libraries(&maps))
-}
-
-fn names_old_libraries(maps: &str) -> bool {
-    maps.lines().any(|line| line.contains(".so") && line.ends_with(" (deleted)"))
-}
-
-/// The installed program, while it is asked whether it could run with our command line. Nobody waits for
-/// it: it may be broken in any way.
-pub(crate) struct Trial {
+/// A run of the installed binary that checks whether it can take over our command line. The caller never blocks on it,
+/// because that binary may be broken in any way.
+pub(crate) struct UpgradeCheck {
     program: PathBuf,
     child: Child,
-    said: File,
-    until: u64,
-    is_late: bool,
+    output: File,
+    deadline: u64,
+    has_timed_out: bool,
 }
 
-impl Trial {
-    /// Asks it. `missing`: what [`missing_before`] is to say there. `token` tells of the answer.
+impl UpgradeCheck {
+    /// Starts the check. The installed binary gets `missing` from [`already_missing`]. `events` reports its exit with `token`.
     ///
     /// # Errors
-    /// It cannot be started: why.
-    pub(crate) fn begin(
+    /// The binary cannot be found or started.
+    pub(crate) fn start(
         name: &str,
         directory: &Path,
         missing: &[String],
@@ -87,58 +61,60 @@ impl Trial {
     ) -> Result<Self, String> {
         let program = sys::process::installed()
             .map_err(|error| format!("cannot find the installed binary: {error}"))?;
-        let begun = || -> io::Result<_> {
-            let said = sys::memfd::create("standfast-trial")?;
-            let output = || said.try_clone().map(|file| Stdio::Descriptor(file.into()));
+        let spawn = || -> io::Result<_> {
+            let output = sys::memfd::create("standfast-trial")?;
+            let redirect = || output.try_clone().map(|file| Stdio::Descriptor(file.into()));
             let child = Command::new(&program)
                 .name(name)
-                .args([ROLE_WORD, TRIAL_WORD])
+                .args([ROLE_WORD, CHECK_WORD])
                 .args([directory])
                 .args(std::env::args_os().skip(1))
                 .keeps_variables()
-                .env(MISSING, missing.join("\n"))
-                .stdout(output()?)
-                .stderr(output()?)
+                .env(MISSING_VARIABLE, missing.join("\n"))
+                .stdout(redirect()?)
+                .stderr(redirect()?)
                 .die_with_parent(SIGKILL)
-                // `killall` and `systemctl kill` send it what is meant for us.
+                // `killall` and `systemctl kill` also send the check the signals that are meant for its parent.
                 .blocking(&[Signal::Reload, Signal::DumpData, Signal::DumpStats, Signal::DumpJson])
                 .spawn()
                 .map_err(io::Error::other)?;
             events.register(&child, token, Interest::Readable)?;
-            Ok((child, said))
+            Ok((child, output))
         };
-        let (child, said) = begun().map_err(|error| refusal(&program, &error))?;
-        let until = events.now() + TRIAL.as_nanos() as u64;
-        Ok(Self { program, child, said, until, is_late: false })
+        let (child, output) = spawn().map_err(|error| refusal(&program, &error))?;
+        let deadline = events.now() + CHECK_TIMEOUT.as_nanos() as u64;
+        Ok(Self { program, child, output, deadline, has_timed_out: false })
     }
 
-    /// When [`Self::answer`] is due without an event.
+    /// When [`Self::poll_result`] is due without an event.
     pub(crate) fn poll_timeout(&self) -> Option<u64> {
-        (!self.is_late).then_some(self.until)
+        (!self.has_timed_out).then_some(self.deadline)
     }
 
-    /// Its file, or why it could not run; `None`: there is no answer yet.
-    pub(crate) fn answer(&mut self, events: &EventLoop) -> Option<Result<PathBuf, String>> {
+    /// The path of the installed binary, or why it cannot run; `None` until the check has exited.
+    pub(crate) fn poll_result(&mut self, events: &EventLoop) -> Option<Result<PathBuf, String>> {
         if !self.child.has_ended() {
-            if self.until <= events.now() && !std::mem::replace(&mut self.is_late, true) {
-                // Its end is the answer.
+            if self.deadline <= events.now() && !std::mem::replace(&mut self.has_timed_out, true) {
+                // The timeout is reported once the killed process has exited.
                 let _ = self.child.signal_group(SIGKILL);
             }
             return None;
         }
         let _ = events.deregister(&self.child);
-        Some(self.verdict().map_err(|reason| refusal(&self.program, &reason)))
+        Some(self.result().map_err(|reason| refusal(&self.program, &reason)))
     }
 
-    fn verdict(&mut self) -> Result<PathBuf, String> {
+    fn result(&mut self) -> Result<PathBuf, String> {
         let status = self.child.wait().map_err(|error| error.to_string())?;
-        if self.is_late {
-            return Err(format!("no response within {} s", TRIAL.as_secs()));
+        if self.has_timed_out {
+            return Err(format!("no response within {} s", CHECK_TIMEOUT.as_secs()));
         }
-        let said = sys::memfd::read_all(&self.said, MOST_BYTES).unwrap_or_default();
-        match String::from_utf8_lossy(&said).trim() {
-            said if status.success() && said.ends_with(YES) => {
-                supported(said).check(Supported::OURS).map_err(|error| error.to_string())?;
+        let output = sys::memfd::read_all(&self.output, MAX_RESPONSE_BYTES).unwrap_or_default();
+        match String::from_utf8_lossy(&output).trim() {
+            response if status.success() && response.ends_with(CAN_RUN) => {
+                supported_formats(response)
+                    .check(Supported::OURS)
+                    .map_err(|error| error.to_string())?;
                 Ok(self.program.clone())
             }
             "" => Err(format!("it exited without a response ({status})")),
@@ -147,49 +123,126 @@ impl Trial {
     }
 }
 
-/// The format versions in an answer.
-fn supported(answer: &str) -> Supported {
-    let reported = |line: &str| serde_json::from_str(line.strip_prefix(FORMATS)?).ok();
-    answer.lines().find_map(reported).unwrap_or(Supported::UNREPORTED)
+fn supported_formats(response: &str) -> Supported {
+    let reported = |line: &str| serde_json::from_str(line.strip_prefix(FORMATS_PREFIX)?).ok();
+    response.lines().find_map(reported).unwrap_or(Supported::UNREPORTED)
 }
 
 fn refusal(program: &Path, reason: &dyn Display) -> String {
     format!("{} would fail to start: {reason}", program.display())
 }
 
-/// Our command line and environment, with another program.
-pub(crate) fn again(program: &Path) -> Command {
-    let args = std::env::args_os().skip(1);
-    Command::new(program).name(crate::called::path()).args(args).keeps_variables()
+/// The installed binary's side of an [`UpgradeCheck`]: prints the result of `can_run` and returns the exit status.
+pub(crate) fn respond_to_check(
+    directory: &str,
+    args: &[String],
+    can_run: fn(&[String]) -> Result<(), String>,
+) -> u8 {
+    enter_start_directory(directory.as_ref());
+    let result = can_run(args);
+    let _ = match &result {
+        Ok(()) => {
+            let formats = serde_json::json!(Supported::OURS);
+            writeln!(io::stdout(), "{FORMATS_PREFIX}{formats}\n{CAN_RUN}")
+        }
+        Err(reason) => writeln!(io::stdout(), "{reason}"),
+    };
+    u8::from(result.is_err())
 }
 
-/// Writes data for the next program into a sealed memfd, as JSON with its format version.
+/// During a check: what the running binary lacks on this machine too.
+pub(crate) fn already_missing() -> Vec<String> {
+    std::env::var(MISSING_VARIABLE).unwrap_or_default().lines().map(str::to_owned).collect()
+}
+
+/// The message that a process leaves for the binary that it executes. Fields are added, never renamed.
+pub(crate) trait HandoverMessage: Serialize + DeserializeOwned {
+    /// The name of the memfd that holds the message. Later versions search for it.
+    const MEMFD: &str;
+    /// The maximum size of the encoded message.
+    const MAX_BYTES: u64;
+
+    /// The directory in which the service was started. Relative paths on the command line start there.
+    fn start_directory(&self) -> &Path;
+
+    /// Writes the message into its memfd.
+    fn seal(&self) -> io::Result<File> {
+        seal(Self::MEMFD, Format::Handover, self)
+    }
+}
+
+/// The descriptors that stay open across the `exec`. A message gets its descriptor numbers from [`Self::keep`], so it
+/// cannot name one that is closed.
+#[derive(Default)]
+pub(crate) struct Handover<'a> {
+    kept: Vec<BorrowedFd<'a>>,
+}
+
+impl<'a> Handover<'a> {
+    /// Keeps a descriptor open, and returns its number for the message.
+    pub(crate) fn keep(&mut self, descriptor: &'a impl AsFd) -> RawFd {
+        self.kept.push(descriptor.as_fd());
+        descriptor.as_fd().as_raw_fd()
+    }
+
+    /// Executes `program` with our command line and environment, and returns only on failure. `message` comes from
+    /// [`HandoverMessage::seal`].
+    pub(crate) fn exec(self, program: &Path, message: &File) -> SpawnError {
+        log::logger().flush();
+        let args = std::env::args_os().skip(1);
+        let command =
+            Command::new(program).name(crate::called::path()).args(args).keeps_variables();
+        sys::process::replace(&command, message.as_fd(), &self.kept)
+    }
+}
+
+/// Takes the previous binary's message and changes to its start directory; `None` if this is a normal start.
+///
+/// # Errors
+/// The message has a later format version, because the binary was replaced again after its [`UpgradeCheck`]. The previous
+/// binary's children are then unknown, so the caller must not start others beside them.
+pub(crate) fn take_handover<M: HandoverMessage>() -> Result<Option<M>, TooNew> {
+    let file = sys::process::predecessor(M::MEMFD).map(File::from);
+    let json = file.and_then(|file| sys::memfd::read_all(&file, M::MAX_BYTES).ok());
+    let Some(json) = json else { return Ok(None) };
+    Format::Handover.check_json(&json)?;
+    let log_error = |error: &serde_json::Error| log::error!("invalid upgrade handover: {error}");
+    let message = serde_json::from_slice::<M>(&json).inspect_err(log_error).ok();
+    Ok(message.inspect(|message| enter_start_directory(message.start_directory())))
+}
+
+/// The directory may have been a temporary one. If it is gone, only relative paths fail, and their errors name them.
+fn enter_start_directory(directory: &Path) {
+    let _ = std::env::set_current_dir(directory);
+}
+
+/// Takes over a child of the previous binary, given its pid and the number of its pidfd.
+pub(crate) fn inherit_process(pid: u32, pidfd: RawFd) -> io::Result<Child> {
+    Ok(Child::inherited(pid, sys::inherited::take(pidfd)?))
+}
+
+/// Writes data for the next binary into a sealed memfd, as JSON with its format version.
 pub(crate) fn seal(name: &str, format: Format, data: &impl Serialize) -> io::Result<File> {
     sys::memfd::sealed_by(name, |to| Ok(serde_json::to_writer(to, &format.versioned(data))?))
 }
 
-/// Reads what the previous program has written with [`seal`].
+/// Reads what the previous binary wrote with [`seal`].
 ///
 /// # Errors
-/// It has a later format version, or is invalid.
+/// The data has a later format version, or is invalid.
 pub(crate) fn unseal<T: DeserializeOwned>(file: &File, format: Format) -> io::Result<T> {
     let json = sys::memfd::Mapped::of(file)?;
     format.check_json(&json)?;
     Ok(serde_json::from_slice(&json)?)
 }
 
-/// The handover message in the memfd `name`, if another program has become this one.
-///
-/// # Errors
-/// It has a later format version: the program's file was replaced again after its [`Trial`]. The processes of the previous
-/// program are unknown then, so this one must not start others beside them.
-pub(crate) fn handover<T: DeserializeOwned>(name: &str, limit: u64) -> Result<Option<T>, TooNew> {
-    let file = sys::process::predecessor(name).map(File::from);
-    let json = file.and_then(|file| sys::memfd::read_all(&file, limit).ok());
-    let Some(json) = json else { return Ok(None) };
-    Format::Handover.check_json(&json)?;
-    let invalid = |error: &serde_json::Error| log::error!("invalid upgrade handover: {error}");
-    Ok(serde_json::from_slice(&json).inspect_err(invalid).ok())
+/// Whether a shared library of this process was replaced on disk, for example by a security update of the C library.
+pub(crate) fn has_outdated_libraries() -> bool {
+    fs::read_to_string("/proc/self/maps").is_ok_and(|maps| lists_deleted_library(&maps))
+}
+
+fn lists_deleted_library(maps: &str) -> bool {
+    maps.lines().any(|line| line.contains(".so") && line.ends_with(" (deleted)"))
 }
 
 #[cfg(test)]
@@ -216,9 +269,9 @@ mod tests {
     }
 
     #[test]
-    fn a_library_that_was_replaced_is_known_by_its_file() {
+    fn replaced_library_is_detected_in_the_memory_map() {
         let line = "7f0 r-xp 0 fd:00 7 /usr/lib/x86_64-linux-gnu/libc.so.6";
-        assert!(!names_old_libraries(&format!("{line}\n7f1 rw-s 0 0:1 8 /memfd:x (deleted)\n")));
-        assert!(names_old_libraries(&format!("{line} (deleted)\n")));
+        assert!(!lists_deleted_library(&format!("{line}\n7f1 rw-s 0 0:1 8 /memfd:x (deleted)\n")));
+        assert!(lists_deleted_library(&format!("{line} (deleted)\n")));
     }
 }

@@ -148,7 +148,7 @@ pub(crate) struct Supervisor {
 pub(crate) fn run(mut options: Options) -> u8 {
     sys::signals::put_off(&[Signal::Reload, Signal::DumpData, Signal::DumpStats, Signal::DumpJson]);
     sys::limits::remember();
-    let predecessor = match Predecessor::take() {
+    let predecessor = match crate::process::upgrade::take_handover::<Predecessor>() {
         Ok(predecessor) => predecessor,
         Err(error) => {
             start_logging(&options, "Keepalived");
@@ -157,8 +157,6 @@ pub(crate) fn run(mut options: Options) -> u8 {
         }
     };
     if let Some(predecessor) = &predecessor {
-        // Without it only relative paths go astray, and the error will name them.
-        let _ = std::env::set_current_dir(&predecessor.directory);
         options.detail = predecessor.detail;
         options.config_id.clone_from(&predecessor.config_id);
     }

@@ -266,7 +266,7 @@ impl Supervisor {
                     None => RoleState::Stopped,
                 },
                 pid: role.process.as_ref().map(super::process::Process::id),
-                crashes: role.respawn.total(),
+                crashes: role.restarts.total_crashes(),
             }
         });
         Daemon {

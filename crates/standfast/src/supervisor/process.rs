@@ -2,14 +2,14 @@
 
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, OwnedFd, RawFd};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::process::ExitStatus;
 use std::time::Duration;
 
 use status::control::{FromRole, ToRole, fd};
-use sys::channel::{Channel, Incoming};
-use sys::event_loop::{EventLoop, Interest};
-use sys::process::{Child, Command, Stdio};
+use sys::channel::Channel;
+use sys::event_loop::EventLoop;
+use sys::process::{Command, Stdio};
 use sys::signals::Signal;
 
 use super::kind::{Kind, Sign};
@@ -17,7 +17,8 @@ use super::process_name;
 use super::queries::Known;
 use super::sessions::PendingStates;
 use super::sockets::Sockets;
-use crate::process::{ROLE_WORD, SIGKILL};
+use crate::process::ROLE_WORD;
+use crate::process::child::{ChildHandle, InheritedChild};
 
 /// Time for a dying process to end. It cannot while one of its threads waits for a disk, but it does nothing any more.
 const DYING: Duration = Duration::from_secs(1);
@@ -43,14 +44,17 @@ pub(super) struct ProcessParameters<'a> {
 /// A running role.
 pub(super) struct Process {
     kind: Kind,
-    child: Child,
-    channel: Channel,
+    pub(super) child: ChildHandle,
     untold: PendingStates,
     /// It is dying: from this time on it counts as ended.
     given_up_at: Option<u64>,
 }
 
 impl Process {
+    fn new(kind: Kind, child: ChildHandle) -> Self {
+        Self { kind, child, untold: PendingStates::default(), given_up_at: None }
+    }
+
     /// Starts a role.
     ///
     /// # Errors
@@ -60,8 +64,7 @@ impl Process {
         let launch = sys::memfd::sealed("standfast-launch", birth.launch)?;
         let (ours, theirs) = Channel::pair()?;
         birth.sockets.pass(&ours)?;
-        let inherited: OwnedFd = theirs.as_fd().try_clone_to_owned()?;
-        let child = Command::itself()
+        let command = Command::itself()
             .name(birth.name.map_or_else(process_name, str::to_owned))
             .args([ROLE_WORD, birth.kind.word])
             // The role does not read them. Who watches it may: Neutron looks for the id of its router there.
@@ -70,82 +73,55 @@ impl Process {
             .stderr(output())
             // `killall -HUP keepalived` finds it before it reads signals.
             .blocking(&Signal::ALL)
-            .descriptor(inherited, fd::CHANNEL)
             .descriptor(birth.store.try_clone()?.into(), fd::STORE)
             .descriptor(launch.into(), fd::LAUNCH)
-            .descriptor(birth.configuration.try_clone()?.into(), fd::MODEL)
-            .spawn()
-            .map_err(|error| io::Error::other(error.to_string()))?;
-        let mut process = Self {
-            kind: birth.kind,
-            child,
-            channel: ours,
-            untold: PendingStates::default(),
-            given_up_at: None,
-        };
+            .descriptor(birth.configuration.try_clone()?.into(), fd::MODEL);
+        let mut process = Self::new(birth.kind, ChildHandle::spawn(command, (ours, theirs))?);
         if let Err(error) = process.watch(events) {
             // It would take us for gone, and remove what the next process of the role has set up.
-            if process.child.signal(SIGKILL).is_ok() {
-                let _ = process.child.wait();
-            }
+            process.child.kill_and_wait();
             return Err(error);
         }
         Ok(process)
     }
 
-    /// A role's process that this process started before it became this program: its pid, and the
-    /// inherited descriptors of process and channel.
+    /// Takes over a role's process from the previous binary.
     ///
     /// # Errors
-    /// They were not inherited.
+    /// Its descriptors were not inherited.
     pub(super) fn inherited(
         kind: Kind,
-        (pid, process, channel): (u32, RawFd, RawFd),
+        child: InheritedChild,
         events: &EventLoop,
     ) -> io::Result<Self> {
-        let channel = Channel::from_fd(sys::inherited::take(channel)?)?;
-        let child = Child::inherited(pid, sys::inherited::take(process)?);
-        let process =
-            Self { kind, child, channel, untold: PendingStates::default(), given_up_at: None };
+        let process = Self::new(kind, ChildHandle::inherit(child)?);
         process.watch(events)?;
         Ok(process)
     }
 
     fn watch(&self, events: &EventLoop) -> io::Result<()> {
-        events.register(&self.channel, self.kind.token(Sign::Message), Interest::Readable)?;
-        events.register(&self.child, self.kind.token(Sign::End), Interest::Readable)
-    }
-
-    /// What [`Self::inherited`] needs.
-    pub(super) fn identity(&self) -> (u32, RawFd, RawFd) {
-        let [process, channel] = self.descriptors().map(|descriptor| descriptor.as_raw_fd());
-        (self.id(), process, channel)
-    }
-
-    /// The descriptors of process and channel.
-    pub(super) fn descriptors(&self) -> [BorrowedFd<'_>; 2] {
-        [self.child.as_fd(), self.channel.as_fd()]
+        self.child.register(events, self.kind.token(Sign::Message), self.kind.token(Sign::End))
     }
 
     pub(super) fn id(&self) -> u32 {
-        self.child.id()
+        self.child.pid()
     }
 
     /// The role's messages since the last call.
     pub(super) fn messages(&mut self, events: &EventLoop) -> Vec<FromRole> {
         let mut out = Vec::new();
         loop {
-            match self.channel.receive() {
-                Ok(Incoming::Message { bytes, .. }) => match serde_json::from_slice(&bytes) {
+            match self.child.receive(events) {
+                Ok(Some(bytes)) => match serde_json::from_slice(&bytes) {
                     Ok(message) => out.push(message),
                     Err(error) => {
                         log::warn!("unknown message from the {} role: {error}", self.kind.word);
                     }
                 },
-                Ok(Incoming::Empty) => return out,
-                Ok(Incoming::Closed) | Err(_) => {
-                    // The pidfd reports its end; a closed channel would be reported forever.
-                    let _ = events.deregister(&self.channel);
+                Ok(None) => return out,
+                Err(_) => {
+                    // The pidfd reports its end; a broken channel would be reported forever.
+                    let _ = events.deregister(&self.child.channel);
                     return out;
                 }
             }
@@ -162,12 +138,12 @@ impl Process {
 
     /// Tells the state of a BFD session, as soon as the channel has room.
     pub(super) fn tell_session(&mut self, name: &str, up: bool) {
-        self.untold.tell(name, up, &self.channel);
+        self.untold.tell(name, up, &self.child.channel);
     }
 
     /// Sends the states that found no room.
     pub(super) fn flush(&mut self) {
-        self.untold.flush(&self.channel);
+        self.untold.flush(&self.child.channel);
     }
 
     /// When [`Self::flush`] is due.
@@ -193,22 +169,22 @@ impl Process {
         configuration: &File,
         sockets: &Sockets,
     ) -> io::Result<()> {
-        sockets.pass(&self.channel)?;
+        sockets.pass(&self.child.channel)?;
         self.send(&ToRole::Reload { generation }, &[configuration.as_fd()])
     }
 
     fn send(&self, what: &ToRole, descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
-        self.channel.send(&serde_json::to_vec(what)?, descriptors)
+        self.child.channel.send(&serde_json::to_vec(what)?, descriptors)
     }
 
     pub(super) fn kill(&mut self, now: u64) {
         if self.may_be_given_up() {
             self.given_up_at.get_or_insert(now + DYING.as_nanos() as u64);
         }
-        if let Err(error) = self.child.signal(SIGKILL) {
+        if let Err(error) = self.child.kill() {
             log::error!("cannot kill the {} role: {error}", self.kind.word);
             // It has become nobody, and we lack `CAP_KILL`. But a role ends when its supervisor seems gone.
-            let _ = self.channel.hang_up();
+            let _ = self.child.channel.hang_up();
         }
     }
 
@@ -219,7 +195,7 @@ impl Process {
 
     /// Whether it counts as ended, because it has been dying for too long.
     pub(super) fn is_given_up(&mut self, now: u64) -> bool {
-        if self.given_up_at.is_none() && self.may_be_given_up() && self.child.is_ending() {
+        if self.given_up_at.is_none() && self.may_be_given_up() && self.child.process.is_ending() {
             self.given_up_at = Some(now + DYING.as_nanos() as u64);
         }
         self.given_up_at.is_some_and(|at| at <= now)
@@ -232,16 +208,15 @@ impl Process {
 
     /// Its exit status, if it has ended. Otherwise it is left to `known`, which reaps it.
     pub(super) fn end(mut self, known: &mut Known, events: &EventLoop) -> Option<ExitStatus> {
-        let _ = events.deregister(&self.child);
-        let _ = events.deregister(&self.channel);
-        let status = self.child.try_wait().ok()?;
+        self.child.deregister(events);
+        let status = self.child.process.try_wait().ok()?;
         if status.is_none() {
             let (role, pid) = (self.kind.word, self.id());
             log::error!(
                 "process {pid} of the {role} role hangs in the kernel; continuing without \
                  waiting for it"
             );
-            known.reap_later(self.child);
+            known.reap_later(self.child.process);
         }
         status
     }

@@ -298,7 +298,7 @@ impl Supervisor {
                 }
             }
         } else if wanted {
-            role.respawn.reset_backoff();
+            role.restarts.reset_backoff();
             // If it is about to restart, it gets the new configuration then.
             role.taking_over = role.applied.is_some();
             if role.start_at.is_none() || !kind.is_essential {

@@ -15,7 +15,7 @@ use super::kind::{Kind, Sign};
 use super::process::Process;
 use super::settings::Paths;
 use super::sockets::Sockets;
-use crate::process::restart::Respawn;
+use crate::process::restart::{Policy, Restarts};
 
 /// The name of a state store. Other versions know a running daemon by it.
 pub(super) const STORE: &str = "standfast-state";
@@ -62,7 +62,7 @@ pub(super) struct Role {
     /// supervisor, its role holds it briefly.
     pid_file_at: Option<u64>,
     pid_file_tries: u32,
-    pub(super) respawn: Respawn,
+    pub(super) restarts: Restarts,
     /// When it is to be started.
     pub(super) start_at: Option<u64>,
     /// Deadline for the first start to wait for a role of a killed supervisor.
@@ -114,7 +114,7 @@ impl Role {
             pid_file: None,
             pid_file_at: None,
             pid_file_tries: 0,
-            respawn: Respawn::new(kind.is_essential),
+            restarts: new_restarts(kind),
             start_at: None,
             waits_until: None,
             kill_at: None,
@@ -347,7 +347,7 @@ impl Role {
         self.pid_file = None;
         self.sockets = Sockets::default();
         self.forget_state();
-        self.respawn = Respawn::new(self.kind.is_essential);
+        self.restarts = new_restarts(self.kind);
         self.retiring = false;
         self.continues = false;
         self.ready = false;
@@ -366,4 +366,9 @@ impl Role {
     pub(super) fn forget_pid(&mut self) {
         self.pid_file = None;
     }
+}
+
+/// An empty restart history with the policy of this kind of role.
+fn new_restarts(kind: Kind) -> Restarts {
+    Restarts::new(if kind.is_essential { Policy::EssentialRole } else { Policy::OptionalRole })
 }

@@ -15,7 +15,7 @@ use super::role::Role;
 use super::sockets::Sockets;
 use super::{Supervisor, exit, log_options};
 use crate::cli::keepalived::Only;
-use crate::process::restart::Verdict;
+use crate::process::restart::Decision;
 
 /// Timeout and interval for waiting until a predecessor has ended.
 const PREDECESSOR: Duration = Duration::from_secs(5);
@@ -68,7 +68,7 @@ impl Supervisor {
     fn postponed(&mut self, kind: Kind, now: u64) -> bool {
         let role = &mut self.roles[kind.place()];
         // After a crash or an upgrade the predecessor was our own process, and has ended.
-        if !kind.waits_for_predecessor || role.respawn.total() > 0 || role.continues {
+        if !kind.waits_for_predecessor || role.restarts.total_crashes() > 0 || role.continues {
             return false;
         }
         let Some(file) = self.paths.pid_of(kind) else { return false };
@@ -107,7 +107,7 @@ impl Supervisor {
             Ok(process) => {
                 let (pid_file, now) = (self.paths.pid_of(kind), self.events.now());
                 let role = &mut self.roles[kind.place()];
-                role.respawn.begins(Duration::from_nanos(now));
+                role.restarts.started();
                 role.set_process(process, pid_file, now);
                 for (name, &up) in &self.sessions {
                     role.tell_session(name, up);
@@ -126,10 +126,10 @@ impl Supervisor {
                 self.presume_no_ipvs(kind);
                 if !release {
                     let now = Duration::from_nanos(self.events.now());
-                    let verdict = self.role_mut(kind).respawn.could_not_begin(now);
-                    self.start_again(kind, verdict);
+                    let decision = self.role_mut(kind).restarts.spawn_failed(now);
+                    self.start_again(kind, decision);
                 }
-                if release || self.role(kind).respawn.is_replaced() {
+                if release || self.role(kind).restarts.has_failed_over() {
                     self.take_away(kind);
                 }
             }
@@ -176,7 +176,7 @@ impl Supervisor {
         let launch = Launch {
             role: kind.word.to_owned(),
             generation: self.generation,
-            restarts: self.role(kind).respawn.total(),
+            restarts: self.role(kind).restarts.total_crashes(),
             continues: self.role(kind).continues,
             death: self.role(kind).death.clone(),
             release,
@@ -328,6 +328,7 @@ impl Supervisor {
         self.hear_role(kind);
         let role = &mut self.roles[kind.place()];
         let Some(process) = role.process.take() else { return };
+        let uptime = process.child.uptime(self.events.now());
         let ended = process.end(&mut self.known, &self.events);
         role.kill_at = None;
         if std::mem::take(&mut role.outdated) && !self.stopping {
@@ -388,7 +389,7 @@ impl Supervisor {
                 return;
             }
         } else {
-            self.after_death(kind);
+            self.after_death(kind, uptime);
         }
         if self.role(kind).applied.is_none() {
             // It restarts with the new configuration.
@@ -407,12 +408,14 @@ impl Supervisor {
     }
 
     /// Schedules the restart of a crashed role.
-    fn after_death(&mut self, kind: Kind) {
+    fn after_death(&mut self, kind: Kind, uptime: Duration) {
         let at = Duration::from_nanos(self.events.now());
         let role = &mut self.roles[kind.place()];
-        let verdict =
-            if role.hopeless { role.respawn.died_hopelessly(at) } else { role.respawn.died(at) };
-        if role.catches_up && verdict != Verdict::GiveUp {
+        let decision = match role.hopeless {
+            true => role.restarts.crashed_permanently(uptime, at),
+            false => role.restarts.crashed(uptime, at),
+        };
+        if role.catches_up && !decision.give_up {
             log::error!(
                 "the {} role died while switching configurations; restarting it with the latest \
                  one and no saved state",
@@ -420,24 +423,24 @@ impl Supervisor {
             );
             return self.clean_up(kind);
         }
-        self.start_again(kind, verdict);
+        self.start_again(kind, decision);
     }
 
-    fn start_again(&mut self, kind: Kind, verdict: Verdict) {
+    fn start_again(&mut self, kind: Kind, decision: Decision) {
         let now = self.events.now();
         let role = &mut self.roles[kind.place()];
-        match verdict {
-            Verdict::Again(pause) => {
-                role.start_at = Some(now + pause.as_nanos() as u64);
-                if pause >= Duration::from_secs(1) {
+        match decision {
+            Decision { delay, give_up: false } => {
+                role.start_at = Some(now + delay.as_nanos() as u64);
+                if delay >= Duration::from_secs(1) {
                     log::warn!(
                         "restarting the {} role in {} s, or at the next reload",
                         kind.word,
-                        pause.as_secs()
+                        delay.as_secs()
                     );
                 }
             }
-            Verdict::GiveUp => {
+            Decision { give_up: true, .. } => {
                 log::error!(
                     "the {} role keeps crashing; releasing its addresses so that another node \
                      takes over",

@@ -11,8 +11,8 @@
 //! Signals stay blocked across the `exec`, and are read again once the roles are replaced.
 
 use std::fs::File;
-use std::io::{self, Write as _};
-use std::os::fd::{AsFd as _, AsRawFd as _, RawFd};
+use std::io;
+use std::os::fd::RawFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -20,9 +20,9 @@ use keepalived_conf::model::Model;
 use serde::{Deserialize, Serialize};
 use status::control::ToRole;
 use status::daemon::Upgrade;
-use status::format::{Format, TooNew};
+use status::format::Format;
 use sys::event_loop::{EventLoop, Token};
-use sys::process::{self, Child};
+use sys::process::Child;
 use sys::script::CHECK_ENDS_WITHIN;
 
 use super::kind::Kind;
@@ -31,14 +31,11 @@ use super::process::Process;
 use super::reload::missing;
 use super::{ORIGINAL, Supervisor, queries};
 use crate::cli::keepalived::{Action, parse};
-use crate::process::upgrade::{self, Trial};
+use crate::process::child::InheritedChild;
+use crate::process::upgrade::{self, Handover, HandoverMessage, UpgradeCheck};
 use crate::reading::{self, Read, Text};
 
-/// The name of the memfd with what is left to the new program. Later versions look for it.
-const MESSAGE: &str = "standfast-predecessor";
-/// Maximum size of what is left to the new program.
-const MOST_BYTES: u64 = 1 << 20;
-/// The part of it for accepted errors. JSON may need six bytes for one.
+/// The part of the handover message for accepted errors. JSON may need six bytes for one.
 const ERROR_BYTES: usize = 100_000;
 
 /// Time for the client to get its answer: the process that speaks with it ends with this program.
@@ -54,7 +51,7 @@ const TRIED: Token = Token(6);
 /// How far an upgrade is. A reload waits for its end.
 pub(super) enum Upgrading {
     /// The installed program is asked whether it could run. A client waits for what comes of it.
-    Asked { trial: Trial, asker: Requester },
+    Asked { check: UpgradeCheck, asker: Requester },
     /// It could. The check scripts of these roles have got SIGTERM, and may have a lock to remove. The end of their
     /// role would send them another one, which breaks that off.
     EndingChecks { roles: Vec<Kind>, until: u64, program: PathBuf, asker: Requester },
@@ -66,7 +63,7 @@ impl Upgrading {
     /// When [`Supervisor::go_on_with_upgrade`] is due without an event.
     pub(super) fn poll_timeout(&self) -> Option<u64> {
         match self {
-            Self::Asked { trial, .. } => trial.poll_timeout(),
+            Self::Asked { check, .. } => check.poll_timeout(),
             Self::EndingChecks { until, .. } => Some(*until),
             Self::Decided { at, .. } => Some(*at),
         }
@@ -81,7 +78,7 @@ pub(super) struct Predecessor {
     /// Generation of its configuration.
     pub(super) generation: u64,
     /// The directory that it was started in: relative paths of the command line begin there.
-    pub(super) directory: PathBuf,
+    directory: PathBuf,
     /// The level of detail in the log.
     pub(super) detail: u8,
     /// Descriptor of the text of its configuration, which may be long.
@@ -104,15 +101,19 @@ struct Left {
     /// Descriptor of its state store.
     store: RawFd,
     /// Its process, if it runs: pid, and the descriptors of process and channel.
-    process: Option<(u32, RawFd, RawFd)>,
+    process: Option<InheritedChild>,
+}
+
+impl HandoverMessage for Predecessor {
+    const MEMFD: &str = "standfast-predecessor";
+    const MAX_BYTES: u64 = 1 << 20;
+
+    fn start_directory(&self) -> &Path {
+        &self.directory
+    }
 }
 
 impl Predecessor {
-    /// What was left to this program, if another one has become it.
-    pub(super) fn take() -> Result<Option<Self>, TooNew> {
-        upgrade::handover(MESSAGE, MOST_BYTES)
-    }
-
     /// The text of its configuration. Only the first call gets it.
     pub(super) fn configuration(&self) -> Option<Text> {
         sys::inherited::take(self.configuration)
@@ -125,17 +126,14 @@ impl Predecessor {
 
     /// Its processes that are only to be reaped. Only the first call gets them.
     pub(super) fn abandoned(&self) -> impl Iterator<Item = Child> {
-        self.abandoned.iter().filter_map(|&(pid, process)| {
-            Some(Child::inherited(pid, sys::inherited::take(process).ok()?))
-        })
+        self.abandoned.iter().filter_map(|&(pid, pidfd)| upgrade::inherit_process(pid, pidfd).ok())
     }
 
     /// This program cannot run: ends the roles one after the other, as a stop does. A service manager kills those
     /// that outlive us, and their addresses would stay. It needs no new descriptor.
     pub(super) fn end_roles(&self) {
         for (pid, process, channel) in self.roles.iter().filter_map(|left| left.process) {
-            let Ok(process) = sys::inherited::take(process) else { continue };
-            let child = Child::inherited(pid, process);
+            let Ok(child) = upgrade::inherit_process(pid, process) else { continue };
             // A role stops when its channel is closed.
             drop(sys::inherited::take(channel));
             let begun = Instant::now();
@@ -174,10 +172,10 @@ impl Supervisor {
         let begun = self.can_be_replaced().and_then(|read| {
             let mut missing = missing(&read.model);
             missing.extend(self.known.missed().cloned());
-            Trial::begin(ORIGINAL, &self.directory, &missing, &self.events, TRIED)
+            UpgradeCheck::start(ORIGINAL, &self.directory, &missing, &self.events, TRIED)
         });
         match begun {
-            Ok(trial) => self.upgrading = Some(Upgrading::Asked { trial, asker }),
+            Ok(check) => self.upgrading = Some(Upgrading::Asked { check, asker }),
             Err(reason) => self.answer_upgrade(asker, Some(reason)),
         }
     }
@@ -210,9 +208,9 @@ impl Supervisor {
     /// Takes the next step of an upgrade, if it is due. The last one does not return.
     pub(super) fn go_on_with_upgrade(&mut self, now: u64) {
         match self.upgrading.take() {
-            Some(Upgrading::Asked { mut trial, asker }) => {
-                let Some(verdict) = trial.answer(&self.events) else {
-                    self.upgrading = Some(Upgrading::Asked { trial, asker });
+            Some(Upgrading::Asked { mut check, asker }) => {
+                let Some(verdict) = check.poll_result(&self.events) else {
+                    self.upgrading = Some(Upgrading::Asked { check, asker });
                     return;
                 };
                 match verdict {
@@ -282,18 +280,24 @@ impl Supervisor {
     fn become_program(&mut self, program: &Path) -> String {
         log::info!("Upgrading to {}", program.display());
         self.interrupt();
-        let abandoned = self.known.abandoned();
-        let left = |kind: Kind| {
-            let role = self.role(kind);
-            let process = role.process.as_ref().map(Process::identity);
-            Left { role: kind.word.to_owned(), store: role.store.as_raw_fd(), process }
-        };
         let configuration =
             upgrade::seal("standfast-configuration", Format::Handover, self.orders.running());
         let configuration = match configuration {
             Ok(file) => file,
             Err(error) => return error.to_string(),
         };
+        let mut handover = Handover::default();
+        let roles = self
+            .roles
+            .iter()
+            .map(|role| Left {
+                role: role.kind.word.to_owned(),
+                store: handover.keep(&role.store),
+                process: role.process.as_ref().map(|it| it.child.hand_over(&mut handover)),
+            })
+            .collect();
+        let abandoned =
+            self.known.abandoned().iter().map(|it| (it.id(), handover.keep(it))).collect();
         let mut bytes = 0;
         let accepted_errors = self.accepted_errors.iter().take_while(|error| {
             bytes += error.len();
@@ -304,30 +308,22 @@ impl Supervisor {
             generation: self.generation,
             directory: self.directory.clone(),
             detail: self.options.detail,
-            configuration: configuration.as_raw_fd(),
+            configuration: handover.keep(&configuration),
             core_pattern: self.core_pattern.as_ref().map(|it| it.before.clone()),
             config_id: self.options.config_id.clone(),
             accepted_errors: accepted_errors.cloned().collect(),
-            roles: Kind::all().into_iter().map(left).collect(),
-            abandoned: abandoned.iter().map(|it| (it.id(), it.as_fd().as_raw_fd())).collect(),
+            roles,
+            abandoned,
         };
-        let file = match upgrade::seal(MESSAGE, Format::Handover, &predecessor) {
-            Ok(file) => file,
-            Err(error) => return error.to_string(),
-        };
-        let mut kept = vec![configuration.as_fd()];
-        kept.extend(abandoned.iter().map(Child::as_fd));
-        for role in &self.roles {
-            kept.push(role.store.as_fd());
-            kept.extend(role.process.iter().flat_map(Process::descriptors));
+        match predecessor.seal() {
+            Ok(message) => handover.exec(program, &message).to_string(),
+            Err(error) => error.to_string(),
         }
-        log::logger().flush();
-        process::replace(&upgrade::again(program), file.as_fd(), &kept).to_string()
     }
 }
 
-/// Prints why this program could not run with these options, if so; returns the exit status.
-pub(crate) fn could_run(args: &[String]) -> u8 {
+/// For an upgrade check: whether this binary can run with these options, or why not.
+pub(crate) fn can_run(args: &[String]) -> Result<(), String> {
     // `standfast run OPTION…`
     let args = args.strip_prefix(&["run".to_owned()]).unwrap_or(args);
     let refusal = match parse(args) {
@@ -338,15 +334,13 @@ pub(crate) fn could_run(args: &[String]) -> u8 {
         Ok(_) => None,
         Err(error) => Some(error.to_string()),
     };
-    let Some(reason) = refusal else { return 0 };
-    let _ = writeln!(io::stdout(), "{reason}");
-    1
+    refusal.map_or(Ok(()), Err)
 }
 
 /// What this program would miss on the machine, and the running one does not: that one tracks less of the same text, or
 /// has the last good value of a key or check.
 fn misses_more(model: &Model) -> Option<String> {
-    let before = upgrade::missing_before();
+    let before = upgrade::already_missing();
     missing(model).into_iter().find(|it| !before.contains(it)).or_else(|| {
         let mut unusable = queries::unusable(model).into_iter();
         let new = unusable.find(|it| it.is_used && !before.contains(&it.what))?;
