@@ -8,7 +8,6 @@ use sys::event_loop::{EventLoop, Interest, Token};
 use sys::process::{Command, Stdio};
 use sys::signals::Signal;
 
-use super::replacement::Wait;
 use super::watched::WatchSocket;
 use super::worker::{self, WORKER_WORD};
 use crate::process::ROLE_WORD;
@@ -21,6 +20,12 @@ pub(super) const MESSAGE: Token = Token(2);
 pub(super) const END: Token = Token(3);
 /// The worker wants a file written, or tells of an event.
 pub(super) const FILES: Token = Token(5);
+
+/// Time for a worker to answer a reload, beside [`READINGS`] times as long as we took to read the files.
+const HANG_TIMEOUT: u64 = 10_000_000_000;
+const READINGS: u64 = 4;
+/// Meanwhile we look at the clock so often.
+const LOOK: u64 = 500_000_000;
 
 /// A worker that crosses a live upgrade: its pid, its pidfd, and the descriptors of its control and request channels.
 pub(super) type InheritedWorker = (u32, RawFd, RawFd, RawFd);
@@ -133,6 +138,34 @@ impl Worker {
     }
 }
 
+/// How long we have waited for a worker. Time in which we did not run either, as in a paused machine, does not count.
+#[derive(Clone, Copy)]
+pub(super) struct Wait {
+    counted: u64,
+    looked: u64,
+}
+
+impl Wait {
+    pub(super) fn begin(now: u64) -> Self {
+        Self { counted: 0, looked: now }
+    }
+
+    pub(super) fn look(&mut self, now: u64) {
+        self.counted += (now - self.looked).min(2 * LOOK);
+        self.looked = now;
+    }
+
+    /// When [`Self::tick`] is due.
+    pub(super) fn poll_timeout(self) -> u64 {
+        self.looked + LOOK
+    }
+
+    /// `reading`: how long we took to read the files.
+    pub(super) fn is_over(self, reading: u64) -> bool {
+        self.counted >= HANG_TIMEOUT + READINGS * reading
+    }
+}
+
 /// The master of any process, if that is a worker.
 pub(super) fn master_of(pid: u32) -> Option<u32> {
     let line = |pid: u32| std::fs::read(format!("/proc/{pid}/cmdline")).ok();
@@ -141,4 +174,23 @@ pub(super) fn master_of(pid: u32) -> Option<u32> {
     let mut expected = line(parent)?;
     expected.extend(format!("{ROLE_WORD}\0{WORKER_WORD}\0").bytes());
     (line(pid)? == expected).then_some(parent)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_worker_has_ten_seconds_in_which_the_master_runs() {
+        let looks = |pause, reading| {
+            let mut wait = Wait::begin(0);
+            (1..100).find(|number| {
+                wait.look(pause + number * LOOK);
+                wait.is_over(reading)
+            })
+        };
+        assert_eq!(looks(0, 0), Some(20));
+        assert_eq!(looks(0, LOOK), Some(24));
+        assert_eq!(looks(100 * HANG_TIMEOUT, 0), Some(19));
+    }
 }

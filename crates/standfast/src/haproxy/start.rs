@@ -19,9 +19,9 @@ use sys::memory::LargeSteps;
 use sys::signals::{Signal, Signals};
 
 use super::certificate_writer::{self, WritablePaths, WriterClient};
+use super::master::Predecessor;
 use super::record::{Record, Recorder};
 use super::serve::Server;
-use super::upgrade::Predecessor;
 use super::virtual_ips::VirtualIps;
 use super::watched::WatchSocket;
 use super::{child, history, inherit, master, say};

@@ -20,21 +20,19 @@ use serde::{Deserialize, Serialize};
 use status::format::{Format, TooNew};
 use sys::signals::Signal;
 
-use super::child::{InheritedWorker, Worker};
-use super::master::Master;
-use super::orders;
-use super::passing::SocketEndpoint;
-use super::programs::InheritedProgram;
-use super::record::{Record, Recorder};
-use super::reload;
-use super::replacement::Wait;
-use super::start::{self, Read};
+use super::{Master, prepare};
 use crate::cli::haproxy::Options;
+use crate::haproxy::child::{InheritedWorker, Wait, Worker};
+use crate::haproxy::orders;
+use crate::haproxy::passing::SocketEndpoint;
+use crate::haproxy::programs::InheritedProgram;
+use crate::haproxy::record::{Record, Recorder};
+use crate::haproxy::start::{self, Read};
 use crate::process::upgrade::{self, Handover, HandoverMessage};
 
 /// What a master leaves to the program that it becomes. Fields are added, never renamed.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Predecessor {
+pub(in crate::haproxy) struct Predecessor {
     /// The directory that it was started in: relative paths of the command line begin there.
     directory: PathBuf,
     sockets: Vec<(SocketEndpoint, Option<String>, Option<String>, RawFd)>,
@@ -73,7 +71,7 @@ impl HandoverMessage for Predecessor {
 
 impl Predecessor {
     /// What was left to this program, if another one has become it.
-    pub(super) fn take() -> Result<Option<Self>, TooNew> {
+    pub(in crate::haproxy) fn take() -> Result<Option<Self>, TooNew> {
         let entered = std::env::current_dir().ok();
         Ok(upgrade::take_handover()?.map(|message| Self { entered, ..message }))
     }
@@ -82,14 +80,14 @@ impl Predecessor {
     ///
     /// # Errors
     /// Why neither can be run.
-    pub(super) fn prepare(
+    pub(in crate::haproxy) fn prepare(
         &mut self,
         options: &Options,
     ) -> Result<(Read, Record, Listeners), String> {
         let held = self.listeners();
         let running = sys::inherited::take(self.record);
         let of_files = match start::enter_directory(options) {
-            true => reload::prepare(options, Recorder::default(), &held),
+            true => prepare(options, Recorder::default(), &held),
             false => {
                 // Unix sockets, pid file and `chroot` of the configuration in force are there.
                 let _ = self.entered.as_ref().map(std::env::set_current_dir);
@@ -103,7 +101,7 @@ impl Predecessor {
                     format!("{reason}; the running configuration cannot be restored: {error}")
                 })?;
             self.refusal = Some(reason);
-            reload::prepare(options, Recorder::new(record), &held)
+            prepare(options, Recorder::new(record), &held)
         })
     }
 
