@@ -150,8 +150,8 @@ fn judge_proxy(
         // With a keepalived.conf, both together tell more.
         if !scope.elsewhere && failover.is_none() {
             let beside = virtual_ips_beside(path, texts);
-            let usual = VirtualIps::usual();
-            let expected = |ip| beside.contains(&ip) || usual.expect(ip);
+            let of_service = VirtualIps::from_service();
+            let expected = |ip| beside.contains(&ip) || of_service.is_virtual_ip(ip);
             findings
                 .extend(outages::absent(config, |it| machine::can_listen(it) || expected(it.ip())));
         }

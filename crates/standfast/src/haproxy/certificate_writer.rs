@@ -26,8 +26,8 @@ use sys::event_loop::{EventLoop, Interest, Token};
 use sys::process::{Child, Command, Stdio};
 use sys::signals::{Signal, Signals};
 
-use super::history::History;
-use super::passing::send;
+use super::journal::ProxyJournal;
+use super::messages::send;
 use super::start;
 use crate::cli::haproxy::Options;
 use crate::process::ROLE_WORD;
@@ -41,7 +41,7 @@ const NAME: &str = "standfast-files";
 /// The name under which events for the journal come; no file has it. They get no answer.
 const JOURNAL: &str = "";
 /// The name under which the number of a process of `-sf` or `-st` comes that is to be stopped. It gets no answer.
-const PREDECESSOR: &str = ".";
+const STOP_OLD_PROCESS: &str = ".";
 /// The message that brings a file with the states of servers. It gets no answer.
 pub(super) const STATES: &[u8] = b"states";
 /// The start of a message that requests a dedicated socket. The response goes to the channel that it brings.
@@ -49,7 +49,7 @@ const SOCKET: &[u8] = b"\0\0socket";
 /// How long a thread that serves clients waits for that, and then does not ask again, in nanoseconds.
 const SOCKET_TIMEOUT: u64 = 2_000_000_000;
 /// Maximum number of messages that are read together.
-const MOST: usize = 256;
+const MAX_BATCH: usize = 256;
 /// How long the disk may take.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -63,7 +63,7 @@ pub(super) struct WritablePaths {
 }
 
 /// What a proxy said.
-pub(super) enum WorkerMessage {
+pub(super) enum WorkerRequest {
     /// It wanted this written, and it is.
     Written { file: PathBuf, text: String },
     /// An event for the journal.
@@ -71,7 +71,7 @@ pub(super) enum WorkerMessage {
     /// What it knows of its servers.
     States(OwnedFd),
     /// It serves, and may not tell this process of `-sf` or `-st` to stop.
-    Predecessor(u32),
+    StopOldProcess(u32),
 }
 
 impl WritablePaths {
@@ -118,12 +118,12 @@ impl WritablePaths {
 
     /// Does what is asked, and adds it to `all`. `false`: nobody asks any more. The caller must [`confirm`] a file
     /// that is written.
-    pub(super) fn serve(&self, channel: &Channel, all: &mut Vec<WorkerMessage>) -> bool {
+    pub(super) fn serve(&self, channel: &Channel, requests: &mut Vec<WorkerRequest>) -> bool {
         // Whoever is told much looks at other things in between.
-        for _ in 0..MOST {
+        for _ in 0..MAX_BATCH {
             let bytes = match channel.receive() {
                 Ok(Incoming::Message { bytes, descriptors }) if bytes == STATES => {
-                    all.extend(descriptors.into_iter().map(WorkerMessage::States));
+                    requests.extend(descriptors.into_iter().map(WorkerRequest::States));
                     continue;
                 }
                 Ok(Incoming::Message { bytes, mut descriptors }) if bytes.starts_with(SOCKET) => {
@@ -134,15 +134,15 @@ impl WritablePaths {
                 Ok(Incoming::Closed) => return false,
                 Ok(Incoming::Empty) | Err(_) => return true,
             };
-            let asked: Result<(PathBuf, String), _> = postcard::from_bytes(&bytes);
-            let done = match asked {
+            let request: Result<(PathBuf, String), _> = postcard::from_bytes(&bytes);
+            let result = match request {
                 Err(error) => Err(error.to_string()),
                 Ok((file, text)) if file == Path::new(JOURNAL) => {
-                    all.push(WorkerMessage::Event(text));
+                    requests.push(WorkerRequest::Event(text));
                     continue;
                 }
-                Ok((file, pid)) if file == Path::new(PREDECESSOR) => {
-                    all.extend(pid.parse().map(WorkerMessage::Predecessor));
+                Ok((file, pid)) if file == Path::new(STOP_OLD_PROCESS) => {
+                    requests.extend(pid.parse().map(WorkerRequest::StopOldProcess));
                     continue;
                 }
                 Ok((file, _)) if !self.files.contains(&file) => Err(
@@ -152,14 +152,14 @@ impl WritablePaths {
                 ),
                 Ok((file, text)) => match sys::fsafe::replace_key(&file, text.as_bytes()) {
                     Ok(()) => {
-                        all.push(WorkerMessage::Written { file, text });
+                        requests.push(WorkerRequest::Written { file, text });
                         Ok(())
                     }
                     Err(error) => Err(error.to_string()),
                 },
             };
-            if done.is_err() {
-                answer(channel, &done);
+            if result.is_err() {
+                respond(channel, &result);
             }
         }
         true
@@ -168,19 +168,19 @@ impl WritablePaths {
 
 /// Says that the file is written.
 pub(super) fn confirm(channel: &Channel) {
-    answer(channel, &Ok(()));
+    respond(channel, &Ok(()));
 }
 
-fn answer(channel: &Channel, done: &Result<(), String>) {
+fn respond(channel: &Channel, result: &Result<(), String>) {
     // Who does not hear it asks again.
-    let _ = postcard::to_stdvec(done).map(|answer| channel.send(&answer, &[]));
+    let _ = postcard::to_stdvec(result).map(|response| channel.send(&response, &[]));
 }
 
 /// Sends an event for the journal; waits while the channel is full.
 ///
 /// # Errors
 /// The master has gone, or does not read.
-pub(super) fn tell(channel: &Channel, event: &str) -> io::Result<()> {
+pub(super) fn send_event(channel: &Channel, event: &str) -> io::Result<()> {
     let bytes = postcard::to_stdvec(&(JOURNAL, event)).map_err(io::Error::other)?;
     send(channel, &bytes, &[])
 }
@@ -189,8 +189,9 @@ pub(super) fn tell(channel: &Channel, event: &str) -> io::Result<()> {
 ///
 /// # Errors
 /// The child has gone, or does not read.
-pub(super) fn relieve(channel: &Channel, pid: u32) -> io::Result<()> {
-    let bytes = postcard::to_stdvec(&(PREDECESSOR, pid.to_string())).map_err(io::Error::other)?;
+pub(super) fn request_stop(channel: &Channel, pid: u32) -> io::Result<()> {
+    let bytes =
+        postcard::to_stdvec(&(STOP_OLD_PROCESS, pid.to_string())).map_err(io::Error::other)?;
     send(channel, &bytes, &[])
 }
 
@@ -252,7 +253,7 @@ impl WriterClient {
     pub(super) fn start(
         config: &Config,
         options: &Options,
-        journal: bool,
+        has_journal: bool,
     ) -> Result<(Self, Channel), String> {
         let failed = |error: io::Error| error.to_string();
         let command = Command::itself()
@@ -264,8 +265,8 @@ impl WriterClient {
             .env_remove("NOTIFY_SOCKET");
         let ChildHandle { process, channel, .. } =
             Channel::pair().and_then(|pair| ChildHandle::spawn(command, pair)).map_err(failed)?;
-        let task = postcard::to_stdvec(&(WritablePaths::new(config), options, journal));
-        send(&channel, &task.map_err(|error| error.to_string())?, &[]).map_err(failed)?;
+        let setup = postcard::to_stdvec(&(WritablePaths::new(config), options, has_journal));
+        send(&channel, &setup.map_err(|error| error.to_string())?, &[]).map_err(failed)?;
         let events = channel.try_clone().map_err(failed)?;
         Ok((Self { channel: Mutex::new(channel), _child: Some(process) }, events))
     }
@@ -277,8 +278,8 @@ impl proxy::acme::Keeper for WriterClient {
         let channel = self.channel.lock().unwrap_or_else(PoisonError::into_inner);
         // An answer that came too late.
         while let Ok(Incoming::Message { .. }) = channel.receive() {}
-        let asked = postcard::to_stdvec(&(file, pem)).map_err(|error| error.to_string())?;
-        send(&channel, &asked, &[]).map_err(failed)?;
+        let request = postcard::to_stdvec(&(file, pem)).map_err(|error| error.to_string())?;
+        send(&channel, &request, &[]).map_err(failed)?;
         let mut events = EventLoop::new(Clock::Monotonic).map_err(failed)?;
         events.register(&*channel, Token(0), Interest::Readable).map_err(failed)?;
         let deadline =
@@ -286,8 +287,8 @@ impl proxy::acme::Keeper for WriterClient {
         loop {
             match channel.receive().map_err(failed)? {
                 Incoming::Message { bytes, .. } => {
-                    let done: Result<Result<(), String>, _> = postcard::from_bytes(&bytes);
-                    return done.map_err(|error| error.to_string())?;
+                    let result: Result<Result<(), String>, _> = postcard::from_bytes(&bytes);
+                    return result.map_err(|error| error.to_string())?;
                 }
                 Incoming::Closed => {
                     return Err("the certificate writer process has exited".to_owned());
@@ -311,7 +312,7 @@ pub(crate) fn run() -> u8 {
         let mut events = EventLoop::new(Clock::Monotonic)?;
         events.register(&channel, Token(0), Interest::Readable)?;
         // The first message says which files there are. None that comes later can.
-        let (writable_paths, options, journal): (WritablePaths, Options, bool) = loop {
+        let (writable_paths, options, has_journal): (WritablePaths, Options, bool) = loop {
             events.wait(None, &mut Vec::new())?;
             match channel.receive()? {
                 Incoming::Message { bytes, .. } => {
@@ -321,26 +322,28 @@ pub(crate) fn run() -> u8 {
                 Incoming::Empty => {}
             }
         };
-        let mut predecessors: Vec<_> = start::predecessors(&options).collect();
-        let mut history = journal.then(|| History::start(&options, false));
+        let mut old_processes: Vec<_> = start::old_processes(&options).collect();
+        let mut journal = has_journal.then(|| ProxyJournal::start(&options, false));
         loop {
-            let mut heard = Vec::new();
-            let goes_on = writable_paths.serve(&channel, &mut heard);
-            for it in heard {
-                match (it, &mut history) {
-                    (WorkerMessage::Event(event), Some(history)) => history.hear(&event),
-                    (WorkerMessage::Written { .. }, _) => confirm(&channel),
+            let mut requests = Vec::new();
+            let is_open = writable_paths.serve(&channel, &mut requests);
+            for it in requests {
+                match (it, &mut journal) {
+                    (WorkerRequest::Event(event), Some(journal)) => {
+                        journal.record_worker_event(&event)
+                    }
+                    (WorkerRequest::Written { .. }, _) => confirm(&channel),
                     // Only those of the command line, and each of them once.
-                    (WorkerMessage::Predecessor(pid), _) => {
-                        for (pid, signal) in predecessors.extract_if(.., |it| it.0 == pid) {
+                    (WorkerRequest::StopOldProcess(pid), _) => {
+                        for (pid, signal) in old_processes.extract_if(.., |it| it.0 == pid) {
                             let _ = sys::process::signal(pid, signal);
                         }
                     }
                     _ => {}
                 }
             }
-            if !goes_on {
-                history.iter_mut().for_each(History::ended);
+            if !is_open {
+                journal.iter_mut().for_each(ProxyJournal::proxy_exited);
                 return Ok(());
             }
             events.wait(None, &mut Vec::new())?;
@@ -359,13 +362,14 @@ mod tests {
 
     #[test]
     fn only_files_of_the_configuration_are_written_and_keep_their_mode() {
-        let folder = std::env::temp_dir().join(format!("standfast-keeper-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).unwrap();
-        let (file, link) = (folder.join("a.pem"), folder.join("link.pem"));
+        let directory =
+            std::env::temp_dir().join(format!("standfast-keeper-{}", std::process::id()));
+        std::fs::create_dir_all(&directory).unwrap();
+        let (file, link) = (directory.join("a.pem"), directory.join("link.pem"));
         std::fs::write(&file, "-----BEGIN PRIVATE KEY-----").unwrap();
         std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o640)).unwrap();
         std::os::unix::fs::symlink(&file, &link).unwrap();
-        let new = folder.join("new.pem");
+        let new = directory.join("new.pem");
         let writable_paths =
             WritablePaths { files: [link.clone(), new.clone()].into(), ..WritablePaths::default() };
         let (ours, theirs) = Channel::pair().unwrap();
@@ -375,13 +379,13 @@ mod tests {
             let mut written = 0;
             loop {
                 events.wait(None, &mut Vec::new()).unwrap();
-                let mut done = Vec::new();
-                let goes_on = writable_paths.serve(&theirs, &mut done);
-                written += done.len();
-                for _ in done {
+                let mut result = Vec::new();
+                let is_open = writable_paths.serve(&theirs, &mut result);
+                written += result.len();
+                for _ in result {
                     confirm(&theirs);
                 }
-                if !goes_on {
+                if !is_open {
                     return written;
                 }
             }
@@ -389,15 +393,15 @@ mod tests {
         let writer_client = WriterClient::new(ours);
         assert_eq!(writer_client.keep(&link, "text"), Ok(()));
         assert_eq!(writer_client.keep(&new, "text"), Ok(()));
-        assert!(writer_client.keep(&folder.join("other"), "text").is_err());
-        tell(&writer_client.channel.lock().unwrap(), "an event").unwrap();
+        assert!(writer_client.keep(&directory.join("other"), "text").is_err());
+        send_event(&writer_client.channel.lock().unwrap(), "an event").unwrap();
         drop(writer_client);
         assert_eq!(serving.join().unwrap(), 3);
         let mode = |file: &Path| std::fs::metadata(file).unwrap().mode() & 0o777;
         assert_eq!((std::fs::read_to_string(&file).unwrap(), mode(&file)), ("text".into(), 0o640));
         assert_eq!(mode(&new), 0o600);
         assert!(link.is_symlink());
-        std::fs::remove_dir_all(&folder).unwrap();
+        std::fs::remove_dir_all(&directory).unwrap();
     }
 
     #[test]
@@ -415,9 +419,9 @@ mod tests {
             let socket = UdpSocket::from(descriptors.remove(0));
             io::Result::Ok((socket.local_addr()?, socket.peer_addr()?))
         };
-        let elsewhere = "127.0.0.2".parse().unwrap();
-        assert_eq!(bind((None, known, client, Some(elsewhere))).unwrap(), (known, client));
-        for (namespace, ip) in [(None, elsewhere), (Some("other".to_owned()), known.ip())] {
+        let other_ip = "127.0.0.2".parse().unwrap();
+        assert_eq!(bind((None, known, client, Some(other_ip))).unwrap(), (known, client));
+        for (namespace, ip) in [(None, other_ip), (Some("other".to_owned()), known.ip())] {
             let refused = bind((namespace, SocketAddr::new(ip, known.port()), client, None));
             assert_eq!(refused.unwrap_err().kind(), io::ErrorKind::PermissionDenied);
         }

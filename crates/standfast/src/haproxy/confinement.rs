@@ -7,17 +7,17 @@ use std::path::PathBuf;
 
 use haproxy_cfg::cpus::CpuMap;
 use haproxy_cfg::model::Config;
-use haproxy_cfg::model::global::{Capability as Asked, is_auto_root};
+use haproxy_cfg::model::global::{Capability as ConfiguredCapability, is_auto_root};
 use sys::caps::{self, Capability};
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Confinement {
     root: Option<PathBuf>,
     /// Device and inode of that folder: a worker stays in it when its name comes to mean another one.
-    folder: Option<(u64, u64)>,
+    root_identity: Option<(u64, u64)>,
     uid: Option<u32>,
     gid: Option<u32>,
-    capabilities: Vec<Asked>,
+    capabilities: Vec<ConfiguredCapability>,
     core_dumps: bool,
     allows_setuid: bool,
     threads: Option<u32>,
@@ -29,11 +29,11 @@ pub(super) struct Confinement {
 impl Confinement {
     pub(super) fn of(config: &Config) -> Self {
         let global = &config.global;
-        let hidden = global.chroot.iter().flat_map(|_| proxy::listen::namespaces(config));
-        let folder = global.chroot.as_ref().and_then(|it| it.metadata().ok());
+        let opened_early = global.chroot.iter().flat_map(|_| proxy::listen::namespaces(config));
+        let root_identity = global.chroot.as_ref().and_then(|it| it.metadata().ok());
         Self {
             root: global.chroot.clone(),
-            folder: folder.filter(Metadata::is_dir).map(|it| (it.dev(), it.ino())),
+            root_identity: root_identity.filter(Metadata::is_dir).map(|it| (it.dev(), it.ino())),
             uid: global.uid,
             gid: global.gid,
             capabilities: global.capabilities.clone(),
@@ -41,7 +41,9 @@ impl Confinement {
             allows_setuid: global.wants_setuid,
             threads: global.threads,
             processors: global.processors.clone(),
-            namespaces: hidden.map(|name| (name.to_owned(), sys::netns::identity(name))).collect(),
+            namespaces: opened_early
+                .map(|name| (name.to_owned(), sys::netns::identity(name)))
+                .collect(),
         }
     }
 
@@ -49,7 +51,7 @@ impl Confinement {
     pub(super) fn next(&self, config: &Config) -> Self {
         let mut next = Self::of(config);
         if next.root == self.root {
-            next.folder = next.folder.or(self.folder);
+            next.root_identity = next.root_identity.or(self.root_identity);
         }
         next
     }
@@ -60,7 +62,7 @@ impl Confinement {
     }
 
     /// Why a child of this process could not begin with it.
-    pub(super) fn obstacle(&self) -> Option<String> {
+    pub(super) fn start_error(&self) -> Option<String> {
         if let Some(root) = self.root.as_ref().filter(|it| !is_auto_root(it) && !it.is_dir()) {
             return Some(format!("the `chroot` directory {} does not exist", root.display()));
         }

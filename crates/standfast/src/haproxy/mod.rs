@@ -27,23 +27,23 @@
 //! | messages from master to worker | `passing`, `record` |
 
 mod certificate_writer;
-mod child;
 mod confinement;
-mod history;
-mod inherit;
+mod help;
+mod journal;
 mod master;
-mod notices;
-mod orders;
-mod passing;
+mod master_cli;
+mod messages;
 mod programs;
 mod record;
-mod say;
 mod serve;
+mod signal_logs;
+mod socket_transfer;
 mod start;
-mod texts;
+mod stderr;
+mod tracking_socket;
 mod virtual_ips;
-mod watched;
 mod worker;
+mod worker_handle;
 
 use std::mem::ManuallyDrop;
 
@@ -61,11 +61,11 @@ pub(crate) fn run(args: &[String]) -> u8 {
         Ok(Action::Run(options)) => start::run(*options),
         Ok(Action::Check(options)) => check(&options),
         Ok(Action::Condition(text)) => condition(&text),
-        Ok(Action::Version { long }) => crate::print(&texts::version(long)),
-        Ok(Action::Keywords) => crate::print(&texts::keywords()),
+        Ok(Action::Version { long }) => crate::print(&help::version(long)),
+        Ok(Action::Keywords) => crate::print(&help::keywords()),
         Err(_) => {
-            let _ = crate::print(&texts::version(false));
-            eprint!("{}", texts::USAGE);
+            let _ = crate::print(&help::version(false));
+            eprint!("{}", help::USAGE);
             1
         }
     }
@@ -77,12 +77,12 @@ pub(crate) fn can_run(args: &[String]) -> Result<(), String> {
         return Err("invalid command line".to_owned());
     };
     let options = Options { quiet: true, verbose: false, ..*options };
-    let read = examine(&options)?;
+    let loaded = read_and_report(&options)?;
     // The master would keep such a file for each later worker, though the one before goes on.
-    let too_many = || start::connections(&options, &read.config).err();
-    match confinement::Confinement::of(&read.config).obstacle().or_else(too_many) {
-        Some(obstacle) => Err(format!("cannot start a new worker: {obstacle}")),
-        None if read.verdict == Verdict::Good => Ok(()),
+    let limit_error = || start::max_connections(&options, &loaded.config).err();
+    match confinement::Confinement::of(&loaded.config).start_error().or_else(limit_error) {
+        Some(start_error) => Err(format!("cannot start a new worker: {start_error}")),
+        None if loaded.verdict == Verdict::Good => Ok(()),
         None => Err("there is nothing to listen on".to_owned()),
     }
 }
@@ -91,36 +91,36 @@ pub(crate) fn can_run(args: &[String]) -> Result<(), String> {
 ///
 /// # Errors
 /// The first one that it has.
-fn examine(options: &Options) -> Result<ManuallyDrop<start::Read>, String> {
+fn read_and_report(options: &Options) -> Result<ManuallyDrop<start::LoadedConfig>, String> {
     crate::called::hide();
-    say::start(options.quiet && !options.verbose, false);
-    say::wait_for_reader();
+    stderr::init(options.quiet && !options.verbose, false);
+    stderr::wait_for_reader();
     if !start::enter_directory(options) {
         return Err("cannot change to the -C directory".to_owned());
     }
     // The process exits anyway: do not free memory piece by piece.
-    start::read(options, &System).map(ManuallyDrop::new)
+    start::read_config(options, &System).map(ManuallyDrop::new)
 }
 
 /// `-c`: 0 if the configuration is valid, 1 if not, 2 if it has no listeners.
 fn check(options: &Options) -> u8 {
-    let Ok(read) = examine(options) else { return 1 };
-    let text = match read.verdict {
+    let Ok(loaded) = read_and_report(options) else { return 1 };
+    let text = match loaded.verdict {
         Verdict::NoListener => {
             "Configuration file has no error but will not start (no listener) => exit(2).\n"
         }
-        _ if read.has_warnings => "Warnings were found.\nConfiguration file is valid\n",
+        _ if loaded.has_warnings => "Warnings were found.\nConfiguration file is valid\n",
         _ => "Configuration file is valid\n",
     };
-    if !start::is_quiet(options, &read.config) {
+    if !start::is_quiet(options, &loaded.config) {
         let _ = crate::print(text);
     }
-    read.verdict.exit_code()
+    loaded.verdict.exit_code()
 }
 
 /// `-cc`: 0 if the condition is true, 1 if not, 2 if it is invalid.
 fn condition(text: &str) -> u8 {
-    say::start(false, false);
+    stderr::init(false, false);
     match haproxy_cfg::holds(text, &System) {
         Ok(holds) => u8::from(!holds),
         Err(error) => {

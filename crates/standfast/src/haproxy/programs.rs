@@ -31,7 +31,7 @@ struct Running {
 
 /// A program's state for clients of the runtime API.
 #[derive(Clone, Debug)]
-pub(super) struct Shown {
+pub(super) struct ProgramEntry {
     pub(super) name: String,
     pub(super) pid: u32,
     pub(super) since: Instant,
@@ -84,16 +84,16 @@ impl Programs {
 
     /// On reload: tells the programs of earlier configurations to stop. One that stays hears of each reload in this way, as
     /// the Data Plane API does.
-    pub(super) fn retire(&mut self, signal: i32) {
+    pub(super) fn signal_reload(&mut self, signal: i32) {
         for running in &mut self.0 {
             running.outlived += 1;
-            tell(running, signal);
+            send_signal(running, signal);
         }
     }
 
     /// Sends a signal to all.
     pub(super) fn signal(&self, signal: i32) {
-        self.0.iter().for_each(|running| tell(running, signal));
+        self.0.iter().for_each(|running| send_signal(running, signal));
     }
 
     /// How many there are.
@@ -118,9 +118,12 @@ impl Programs {
             let Ok(status) = running.child.wait() else { return false };
             let (kind, pid) =
                 (if running.outlived > 0 { "Former" } else { "Current" }, running.child.id());
-            let text =
-                format!("{kind} program '{}' ({pid}) exited with {}", running.name, said(status));
-            match code(status) {
+            let text = format!(
+                "{kind} program '{}' ({pid}) exited with {}",
+                running.name,
+                describe_exit(status)
+            );
+            match exit_code(status) {
                 // SIGINT and SIGTERM: somebody has stopped it on purpose.
                 0 | 130 | 143 => log::warn!("{text}"),
                 _ if running.outlived > 0 => log::warn!("{text}"),
@@ -135,16 +138,16 @@ impl Programs {
     }
 
     /// For `show proc`.
-    pub(super) fn shown(&self) -> Vec<Shown> {
-        let show = |it: &Running| {
+    pub(super) fn entries(&self) -> Vec<ProgramEntry> {
+        let entry = |it: &Running| {
             let (name, pid) = (it.name.clone(), it.child.id());
-            Shown { name, pid, since: it.since, outlived: it.outlived }
+            ProgramEntry { name, pid, since: it.since, outlived: it.outlived }
         };
-        self.0.iter().map(show).collect()
+        self.0.iter().map(entry).collect()
     }
 }
 
-fn tell(running: &Running, signal: i32) {
+fn send_signal(running: &Running, signal: i32) {
     if let Err(error) = running.child.signal(signal) {
         log::warn!("cannot send signal {signal} to program '{}': {error}", running.name);
     }
@@ -172,13 +175,13 @@ fn spawn(program: &Program) -> Result<Child, String> {
 }
 
 /// As in a shell: 128 plus the signal number if there is no exit status.
-pub(super) fn code(status: ExitStatus) -> u8 {
+pub(super) fn exit_code(status: ExitStatus) -> u8 {
     let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default());
     u8::try_from(code).unwrap_or(u8::MAX)
 }
 
 /// `code 143 (Terminated)`
-pub(super) fn said(status: ExitStatus) -> String {
+pub(super) fn describe_exit(status: ExitStatus) -> String {
     let cause = match status.signal() {
         None => "Exit",
         Some(1) => "Hangup",
@@ -190,7 +193,7 @@ pub(super) fn said(status: ExitStatus) -> String {
         Some(15) => "Terminated",
         Some(_) => "Signal",
     };
-    format!("code {} ({cause})", code(status))
+    format!("code {} ({cause})", exit_code(status))
 }
 
 /// Its environment, each as `NAME=VALUE`. Only the master talks to systemd.

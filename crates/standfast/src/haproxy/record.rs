@@ -11,12 +11,12 @@ use haproxy_cfg::{Environment, System};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use status::daemon::ConfigurationFile;
 
-use super::history::is_configuration;
+use super::journal::is_configuration;
 
 /// Questions and their answers.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Record {
-    files: BTreeMap<PathBuf, Result<Content, Unread>>,
+    files: BTreeMap<PathBuf, Result<Content, RecordedError>>,
     folders: BTreeMap<PathBuf, Option<Vec<PathBuf>>>,
     variables: BTreeMap<String, Option<String>>,
     users: BTreeMap<String, Option<u32>>,
@@ -48,7 +48,7 @@ impl<'de> Deserialize<'de> for Content {
 
 /// A serialisable [`ReadError`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-enum Unread {
+enum RecordedError {
     Missing,
     Directory,
     NotRegular,
@@ -56,7 +56,7 @@ enum Unread {
     Other(String),
 }
 
-impl From<ReadError> for Unread {
+impl From<ReadError> for RecordedError {
     fn from(error: ReadError) -> Self {
         match error {
             ReadError::Missing => Self::Missing,
@@ -68,14 +68,14 @@ impl From<ReadError> for Unread {
     }
 }
 
-impl From<Unread> for ReadError {
-    fn from(error: Unread) -> Self {
+impl From<RecordedError> for ReadError {
+    fn from(error: RecordedError) -> Self {
         match error {
-            Unread::Missing => Self::Missing,
-            Unread::Directory => Self::Directory,
-            Unread::NotRegular => Self::NotRegular,
-            Unread::TooLarge => Self::TooLarge,
-            Unread::Other(reason) => Self::Other(reason),
+            RecordedError::Missing => Self::Missing,
+            RecordedError::Directory => Self::Directory,
+            RecordedError::NotRegular => Self::NotRegular,
+            RecordedError::TooLarge => Self::TooLarge,
+            RecordedError::Other(reason) => Self::Other(reason),
         }
     }
 }
@@ -88,11 +88,11 @@ impl Record {
 
     /// The files of the configuration itself, in the order of their names. `given`: the files and folders
     /// on the command line.
-    pub(super) fn configuration(&self, given: &[PathBuf]) -> Vec<ConfigurationFile> {
+    pub(super) fn configuration(&self, config_paths: &[PathBuf]) -> Vec<ConfigurationFile> {
         let mut all = Vec::new();
         for (file, text) in &self.files {
             if let Ok(Content(text)) = text
-                && is_configuration(file, given)
+                && is_configuration(file, config_paths)
                 && let Ok(text) = textfile::decode(text)
             {
                 let text = String::from_utf8_lossy(&text).into_owned();
@@ -103,10 +103,10 @@ impl Record {
     }
 
     /// A copy for [`Self::refresh`], without the contents that this replaces.
-    pub(super) fn outline(&self, given: &[PathBuf]) -> Self {
+    pub(super) fn without_auxiliary_files(&self, config_paths: &[PathBuf]) -> Self {
         let files = self.files.iter().map(|(file, text)| {
-            let is_kept = is_configuration(file, given);
-            (file.clone(), if is_kept { text.clone() } else { Err(Unread::Missing) })
+            let is_kept = is_configuration(file, config_paths);
+            (file.clone(), if is_kept { text.clone() } else { Err(RecordedError::Missing) })
         });
         Self {
             files: files.collect(),
@@ -122,15 +122,15 @@ impl Record {
 
     /// Reads certificates, maps and other files that the configuration names again. `given`: the files and folders on
     /// the command line.
-    pub(super) fn refresh(&mut self, given: &[PathBuf]) {
+    pub(super) fn refresh(&mut self, config_paths: &[PathBuf]) {
         for (path, entries) in &mut self.folders {
-            if !given.contains(path) {
+            if !config_paths.contains(path) {
                 *entries = System.folder(path);
             }
         }
         for (file, text) in &mut self.files {
-            if !is_configuration(file, given) {
-                *text = System.read(file).map(Content).map_err(Unread::from);
+            if !is_configuration(file, config_paths) {
+                *text = System.read(file).map(Content).map_err(RecordedError::from);
             }
         }
         for (path, real) in &mut self.real_paths {
@@ -139,7 +139,7 @@ impl Record {
     }
 
     /// Whether files and folders hold the same in both.
-    pub(super) fn has_files_of(&self, other: &Self) -> bool {
+    pub(super) fn has_same_files(&self, other: &Self) -> bool {
         self.files == other.files && self.folders == other.folders
     }
 
@@ -156,8 +156,8 @@ impl Record {
 /// Anything that was not recorded does not exist.
 impl Environment for Record {
     fn read(&self, path: &Path) -> Result<Vec<u8>, ReadError> {
-        let answer = self.files.get(path).cloned().unwrap_or(Err(Unread::Missing));
-        answer.map(|it| it.0).map_err(ReadError::from)
+        let result = self.files.get(path).cloned().unwrap_or(Err(RecordedError::Missing));
+        result.map(|it| it.0).map_err(ReadError::from)
     }
 
     fn folder(&self, path: &Path) -> Option<Vec<PathBuf>> {
@@ -191,19 +191,20 @@ impl Environment for Record {
 
 /// A refreshed record, and the disk for what its folders and lists did not name before.
 #[derive(Debug)]
-pub(super) struct Renewed<'a> {
+pub(super) struct Refreshed<'a> {
     pub(super) record: &'a Record,
     /// The files and folders on the command line.
-    pub(super) given: &'a [PathBuf],
+    pub(super) config_paths: &'a [PathBuf],
 }
 
-impl Environment for Renewed<'_> {
+impl Environment for Refreshed<'_> {
     fn seconds(&self) -> Option<i64> {
         System.seconds()
     }
 
     fn read(&self, path: &Path) -> Result<Vec<u8>, ReadError> {
-        let is_known = self.record.files.contains_key(path) || is_configuration(path, self.given);
+        let is_known =
+            self.record.files.contains_key(path) || is_configuration(path, self.config_paths);
         if is_known { self.record.read(path) } else { System.read(path) }
     }
 
@@ -238,8 +239,8 @@ impl Environment for Renewed<'_> {
 
 /// Asks the running system, or another world, and records the answers.
 #[derive(Debug)]
-pub(super) struct Recorder<W = System> {
-    world: W,
+pub(super) struct Recorder<E = System> {
+    environment: E,
     record: RefCell<Record>,
 }
 
@@ -249,10 +250,10 @@ impl Default for Recorder {
     }
 }
 
-impl<W> Recorder<W> {
+impl<E> Recorder<E> {
     /// Asks this one.
-    pub(super) fn new(world: W) -> Self {
-        Self { world, record: RefCell::default() }
+    pub(super) fn new(environment: E) -> Self {
+        Self { environment, record: RefCell::default() }
     }
 
     /// What was asked.
@@ -261,67 +262,67 @@ impl<W> Recorder<W> {
     }
 }
 
-impl<W: Environment> Environment for Recorder<W> {
+impl<E: Environment> Environment for Recorder<E> {
     fn seconds(&self) -> Option<i64> {
-        self.world.seconds()
+        self.environment.seconds()
     }
 
     fn has_namespace(&self, name: &str) -> bool {
-        self.world.has_namespace(name)
+        self.environment.has_namespace(name)
     }
 
     fn read(&self, path: &Path) -> Result<Vec<u8>, ReadError> {
-        let answer = self.world.read(path);
-        let kept = answer.clone().map(Content).map_err(Unread::from);
-        self.record.borrow_mut().files.insert(path.into(), kept);
-        answer
+        let result = self.environment.read(path);
+        let recorded = result.clone().map(Content).map_err(RecordedError::from);
+        self.record.borrow_mut().files.insert(path.into(), recorded);
+        result
     }
 
     fn folder(&self, path: &Path) -> Option<Vec<PathBuf>> {
-        let answer = self.world.folder(path);
-        self.record.borrow_mut().folders.insert(path.into(), answer.clone());
-        answer
+        let result = self.environment.folder(path);
+        self.record.borrow_mut().folders.insert(path.into(), result.clone());
+        result
     }
 
     fn real_path(&self, path: &Path) -> PathBuf {
-        let answer = self.world.real_path(path);
-        self.record.borrow_mut().real_paths.insert(path.into(), answer.clone());
-        answer
+        let result = self.environment.real_path(path);
+        self.record.borrow_mut().real_paths.insert(path.into(), result.clone());
+        result
     }
 
     fn variable(&self, name: &str) -> Option<String> {
-        let answer = self.world.variable(name);
-        self.record.borrow_mut().variables.insert(name.into(), answer.clone());
-        answer
+        let result = self.environment.variable(name);
+        self.record.borrow_mut().variables.insert(name.into(), result.clone());
+        result
     }
 
     fn user(&self, name: &str) -> Option<u32> {
-        let answer = self.world.user(name);
-        self.record.borrow_mut().users.insert(name.into(), answer);
-        answer
+        let result = self.environment.user(name);
+        self.record.borrow_mut().users.insert(name.into(), result);
+        result
     }
 
     fn group(&self, name: &str) -> Option<u32> {
-        let answer = self.world.group(name);
-        self.record.borrow_mut().groups.insert(name.into(), answer);
-        answer
+        let result = self.environment.group(name);
+        self.record.borrow_mut().groups.insert(name.into(), result);
+        result
     }
 
     fn addresses(&self, host: &str) -> Vec<IpAddr> {
-        let answer = self.world.addresses(host);
+        let result = self.environment.addresses(host);
         let mut record = self.record.borrow_mut();
-        let kept = record.hosts.entry(host.into()).or_default();
+        let recorded = record.hosts.entry(host.into()).or_default();
         // The worker gets one answer for all lines with this name: a failure must not replace what earlier ones have got.
-        if !answer.is_empty() {
-            *kept = answer;
+        if !result.is_empty() {
+            *recorded = result;
         }
-        kept.clone()
+        recorded.clone()
     }
 
     fn host_name(&self) -> String {
-        let answer = self.world.host_name();
-        self.record.borrow_mut().host_name.clone_from(&answer);
-        answer
+        let result = self.environment.host_name();
+        self.record.borrow_mut().host_name.clone_from(&result);
+        result
     }
 }
 
@@ -330,82 +331,89 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_keeps_its_address_when_a_later_look_up_fails() {
+    fn host_keeps_its_address_when_a_later_lookup_fails() {
         let address = IpAddr::from([198, 51, 100, 1]);
         let mut recorder = Recorder::new(Record::default());
         assert!(recorder.addresses("web").is_empty());
-        recorder.world.hosts.insert("web".to_owned(), vec![address]);
+        recorder.environment.hosts.insert("web".to_owned(), vec![address]);
         assert_eq!(recorder.addresses("web"), [address]);
-        recorder.world.hosts.clear();
+        recorder.environment.hosts.clear();
         assert_eq!(recorder.addresses("web"), [address]);
         assert_eq!(recorder.into_record().addresses("web"), [address]);
     }
 
     #[test]
-    fn a_record_answers_as_the_system_did() {
+    fn record_replays_the_results_of_the_system() {
         let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("Cargo.toml");
         let folder = file.parent().unwrap();
         let recorder = Recorder::default();
-        let asked = |world: &dyn Environment| {
+        let query = |environment: &dyn Environment| {
             (
-                world.read(&file).map(|bytes| bytes.len()),
-                world.read(folder),
-                world.read(Path::new("/no/such/file")),
-                world.folder(folder),
-                (world.variable("PATH"), world.user("root"), world.group("nobody-has-this")),
-                (world.addresses("127.0.0.1"), world.host_name()),
+                environment.read(&file).map(|bytes| bytes.len()),
+                environment.read(folder),
+                environment.read(Path::new("/no/such/file")),
+                environment.folder(folder),
+                (
+                    environment.variable("PATH"),
+                    environment.user("root"),
+                    environment.group("nobody-has-this"),
+                ),
+                (environment.addresses("127.0.0.1"), environment.host_name()),
             )
         };
-        let answers = asked(&recorder);
-        assert!(answers.0.is_ok() && answers.1 == Err(ReadError::Directory));
+        let results = query(&recorder);
+        assert!(results.0.is_ok() && results.1 == Err(ReadError::Directory));
         let bytes = postcard::to_stdvec(&recorder.into_record()).unwrap();
         let record: Record = postcard::from_bytes(&bytes).unwrap();
-        assert_eq!(asked(&record), answers);
+        assert_eq!(query(&record), results);
     }
 
     /// Other versions of the program read and write it so.
     #[test]
-    fn a_file_is_passed_as_a_list_of_its_bytes() {
+    fn file_content_is_encoded_as_a_list_of_bytes() {
         let bytes: Vec<u8> = (0..=255).collect();
-        let passed = postcard::to_stdvec(&bytes).unwrap();
-        assert_eq!(postcard::to_stdvec(&Content(bytes.clone())).unwrap(), passed);
-        assert_eq!(postcard::from_bytes::<Content>(&passed).unwrap(), Content(bytes.clone()));
-        let passed = serde_json::to_vec(&bytes).unwrap();
-        assert_eq!(serde_json::to_vec(&Content(bytes.clone())).unwrap(), passed);
-        assert_eq!(serde_json::from_slice::<Content>(&passed).unwrap(), Content(bytes));
+        let encoded = postcard::to_stdvec(&bytes).unwrap();
+        assert_eq!(postcard::to_stdvec(&Content(bytes.clone())).unwrap(), encoded);
+        assert_eq!(postcard::from_bytes::<Content>(&encoded).unwrap(), Content(bytes.clone()));
+        let encoded = serde_json::to_vec(&bytes).unwrap();
+        assert_eq!(serde_json::to_vec(&Content(bytes.clone())).unwrap(), encoded);
+        assert_eq!(serde_json::from_slice::<Content>(&encoded).unwrap(), Content(bytes));
     }
 
     #[test]
-    fn certificates_and_maps_are_renewed_and_the_configuration_stays() {
+    fn refresh_rereads_maps_but_not_the_configuration() {
         let folder = std::env::temp_dir().join(format!("standfast-record-{}", std::process::id()));
         std::fs::create_dir_all(&folder).unwrap();
         let [text, map] = ["haproxy.cfg", "hosts.map"].map(|name| folder.join(name));
         let write = |content| [&text, &map].map(|file| std::fs::write(file, content).unwrap());
         write("old");
         let recorder = Recorder::default();
-        let read = |world: &dyn Environment| [&text, &map].map(|file| world.read(file).unwrap());
+        let read = |environment: &dyn Environment| {
+            [&text, &map].map(|file| environment.read(file).unwrap())
+        };
         read(&recorder);
-        let (record, given) = (recorder.into_record(), [text.clone()]);
-        let mut fresh = record.outline(&given);
-        fresh.refresh(&given);
-        assert!(fresh.has_files_of(&record));
+        let (record, config_paths) = (recorder.into_record(), [text.clone()]);
+        let mut fresh = record.without_auxiliary_files(&config_paths);
+        fresh.refresh(&config_paths);
+        assert!(fresh.has_same_files(&record));
         write("new");
-        fresh.refresh(&given);
-        assert!(!fresh.has_files_of(&record));
+        fresh.refresh(&config_paths);
+        assert!(!fresh.has_same_files(&record));
         write("not read again");
-        let renewed = Renewed { record: &fresh, given: &given };
-        assert_eq!(read(&renewed), [b"old", b"new"]);
+        let refreshed = Refreshed { record: &fresh, config_paths: &config_paths };
+        assert_eq!(read(&refreshed), [b"old", b"new"]);
         std::fs::remove_dir_all(&folder).unwrap();
     }
 
     #[test]
-    fn a_worker_gets_a_file_whose_name_is_no_utf8() {
+    fn file_name_that_is_not_utf8_is_recorded() {
         use std::os::unix::ffi::OsStrExt as _;
         let folder = std::env::temp_dir().join(format!("standfast-latin-{}", std::process::id()));
         std::fs::create_dir_all(&folder).unwrap();
         std::fs::write(folder.join(std::ffi::OsStr::from_bytes(b"m\xfcller.pem")), "text").unwrap();
-        let read =
-            |world: &dyn Environment| world.read(&world.folder(&folder).unwrap()[0]).unwrap();
+        let read = |environment: &dyn Environment| {
+            environment.read(&environment.folder(&folder).unwrap()[0]).unwrap()
+        };
         let recorder = Recorder::default();
         read(&recorder);
         std::fs::remove_dir_all(&folder).unwrap();

@@ -15,19 +15,19 @@ use sys::event_loop::{EventLoop, Interest, Token};
 use sys::signals::{ReceivedSignal, Signal, Signals};
 
 use super::certificate_writer::{STATES, WriterClient};
-use super::passing::{Generation, Inbox, MasterMessage, send};
-use super::watched::WatchSocket;
-use super::{certificate_writer, history, notices, say, start};
+use super::messages::{Generation, Inbox, MasterMessage, send};
+use super::tracking_socket::TrackingSocket;
+use super::{certificate_writer, journal, signal_logs, start, stderr};
 use crate::cli::haproxy::Options;
 
 const SIGNALS: Token = Token(1);
 const MASTER: Token = Token(2);
 /// Interval for checking whether the last connection has ended.
-const LOOK: u64 = 20_000_000;
+const POLL_INTERVAL: u64 = 20_000_000;
 /// So long sessions that are cut may take to conclude.
-const CONCLUSION: u64 = 1_000_000_000;
+const ABORT_TIMEOUT: u64 = 1_000_000_000;
 /// Descriptors that a reload needs beside one for each new listener.
-const SPARE: usize = 16;
+const SPARE_DESCRIPTORS: usize = 16;
 /// Threads that a reload may start: for the runtime API, tasks in Lua, a target of logs.
 const SPARE_THREADS: usize = 3;
 /// The worker's message when it serves a new configuration.
@@ -38,10 +38,10 @@ pub(super) const REFUSED: &[u8] = b"refused";
 pub(super) const HANGING: &[u8] = b"hanging";
 /// The worker's message when it accepts nobody any more, whoever has told it so.
 pub(super) const STOPPING: &[u8] = b"stopping";
-const STANDSTILL: Duration = Duration::from_secs(3);
+const STALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A running proxy and its sources of orders.
-pub(super) struct Server {
+pub(super) struct ServingProcess {
     proxy: Proxy,
     /// For the next configuration of a master. Without one there are none here, so that `shutdown frontend` closes them.
     listeners: Listeners,
@@ -60,7 +60,7 @@ pub(super) struct Server {
 enum Phase {
     Serving,
     /// Those who depend on us prepare; then this signal is obeyed.
-    Leaving {
+    Releasing {
         until: u64,
         then: Signal,
     },
@@ -69,24 +69,24 @@ enum Phase {
         until: u64,
     },
     /// Connections are finishing; at `hard` they are closed.
-    Ending {
-        hard: Option<u64>,
+    Draining {
+        hard_stop_at: Option<u64>,
     },
     /// `hard-stop-after` has cut sessions: they answer their clients and write their log lines.
-    Concluding {
+    Aborting {
         until: u64,
     },
 }
 
 /// How a serving process ended.
-enum Ended {
+enum Exit {
     /// With this exit status.
-    With(u8),
+    Status(u8),
     /// By this signal, at once.
-    By(Signal),
+    Signal(Signal),
 }
 
-impl Server {
+impl ServingProcess {
     /// Drops privileges and starts serving.
     ///
     /// # Errors
@@ -109,7 +109,7 @@ impl Server {
         config.global.threads = Some(config.global.wanted_threads());
         let option = options.memory.map(|megabytes| megabytes.saturating_mul(1 << 20));
         let memory_limits = Some(Arc::new(sys::memory_limits::Limits::read(option)));
-        let maxconn = start::settle(options, &config)?;
+        let maxconn = start::apply_limits_and_drop_privileges(options, &config)?;
         let running = run::Options {
             maxconn,
             memory: options.memory,
@@ -122,7 +122,7 @@ impl Server {
         };
         let proxy = Proxy::start(config, running, listeners)
             .map_err(|error| format!("[haproxy.main()] {error}"))?;
-        proxy.remember_start(say::so_far());
+        proxy.remember_start(stderr::take_recorded());
         let (master, journal, phase) = (None, None, Phase::Serving);
         let listeners = Listeners::default();
         Ok(Self { proxy, listeners, events, signals, master, journal, phase, is_reloaded: false })
@@ -132,7 +132,7 @@ impl Server {
     ///
     /// # Errors
     /// Out of memory.
-    pub(super) fn obey(
+    pub(super) fn attach_master(
         &mut self,
         master: Channel,
         inbox: Inbox,
@@ -146,27 +146,27 @@ impl Server {
     }
 
     /// Lets others depend on this proxy.
-    pub(super) fn be_watched(&self, listener: UnixListener) {
+    pub(super) fn accept_trackers(&self, listener: UnixListener) {
         if let Err(error) = self.proxy.be_watched(listener) {
             log::error!("track_proxy cannot monitor this proxy: {error}");
         }
     }
 
     /// Tells the master what happens, for the journal.
-    pub(super) fn keep_events(&self, master: Channel) {
-        let keep = move |event, lost| {
+    pub(super) fn forward_events(&self, master: Channel) {
+        let forward = move |event, lost| {
             // Without a master this process ends.
-            let _ = certificate_writer::tell(&master, &history::message(&event, lost));
+            let _ = certificate_writer::send_event(&master, &journal::encode_event(&event, lost));
         };
-        if let Err(error) = self.proxy.keep_events(Box::new(keep)) {
+        if let Err(error) = self.proxy.keep_events(Box::new(forward)) {
             log::warn!("server events will not be recorded in the journal: {error}");
         }
     }
 
     /// Tells another process what happens, and what stops us, for the journal.
-    pub(super) fn keep_journal(&mut self, writer: Channel) {
+    pub(super) fn forward_to_journal_writer(&mut self, writer: Channel) {
         match writer.try_clone() {
-            Ok(events) => self.keep_events(events),
+            Ok(events) => self.forward_events(events),
             Err(error) => log::warn!("server events will not be recorded in the journal: {error}"),
         }
         self.journal = Some(writer);
@@ -176,101 +176,103 @@ impl Server {
     ///
     /// # Errors
     /// Out of threads.
-    pub(super) fn keep_states(&self, master: Channel) -> std::io::Result<()> {
-        let keep = move |text: &str| {
+    pub(super) fn forward_states(&self, master: Channel) -> std::io::Result<()> {
+        let forward = move |text: &str| {
             // Without a master this process ends.
             let _ = sys::memfd::sealed("haproxy-states", text.as_bytes())
                 .and_then(|file| send(&master, STATES, &[file.as_fd()]));
         };
-        self.proxy.keep_states(keep)
+        self.proxy.keep_states(forward)
     }
 
     /// Serves until stopped; returns the exit status.
     /// `watched`: the socket that goes with the process.
-    pub(super) fn run(mut self, watched: Option<WatchSocket>) -> u8 {
+    pub(super) fn run(mut self, tracking_socket: Option<TrackingSocket>) -> u8 {
         // Reading a configuration takes much more memory than running it.
         sys::memory::give_back();
         sys::memory::join_freed_pieces();
         self.proxy.measure_memory();
-        let ended = self.serve();
+        let exit = self.serve();
         self.proxy.flush();
-        drop(watched);
-        match ended {
-            Ended::With(status) => status,
+        drop(tracking_socket);
+        match exit {
+            Exit::Status(status) => status,
             // As in HAProxy, the parent process sees the signal.
-            Ended::By(signal) => {
+            Exit::Signal(signal) => {
                 let _ = sys::process::end_by(signal);
                 128 + u8::try_from(signal.number()).unwrap_or_default()
             }
         }
     }
 
-    fn serve(&mut self) -> Ended {
+    fn serve(&mut self) -> Exit {
         let mut ready = Vec::new();
         loop {
             let now = self.events.now();
             let deadline = match self.phase {
                 Phase::Serving => self.proxy.next_retirement().map(|after| now + nanos(after)),
-                Phase::Leaving { until, .. } | Phase::Concluding { until } => {
-                    Some(until.min(now + LOOK))
+                Phase::Releasing { until, .. } | Phase::Aborting { until } => {
+                    Some(until.min(now + POLL_INTERVAL))
                 }
                 Phase::Grace { until } => Some(until),
-                Phase::Ending { hard } => Some(hard.unwrap_or(u64::MAX).min(now + LOOK)),
+                Phase::Draining { hard_stop_at } => {
+                    Some(hard_stop_at.unwrap_or(u64::MAX).min(now + POLL_INTERVAL))
+                }
             };
             if let Err(error) = self.events.wait(deadline, &mut ready) {
                 log::error!("cannot wait for signals: {error}");
-                return Ended::With(1);
+                return Exit::Status(1);
             }
-            for received in waiting(&mut self.signals) {
-                if let Some(ended) = self.obey_signal(received) {
-                    return ended;
+            for received in pending_signals(&mut self.signals) {
+                if let Some(exit) = self.handle_signal(received) {
+                    return exit;
                 }
             }
-            if ready.contains(&MASTER) && !self.hear_master() {
+            if ready.contains(&MASTER) && !self.handle_master_messages() {
                 // Without a master there would be no way to stop or reload us.
-                return Ended::With(1);
+                return Exit::Status(1);
             }
-            if let Some(ended) = self.advance() {
-                return ended;
+            if let Some(exit) = self.advance() {
+                return exit;
             }
         }
     }
 
     /// Scripts send SIGUSR1 to the worker from before a reload, which in HAProxy is stopping already and has a successor.
     /// Who wants to stop the proxy tells the master. An unknown sender may be the master too.
-    fn means_former_worker(&self, received: ReceivedSignal) -> bool {
+    fn is_meant_for_former_worker(&self, received: ReceivedSignal) -> bool {
         received.signal == Signal::DumpData
             && self.is_reloaded
             && self.phase == Phase::Serving
             && ![0, sys::process::parent_id()].contains(&received.pid)
     }
 
-    fn obey_signal(&mut self, received: ReceivedSignal) -> Option<Ended> {
+    fn handle_signal(&mut self, received: ReceivedSignal) -> Option<Exit> {
         let ReceivedSignal { signal, pid, .. } = received;
-        if self.means_former_worker(received) {
+        if self.is_meant_for_former_worker(received) {
             log::warn!(
                 "ignoring SIGUSR1 from process {pid}: after a reload, send it to the master"
             );
             return None;
         }
-        if let Some((journal, stop)) = self.journal.as_ref().zip(history::stop(signal)) {
-            let _ = certificate_writer::tell(journal, &history::message(&stop, 0));
+        if let Some((journal, stop)) = self.journal.as_ref().zip(journal::stop_event(signal)) {
+            let _ = certificate_writer::send_event(journal, &journal::encode_event(&stop, 0));
         }
         match signal {
             Signal::Terminate | Signal::Interrupt | Signal::DumpData
                 if self.phase == Phase::Serving && self.proxy.leave() =>
             {
                 let until = self.events.now() + nanos(RELEASE_WITHIN);
-                self.phase = Phase::Leaving { until, then: signal };
+                self.phase = Phase::Releasing { until, then: signal };
             }
             Signal::Terminate | Signal::Interrupt => match &mut self.phase {
                 // `killall` and a terminal signal the master too, which passes it on.
-                Phase::Leaving { then, .. } => *then = signal,
-                _ => return Some(Ended::By(signal)),
+                Phase::Releasing { then, .. } => *then = signal,
+                _ => return Some(Exit::Signal(signal)),
             },
-            Signal::DumpData if self.phase == Phase::Serving => self.stop_softly(),
-            Signal::Reload => notices::servers(&self.proxy.world()),
-            Signal::Memory => notices::memory(&self.proxy.world()),
+            Signal::DumpData if self.phase == Phase::Serving => self.start_soft_stop(),
+            Signal::Reload => signal_logs::dump_servers(&self.proxy.world()),
+            Signal::Memory => signal_logs::dump_memory(&self.proxy.world()),
             Signal::Pause => self.pause(true),
             Signal::Resume => self.pause(false),
             _ => {}
@@ -279,67 +281,69 @@ impl Server {
     }
 
     /// SIGUSR1: accepts no new clients; existing ones may finish.
-    fn stop_softly(&mut self) {
+    fn start_soft_stop(&mut self) {
         self.proxy.announce_stop();
         let global = &self.proxy.world().config.global;
         match global.grace {
             Some(grace) => self.phase = Phase::Grace { until: self.events.now() + nanos(grace) },
-            None => self.end(),
+            None => self.start_draining(),
         }
     }
 
-    fn end(&mut self) {
-        let world = self.proxy.world();
-        notices::stopped(&world);
+    fn start_draining(&mut self) {
+        let generation = self.proxy.world();
+        signal_logs::stopped(&generation);
         // While any process has them open, clients would queue there.
         self.listeners = Listeners::default();
-        self.tell_master(STOPPING);
+        self.send_to_master(STOPPING);
         self.proxy.soft_stop();
-        let hard = world.config.global.hard_stop_after;
-        self.phase = Phase::Ending { hard: hard.map(|after| self.events.now() + nanos(after)) };
+        let hard_stop_at = generation.config.global.hard_stop_after;
+        self.phase = Phase::Draining {
+            hard_stop_at: hard_stop_at.map(|after| self.events.now() + nanos(after)),
+        };
     }
 
     /// Frees the earlier configurations that nobody uses any more.
-    fn retire(&self) {
+    fn free_old_generations(&self) {
         if self.proxy.retire() {
             sys::memory::give_back();
         }
     }
 
     /// Goes on with a stop; how the process ends, once all connections have ended.
-    fn advance(&mut self) -> Option<Ended> {
+    fn advance(&mut self) -> Option<Exit> {
         let now = self.events.now();
         match self.phase {
             Phase::Serving => {
-                self.retire();
+                self.free_old_generations();
                 None
             }
-            Phase::Leaving { until, then } => {
+            Phase::Releasing { until, then } => {
                 if until > now && !self.proxy.is_released() {
                     return None;
                 }
                 if then != Signal::DumpData {
-                    return Some(Ended::By(then));
+                    return Some(Exit::Signal(then));
                 }
-                self.stop_softly();
+                self.start_soft_stop();
                 None
             }
             Phase::Grace { until } => {
                 if until <= now {
-                    self.end();
+                    self.start_draining();
                 }
                 None
             }
-            Phase::Ending { hard } => {
-                if hard.is_some_and(|hard| hard <= now) {
-                    notices::hard_stopped(&self.proxy.world());
+            Phase::Draining { hard_stop_at } => {
+                if hard_stop_at.is_some_and(|hard_stop_at| hard_stop_at <= now) {
+                    signal_logs::hard_stopped(&self.proxy.world());
                     self.proxy.hard_stop();
-                    self.phase = Phase::Concluding { until: now + CONCLUSION };
+                    self.phase = Phase::Aborting { until: now + ABORT_TIMEOUT };
                 }
-                self.proxy.is_idle().then_some(Ended::With(0))
+                self.proxy.is_idle().then_some(Exit::Status(0))
             }
-            Phase::Concluding { until } => {
-                (until <= now || self.proxy.is_idle()).then_some(Ended::With(0))
+            Phase::Aborting { until } => {
+                (until <= now || self.proxy.is_idle()).then_some(Exit::Status(0))
             }
         }
     }
@@ -347,11 +351,11 @@ impl Server {
     /// SIGTTOU and SIGTTIN: another process wants to bind our addresses.
     fn pause(&self, pause: bool) {
         self.proxy.pause(pause);
-        notices::paused(&self.proxy.world(), pause);
+        signal_logs::paused(&self.proxy.world(), pause);
     }
 
     /// Handles the master's messages; `false` if the master has ended.
-    fn hear_master(&mut self) -> bool {
+    fn handle_master_messages(&mut self) -> bool {
         loop {
             let Some((master, inbox)) = &mut self.master else { return true };
             match inbox.read(master) {
@@ -360,9 +364,11 @@ impl Server {
                     self.reload(&generation, listeners);
                 }
                 Ok(MasterMessage::Client(client)) => self.proxy.answer(client),
-                Ok(MasterMessage::WatchSocket(listener)) => self.be_watched(listener),
+                Ok(MasterMessage::TrackingSocket(listener)) => self.accept_trackers(listener),
                 Ok(MasterMessage::Refusal(reason)) => self.proxy.remember_refusal(Some(reason)),
-                Ok(MasterMessage::NoRoom) => self.report(Some(super::passing::NO_ROOM.to_owned())),
+                Ok(MasterMessage::OutOfDescriptors) => {
+                    self.report(Some(super::messages::OUT_OF_DESCRIPTORS.to_owned()))
+                }
                 Ok(MasterMessage::Closed) => return false,
                 Err(error) => {
                     log::error!("invalid message from the master: {error}");
@@ -374,14 +380,14 @@ impl Server {
 
     /// Applies another configuration, which the master has checked, and reports the result.
     fn reload(&mut self, generation: &Generation, sent: Listeners) {
-        if self.proxy.hangs(STANDSTILL) {
-            return self.tell_master(HANGING);
+        if self.proxy.hangs(STALL_TIMEOUT) {
+            return self.send_to_master(HANGING);
         }
         // Otherwise there would be three copies of each map for a while.
         if matches!(self.phase, Phase::Serving) {
-            self.retire();
+            self.free_old_generations();
         }
-        let refusal = self.renew(generation, sent).err();
+        let refusal = self.apply(generation, sent).err();
         self.report(refusal);
     }
 
@@ -390,32 +396,32 @@ impl Server {
         if let Some(error) = &refusal {
             log::error!("{error}; the running configuration stays active");
         }
-        let said = if refusal.is_none() { SERVING } else { REFUSED };
+        let message = if refusal.is_none() { SERVING } else { REFUSED };
         self.proxy.remember_refusal(refusal);
         // The next worker must not get those of the configuration before.
         self.proxy.tell_states();
-        self.tell_master(said);
+        self.send_to_master(message);
         sys::memory::give_back();
     }
 
-    fn tell_master(&self, said: &[u8]) {
+    fn send_to_master(&self, message: &[u8]) {
         if let Some((master, _)) = &self.master {
-            let _ = master.send(said, &[]);
+            let _ = master.send(message, &[]);
         }
     }
 
-    fn renew(&mut self, generation: &Generation, sent: Listeners) -> Result<(), String> {
-        if matches!(self.phase, Phase::Ending { .. } | Phase::Concluding { .. }) {
+    fn apply(&mut self, generation: &Generation, sent: Listeners) -> Result<(), String> {
+        if matches!(self.phase, Phase::Draining { .. } | Phase::Aborting { .. }) {
             return Err("the worker is stopping".to_owned());
         }
         // New listeners and the runtime API begin when nothing can be refused any more, and would stay deaf.
-        let spare =
-            (0..SPARE + sent.iter().count()).map(|_| self.signals.as_fd().try_clone_to_owned());
-        spare.collect::<Result<Vec<_>, _>>().map_err(|_| super::passing::NO_ROOM)?;
-        try_threads(SPARE_THREADS).map_err(|error| {
+        let spare = (0..SPARE_DESCRIPTORS + sent.iter().count())
+            .map(|_| self.signals.as_fd().try_clone_to_owned());
+        spare.collect::<Result<Vec<_>, _>>().map_err(|_| super::messages::OUT_OF_DESCRIPTORS)?;
+        probe_threads(SPARE_THREADS).map_err(|error| {
             format!("the worker cannot start more threads (see TasksMax=, pids.max): {error}")
         })?;
-        let config = start::load_again(&generation.options, &generation.record)?;
+        let config = start::load_from_record(&generation.options, &generation.record)?;
         if config.administers_network
             && !self.proxy.world().config.administers_network
             && !start::may_administer_network()
@@ -426,37 +432,37 @@ impl Server {
         let limits = |it: &Global| (it.maxconn, it.descriptors, it.most_descriptors);
         let maxconn = match limits(&self.proxy.world().config.global) == limits(&config.global) {
             true => None,
-            false => Some(start::connections(&generation.options, &config)?),
+            false => Some(start::max_connections(&generation.options, &config)?),
         };
         let listeners = generation.listeners(self.listeners.clone(), sent);
         let listeners = listeners.map_err(|error| error.to_string())?;
         // `-C`: a deployment may have put another one in its place. In a `chroot` names of files start there.
-        if let Some(folder) = &generation.options.directory
+        if let Some(directory) = &generation.options.directory
             && config.global.chroot.is_none()
-            && let Err(error) = std::env::set_current_dir(folder)
+            && let Err(error) = std::env::set_current_dir(directory)
         {
-            log::warn!("the worker cannot change to directory {} : {error}", folder.display());
+            log::warn!("the worker cannot change to directory {} : {error}", directory.display());
         }
-        let cause = if generation.is_renewal { Cause::Renewal } else { Cause::Reload };
+        let cause = if generation.is_refresh { Cause::Renewal } else { Cause::Reload };
         self.proxy.reload(config, listeners.clone(), maxconn, cause)?;
         self.listeners = listeners;
-        self.is_reloaded |= !generation.is_renewal;
+        self.is_reloaded |= !generation.is_refresh;
         Ok(())
     }
 }
 
 /// The signals that have come. The system hands them out by their numbers, so SIGTTIN before the SIGTTOU that it was to
 /// end: nobody would be accepted any more.
-pub(super) fn waiting(signals: &mut Signals) -> Vec<ReceivedSignal> {
+pub(super) fn pending_signals(signals: &mut Signals) -> Vec<ReceivedSignal> {
     let mut all: Vec<_> = std::iter::from_fn(|| signals.read().ok().flatten()).collect();
     all.sort_by_key(|it| it.signal == Signal::Resume);
     all
 }
 
 /// Has so many more threads for a moment.
-fn try_threads(count: usize) -> std::io::Result<()> {
+fn probe_threads(count: usize) -> std::io::Result<()> {
     let Some(rest) = count.checked_sub(1) else { return Ok(()) };
-    std::thread::Builder::new().spawn(move || try_threads(rest))?.join().unwrap_or(Ok(()))
+    std::thread::Builder::new().spawn(move || probe_threads(rest))?.join().unwrap_or(Ok(()))
 }
 
 fn nanos(time: Duration) -> u64 {

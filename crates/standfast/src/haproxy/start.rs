@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::Endpoint;
-use haproxy_cfg::model::global::Capability as Asked;
+use haproxy_cfg::model::global::Capability as ConfiguredCapability;
 use haproxy_cfg::{Environment, HaproxyLevel, Verdict, outages};
 use proxy::listen::{self, Listeners};
 use sys::caps::Capability;
@@ -21,22 +21,22 @@ use sys::signals::{Signal, Signals};
 use super::certificate_writer::{self, WritablePaths, WriterClient};
 use super::master::Predecessor;
 use super::record::{Record, Recorder};
-use super::serve::Server;
+use super::serve::ServingProcess;
+use super::tracking_socket::TrackingSocket;
 use super::virtual_ips::VirtualIps;
-use super::watched::WatchSocket;
-use super::{child, history, inherit, master, say};
+use super::{journal, master, socket_transfer, stderr, worker_handle};
 use crate::cli::haproxy::Options;
 
 /// Number and interval of attempts to bind an address that an old process still holds.
 const BIND_ATTEMPTS: u32 = 100;
-const BIND_PAUSE: Duration = Duration::from_millis(10);
+const BIND_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Why connections would fail, or packets not be marked.
 pub(super) const NO_PRIVILEGE: &str =
     "`usesrc` and `set-mark` need CAP_NET_ADMIN or CAP_NET_RAW, and this process has neither";
 
 /// A valid configuration.
-pub(super) struct Read {
+pub(super) struct LoadedConfig {
     pub(super) config: Config,
     pub(super) verdict: Verdict,
     pub(super) has_warnings: bool,
@@ -46,13 +46,13 @@ pub(super) struct Read {
 pub(super) struct PidFile {
     file: File,
     /// The process that it named until now.
-    before: Option<u32>,
+    previous: Option<u32>,
 }
 
 impl PidFile {
     /// The start has failed, and the process before goes on: the next reload or stop must find it.
     fn restore(self) {
-        let Some(pid) = self.before else { return };
+        let Some(pid) = self.previous else { return };
         let text = format!("{pid}\n");
         let emptied = self.file.set_len(0);
         if let Err(error) = emptied.and_then(|()| self.file.write_all_at(text.as_bytes(), 0)) {
@@ -63,34 +63,34 @@ impl PidFile {
 
 /// Processes of `-sf` and `-st` that have let go of their addresses for us. They take them again when this is dropped.
 #[derive(Default)]
-pub(super) struct Paused {
+pub(super) struct PausedProcesses {
     pids: Vec<u32>,
     /// Our sockets on their ports.
     sockets: Vec<TcpStream>,
 }
 
-impl Paused {
+impl PausedProcesses {
     /// Notes the sockets that we have bound ourselves.
-    fn note(&mut self, bound: &Listeners, inherited: &Listeners) {
+    fn record_sockets(&mut self, bound: &Listeners, inherited: &Listeners) {
         let new = bound.iter().zip(bound.not_in(inherited));
         let new = new.filter(|(it, is_new)| *is_new && matches!(it.endpoint, Endpoint::Ip(_)));
         self.sockets.extend(new.flat_map(|(it, _)| it.socket.try_clone()).map(TcpStream::from));
     }
 
     /// We serve or have served, and they were told to stop: their numbers may belong to others by now.
-    pub(super) fn forget(&mut self) {
+    pub(super) fn release(&mut self) {
         self.pids.clear();
         self.sockets.clear();
     }
 }
 
-impl Drop for Paused {
+impl Drop for PausedProcesses {
     fn drop(&mut self) {
         // To close them is not enough: a child that has just been started may still have copies.
         for socket in &self.sockets {
             let _ = socket.shutdown(Shutdown::Read);
         }
-        tell(self.pids.iter(), Signal::Resume);
+        signal_all(self.pids.iter(), Signal::Resume);
     }
 }
 
@@ -103,9 +103,12 @@ pub(super) fn is_quiet(options: &Options, config: &Config) -> bool {
 ///
 /// # Errors
 /// The first one that it has.
-pub(super) fn read(options: &Options, world: &dyn Environment) -> Result<Read, String> {
+pub(super) fn read_config(
+    options: &Options,
+    environment: &dyn Environment,
+) -> Result<LoadedConfig, String> {
     let sizes = options.files.iter().filter_map(|file| std::fs::metadata(file).ok());
-    let loaded = load(options, world, sizes.map(|file| file.len() as usize).sum());
+    let loaded = load(options, environment, sizes.map(|file| file.len() as usize).sum());
     // Only `-c` writes to its caller, unless a unit runs it.
     let lines = match options.only_checks && !sys::logging::is_journal(io::stderr()) {
         true => loaded.lines(std::process::id()),
@@ -113,9 +116,9 @@ pub(super) fn read(options: &Options, world: &dyn Environment) -> Result<Read, S
     };
     let is_quiet = loaded.config.as_ref().is_some_and(|it| is_quiet(options, it));
     if is_quiet && loaded.verdict() != Verdict::Wrong {
-        say::record(&lines);
+        stderr::record(&lines);
     } else {
-        say::raw(&lines);
+        stderr::write_formatted(&lines);
     }
     let has_master =
         options.master || loaded.config.as_ref().is_some_and(|it| it.global.master_worker);
@@ -134,7 +137,7 @@ pub(super) fn read(options: &Options, world: &dyn Environment) -> Result<Read, S
             Err(error.to_string())
         }
     });
-    usable.map(|config| Read { config, verdict, has_warnings }).inspect_err(|_| {
+    usable.map(|config| LoadedConfig { config, verdict, has_warnings }).inspect_err(|_| {
         log::error!("config : Fatal errors found in configuration.");
     })
 }
@@ -143,11 +146,11 @@ pub(super) fn read(options: &Options, world: &dyn Environment) -> Result<Read, S
 ///
 /// # Errors
 /// A script in Lua fails this time.
-pub(super) fn load_again(options: &Options, record: &Record) -> Result<Config, String> {
+pub(super) fn load_from_record(options: &Options, record: &Record) -> Result<Config, String> {
     let mut loaded = load(options, record, record.size());
     loaded.config.take().ok_or_else(|| {
-        let why = first_alert(&loaded.public_lines(std::process::id()));
-        format!("the master loaded the configuration, but the worker cannot: {why}")
+        let reason = first_alert(&loaded.public_lines(std::process::id()));
+        format!("the master loaded the configuration, but the worker cannot: {reason}")
     })
 }
 
@@ -158,9 +161,13 @@ pub(super) fn first_alert(lines: &str) -> String {
 }
 
 /// Reads the configuration without printing messages. `size`: its approximate size in bytes.
-pub(super) fn load(options: &Options, world: &dyn Environment, size: usize) -> haproxy_cfg::Loaded {
+pub(super) fn load(
+    options: &Options,
+    environment: &dyn Environment,
+    size: usize,
+) -> haproxy_cfg::Loaded {
     let _steps = LargeSteps::to_read(size);
-    let reading = haproxy_cfg::Options {
+    let load_options = haproxy_cfg::Options {
         local_peer: options.local_peer.clone(),
         master_worker: options.master,
         master_api: options.master_api.clone(),
@@ -175,15 +182,15 @@ pub(super) fn load(options: &Options, world: &dyn Environment, size: usize) -> h
         checks_name_ports: false,
         only_checks: options.only_checks,
     };
-    haproxy_cfg::load(&options.files, &reading, world)
+    haproxy_cfg::load(&options.files, &load_options, environment)
 }
 
 /// `-C`: names of files start there. `false`: it cannot be entered, which the log says.
 pub(super) fn enter_directory(options: &Options) -> bool {
-    let Some(folder) = &options.directory else { return true };
-    let entered = std::env::set_current_dir(folder);
+    let Some(directory) = &options.directory else { return true };
+    let entered = std::env::set_current_dir(directory);
     if let Err(error) = &entered {
-        log::error!("Could not change to directory {} : {error}", folder.display());
+        log::error!("Could not change to directory {} : {error}", directory.display());
     }
     entered.is_ok()
 }
@@ -196,8 +203,8 @@ pub(super) fn run(mut options: Options) -> u8 {
     for old in [&mut options.finish, &mut options.terminate] {
         old.retain(|pid| !sys::init::is_own(*pid) && sys::process::exists(*pid));
     }
-    allow_descriptors();
-    say::start(options.quiet && !options.verbose, options.debug);
+    raise_descriptor_limit();
+    stderr::init(options.quiet && !options.verbose, options.debug);
     let Ok(mut predecessor) = Predecessor::take().inspect_err(|error| log::error!("{error}"))
     else {
         return 1;
@@ -216,9 +223,9 @@ pub(super) fn run(mut options: Options) -> u8 {
     if predecessor.is_none() && !enter_directory(&options) {
         return 1;
     }
-    let (Read { config, verdict, .. }, record, bound) = match &mut predecessor {
+    let (LoadedConfig { config, verdict, .. }, record, bound) = match &mut predecessor {
         Some(predecessor) => match predecessor.prepare(&options) {
-            Ok((read, record, listeners)) => (read, record, Some(listeners)),
+            Ok((loaded, record, listeners)) => (loaded, record, Some(listeners)),
             Err(error) => {
                 log::error!("{error}");
                 return 1;
@@ -226,8 +233,8 @@ pub(super) fn run(mut options: Options) -> u8 {
         },
         None => {
             let recorder = Recorder::default();
-            let Ok(read) = read(&options, &recorder) else { return 1 };
-            (read, recorder.into_record(), None)
+            let Ok(loaded) = read_config(&options, &recorder) else { return 1 };
+            (loaded, recorder.into_record(), None)
         }
     };
     if verdict == Verdict::NoListener {
@@ -239,7 +246,7 @@ pub(super) fn run(mut options: Options) -> u8 {
     // Before the pid file and the unix sockets of a process that serves are replaced.
     if predecessor.is_none()
         && config.global.strict_limits
-        && let Err(error) = connections(&options, &config)
+        && let Err(error) = max_connections(&options, &config)
     {
         log::error!("{error}");
         return 1;
@@ -252,7 +259,7 @@ pub(super) fn run(mut options: Options) -> u8 {
     let mut starting = None;
     if options.background && predecessor.is_none() {
         match sys::daemon::daemonize() {
-            Ok(begun) => starting = Some(begun),
+            Ok(daemon) => starting = Some(daemon),
             Err(error) => {
                 log::error!("[haproxy.main()] Cannot fork: {error}");
                 return 1;
@@ -269,9 +276,10 @@ pub(super) fn run(mut options: Options) -> u8 {
             return 1;
         }
     };
-    let inherited = || options.sockets_from.as_deref().map(inherit::sockets).unwrap_or_default();
+    let inherited =
+        || options.sockets_from.as_deref().map(socket_transfer::sockets).unwrap_or_default();
     // Dropped after our sockets, beside which they could not listen again.
-    let mut paused = Paused::default();
+    let mut paused = PausedProcesses::default();
     // It closes those that are not needed: clients would wait there in vain.
     let bound = bound.or_else(|| bind(&options, &config, inherited(), &mut paused));
     let Some(listeners) = bound else { return 1 };
@@ -279,11 +287,18 @@ pub(super) fn run(mut options: Options) -> u8 {
         let origin = (directory, predecessor, &mut paused);
         return master::run(options, record, listeners, signals, starting, config, origin);
     }
-    let watched = WatchSocket::listen();
-    match alone(&options, config, listeners, signals, starting, watched.as_ref()) {
-        Ok(server) => {
-            paused.forget();
-            server.run(watched)
+    let tracking_socket = TrackingSocket::listen();
+    match start_single_process(
+        &options,
+        config,
+        listeners,
+        signals,
+        starting,
+        tracking_socket.as_ref(),
+    ) {
+        Ok(serving) => {
+            paused.release();
+            serving.run(tracking_socket)
         }
         Err(error) => {
             log::error!("{error}");
@@ -295,7 +310,7 @@ pub(super) fn run(mut options: Options) -> u8 {
 /// Adds the masters of workers, unless they are among the `others`. `-st $(pgrep -n haproxy)` names a worker alone, and
 /// after a reload its master would not end with it, but share the ports with us.
 fn add_masters(pids: &mut Vec<u32>, others: &[u32]) {
-    let masters: Vec<_> = pids.iter().copied().filter_map(child::master_of).collect();
+    let masters: Vec<_> = pids.iter().copied().filter_map(worker_handle::master_of).collect();
     for master in masters {
         if !pids.contains(&master) && !others.contains(&master) {
             // It is told first, or it would start another worker.
@@ -305,32 +320,37 @@ fn add_masters(pids: &mut Vec<u32>, others: &[u32]) {
 }
 
 /// Runs as a single process.
-fn alone(
+fn start_single_process(
     options: &Options,
     config: Config,
     listeners: Listeners,
     signals: Signals,
     starting: Option<Starting>,
-    watched: Option<&WatchSocket>,
-) -> Result<Server, String> {
+    tracking_socket: Option<&TrackingSocket>,
+) -> Result<ServingProcess, String> {
     // In the foreground somebody else sees what happens.
-    let journal = options.background && history::is_possible();
+    let has_journal = options.background && journal::is_writable();
     let is_root = sys::users::own_ids().0 == 0;
     // As `user` we may not stop a master, or a proxy of another user.
-    let relieves = is_root && config.global.uid.is_some() && predecessors(options).next().is_some();
-    let shares = config.global.uid.is_some() && WritablePaths::new(&config).has_listeners();
-    let writer_client = (journal || relieves || shares || !config.managed.is_empty())
-        .then(|| WriterClient::start(&config, options, journal))
-        .transpose();
+    let stops_old_processes =
+        is_root && config.global.uid.is_some() && old_processes(options).next().is_some();
+    let needs_dedicated_sockets =
+        config.global.uid.is_some() && WritablePaths::new(&config).has_listeners();
+    let writer_client = (has_journal
+        || stops_old_processes
+        || needs_dedicated_sockets
+        || !config.managed.is_empty())
+    .then(|| WriterClient::start(&config, options, has_journal))
+    .transpose();
     let writer_client = match writer_client {
         // The proxy can serve without it.
         Err(error) if config.managed.is_empty() => {
-            let loss = if journal {
+            let consequence = if has_journal {
                 "running without a journal"
             } else {
                 "running without a privileged helper"
             };
-            log::warn!("{loss}: {error}");
+            log::warn!("{consequence}: {error}");
             None
         }
         other => other.map_err(|error| format!("[haproxy.main()] Cannot fork: {error}"))?,
@@ -348,22 +368,23 @@ fn alone(
         }
         written => written.map_err(|error| format!("[haproxy.main()] {error}"))?,
     };
-    let mut server = Server::start(options, config, listeners, signals, writer_client, None)
-        .inspect_err(|_| pid_file.into_iter().for_each(PidFile::restore))?;
+    let mut serving =
+        ServingProcess::start(options, config, listeners, signals, writer_client, None)
+            .inspect_err(|_| pid_file.into_iter().for_each(PidFile::restore))?;
     let privileged = events.as_ref().filter(|_| is_root).and_then(|it| it.try_clone().ok());
-    if let Some(events) = events.filter(|_| journal) {
-        server.keep_journal(events);
+    if let Some(events) = events.filter(|_| has_journal) {
+        serving.forward_to_journal_writer(events);
     }
-    if let Some(listener) = watched.and_then(|it| it.listener.try_clone().ok()) {
-        server.be_watched(listener);
+    if let Some(listener) = tracking_socket.and_then(|it| it.listener.try_clone().ok()) {
+        serving.accept_trackers(listener);
     }
     crate::called::show();
-    relieve(options, privileged.as_ref());
+    stop_old_processes(options, privileged.as_ref());
     crate::systemd::ready();
     if let Some(starting) = starting {
         starting.ready().map_err(|error| error.to_string())?;
     }
-    Ok(server)
+    Ok(serving)
 }
 
 /// Binds all listeners that are not among the inherited ones; `None` on failure, which is logged.
@@ -371,37 +392,38 @@ fn bind(
     options: &Options,
     config: &Config,
     mut inherited: Listeners,
-    paused: &mut Paused,
+    paused: &mut PausedProcesses,
 ) -> Option<Listeners> {
     let old = || options.finish.iter().chain(&options.terminate);
-    let coming = VirtualIps::new(options);
-    let bind = |known: &Listeners| listen::bind_again(config, known, &|ip| coming.expect(ip));
+    let virtual_ips = VirtualIps::new(options);
+    let bind =
+        |known: &Listeners| listen::bind_again(config, known, &|ip| virtual_ips.is_virtual_ip(ip));
     let is_first = old().next().is_none() && inherited.iter().next().is_none();
     let taken =
         if config.global.own_ports && is_first { listen::taken(config) } else { Vec::new() };
     let mut result = if taken.is_empty() { bind(&inherited) } else { Err(taken) };
     if result.as_ref().is_err_and(|all| all.iter().any(|it| it.address.starts_with("abns@"))) {
-        old().for_each(|pid| inherit::abstract_sockets(*pid, &mut inherited));
+        old().for_each(|pid| socket_transfer::abstract_sockets(*pid, &mut inherited));
         result = bind(&inherited);
     }
     if result.is_err() && old().next().is_some() {
         // They may have bound an address without sharing it.
         paused.pids.extend(old());
-        tell(old(), Signal::Pause);
+        signal_all(old(), Signal::Pause);
         for _ in 0..BIND_ATTEMPTS {
             result = bind(&inherited);
             if let Ok(bound) = &result {
                 // A master waits for its worker instead, and must be able to close each socket later.
                 if !options.master {
-                    paused.note(bound, &inherited);
+                    paused.record_sockets(bound, &inherited);
                 }
                 break;
             }
-            std::thread::sleep(BIND_PAUSE);
+            std::thread::sleep(BIND_INTERVAL);
         }
     }
     for error in result.as_ref().err().into_iter().flatten() {
-        log::error!("{}", coming.explain(error));
+        log::error!("{}", virtual_ips.explain(error));
     }
     if result.is_err() {
         log::error!("[haproxy.main()] Some protocols failed to start their listeners! Exiting.");
@@ -416,18 +438,18 @@ fn bind(
 /// It cannot be created.
 pub(super) fn write_pid(options: &Options) -> Result<Option<PidFile>, String> {
     let Some(path) = &options.pid_file else { return Ok(None) };
-    let before = read_pid(path);
+    let previous = read_pid(path);
     let mut file = sys::fsafe::create(path)
         .map_err(|error| format!("Cannot create pidfile {} : {error}", path.display()))?;
     if let Err(error) = file.write_all(format!("{}\n", std::process::id()).as_bytes()) {
         log::warn!("[haproxy.main()] pidfile {} is empty : {error}", path.display());
     }
-    Ok(Some(PidFile { file, before }))
+    Ok(Some(PidFile { file, previous }))
 }
 
 /// Writes the pid file again if somebody has removed it, the disk was full, or its process is gone. One that names another
 /// living process may be that of our successor.
-pub(super) fn renew_pid(options: &Options) {
+pub(super) fn restore_missing_pid(options: &Options) {
     if options.pid_file.as_deref().and_then(read_pid).and_then(sys::process::name_of).is_none()
         && let Err(error) = write_pid(options)
     {
@@ -440,38 +462,38 @@ fn read_pid(path: &Path) -> Option<u32> {
 }
 
 /// The processes of `-sf` and `-st`, each with the signal that stops it.
-pub(super) fn predecessors(options: &Options) -> impl Iterator<Item = (u32, Signal)> {
+pub(super) fn old_processes(options: &Options) -> impl Iterator<Item = (u32, Signal)> {
     let finish = options.finish.iter().map(|pid| (*pid, Signal::DumpData));
     finish.chain(options.terminate.iter().map(|pid| (*pid, Signal::Terminate)))
 }
 
 /// Tells them to stop, because we serve. `writer_client`: the way to a child that is still root, for those that run as
 /// another user than we do by now.
-pub(super) fn relieve(options: &Options, writer_client: Option<&Channel>) {
-    for (pid, signal) in predecessors(options) {
-        let told = match (sys::process::signal(pid, signal), writer_client) {
-            (Err(_), Some(writer_client)) => certificate_writer::relieve(writer_client, pid),
-            (told, _) => told,
+pub(super) fn stop_old_processes(options: &Options, writer_client: Option<&Channel>) {
+    for (pid, signal) in old_processes(options) {
+        let sent = match (sys::process::signal(pid, signal), writer_client) {
+            (Err(_), Some(writer_client)) => certificate_writer::request_stop(writer_client, pid),
+            (sent, _) => sent,
         };
-        warn_untold(told, pid, signal);
+        warn_if_unsent(sent, pid, signal);
     }
 }
 
-fn tell<'a>(pids: impl Iterator<Item = &'a u32>, signal: Signal) {
+fn signal_all<'a>(pids: impl Iterator<Item = &'a u32>, signal: Signal) {
     for pid in pids {
-        warn_untold(sys::process::signal(*pid, signal), *pid, signal);
+        warn_if_unsent(sys::process::signal(*pid, signal), *pid, signal);
     }
 }
 
-fn warn_untold(told: io::Result<()>, pid: u32, signal: Signal) {
-    if let Err(error) = told {
+fn warn_if_unsent(sent: io::Result<()>, pid: u32, signal: Signal) {
+    if let Err(error) = sent {
         log::warn!("cannot send signal {} to process {pid}: {error}", signal.number());
     }
 }
 
 /// Raises the soft limit of descriptors to the hard one; external checks get the old one. Listeners come before
 /// `maxconn` is known, a reload may bring more of them and of checks, and connections to servers wait beyond `maxconn`.
-pub(super) fn allow_descriptors() {
+pub(super) fn raise_descriptor_limit() {
     sys::limits::remember();
     // `connections` tells if there are too few.
     let _ = sys::limits::raise_descriptors(u64::MAX);
@@ -481,32 +503,33 @@ pub(super) fn allow_descriptors() {
 ///
 /// # Errors
 /// `strict-limits`: the configured number is not possible.
-pub(super) fn connections(options: &Options, config: &Config) -> Result<u32, String> {
+pub(super) fn max_connections(options: &Options, config: &Config) -> Result<u32, String> {
     let global = &config.global;
-    let connections = options.maxconn.or(global.maxconn);
-    let beside = proxy::run::descriptors(config);
-    let wanted = connections.map(|connections| outages::descriptors(connections) + beside);
-    let most = global.descriptors.or(global.most_descriptors).unwrap_or(u64::MAX);
-    let free = wanted.is_none();
-    let wanted = global.descriptors.max(wanted).unwrap_or(most);
-    let has = sys::limits::raise_descriptors(wanted).map_err(|error| error.to_string())?;
-    let has = if free { has.min(most) } else { has };
+    let configured_max = options.maxconn.or(global.maxconn);
+    let reserved = proxy::run::descriptors(config);
+    let wanted =
+        configured_max.map(|configured_max| outages::descriptors(configured_max) + reserved);
+    let max = global.descriptors.or(global.most_descriptors).unwrap_or(u64::MAX);
+    let is_automatic = wanted.is_none();
+    let wanted = global.descriptors.max(wanted).unwrap_or(max);
+    let limit = sys::limits::raise_descriptors(wanted).map_err(|error| error.to_string())?;
+    let limit = if is_automatic { limit.min(max) } else { limit };
     // Checks are seldom all under way at once: they do not get everything.
-    let room = outages::connections(has - beside.min(has / 2));
-    let fits = options.memory.map(|memory| outages::connections_within(memory, config));
-    let most = connections.unwrap_or(room.min(fits.unwrap_or(room)));
-    if outages::least_descriptors(most) > has {
+    let by_descriptors = outages::connections(limit - reserved.min(limit / 2));
+    let by_memory = options.memory.map(|memory| outages::connections_within(memory, config));
+    let max = configured_max.unwrap_or(by_descriptors.min(by_memory.unwrap_or(by_descriptors)));
+    if outages::least_descriptors(max) > limit {
         let text = format!(
-            "[haproxy.main()] FD limit ({has}) too low for maxconn={most}. Please raise 'ulimit-n' \
+            "[haproxy.main()] FD limit ({limit}) too low for maxconn={max}. Please raise 'ulimit-n' \
              to {} or more to avoid any trouble.",
-            outages::least_descriptors(most)
+            outages::least_descriptors(max)
         );
         if global.strict_limits {
             return Err(text);
         }
         log::warn!("{text}");
     }
-    Ok(most)
+    Ok(max)
 }
 
 /// Raises the file descriptor limit, then drops root, the view of the file system and privileges.
@@ -514,8 +537,11 @@ pub(super) fn connections(options: &Options, config: &Config) -> Result<u32, Str
 ///
 /// # Errors
 /// A configured setting cannot be applied.
-pub(super) fn settle(options: &Options, config: &Config) -> Result<u32, String> {
-    let most = connections(options, config)?;
+pub(super) fn apply_limits_and_drop_privileges(
+    options: &Options,
+    config: &Config,
+) -> Result<u32, String> {
+    let max = max_connections(options, config)?;
     let global = &config.global;
     if let Some(root) = &global.chroot {
         change_root(root)?;
@@ -536,7 +562,7 @@ pub(super) fn settle(options: &Options, config: &Config) -> Result<u32, String> 
             "[haproxy.main()] Failed to set the dumpable flag ({error}), no core will be dumped."
         );
     }
-    Ok(most)
+    Ok(max)
 }
 
 /// Becomes the user of the file, who may do what the file needs and HAProxy does only as root.
@@ -544,14 +570,14 @@ fn become_user(config: &Config) -> io::Result<()> {
     let global = &config.global;
     let change = || sys::users::become_ids(global.uid, global.gid);
     let leaves_root = sys::users::own_ids().0 == 0 && global.uid.is_some_and(|uid| uid != 0);
-    let asked = global.capabilities.iter().map(|it| match it {
-        Asked::NetAdmin => Capability::NetAdmin,
-        Asked::NetRaw => Capability::NetRaw,
-        Asked::NetBindService => Capability::NetBindService,
-        Asked::SysAdmin => Capability::SysAdmin,
+    let configured = global.capabilities.iter().map(|it| match it {
+        ConfiguredCapability::NetAdmin => Capability::NetAdmin,
+        ConfiguredCapability::NetRaw => Capability::NetRaw,
+        ConfiguredCapability::NetBindService => Capability::NetBindService,
+        ConfiguredCapability::SysAdmin => Capability::SysAdmin,
     });
     let kept: Vec<_> =
-        asked.chain(config.administers_network.then_some(Capability::NetAdmin)).collect();
+        configured.chain(config.administers_network.then_some(Capability::NetAdmin)).collect();
     match leaves_root && !kept.is_empty() {
         true => sys::caps::keep_through(&kept, change)?,
         false => change()?,
@@ -560,8 +586,8 @@ fn become_user(config: &Config) -> io::Result<()> {
         log::warn!("{NO_PRIVILEGE}");
     }
     let servers = config.proxies.iter().flat_map(|proxy| &proxy.servers);
-    let elsewhere = servers.filter_map(|server| server.namespace.as_deref()).next();
-    if let Some(namespace) = elsewhere.filter(|_| !sys::caps::has(Capability::SysAdmin)) {
+    let first_namespace = servers.filter_map(|server| server.namespace.as_deref()).next();
+    if let Some(namespace) = first_namespace.filter(|_| !sys::caps::has(Capability::SysAdmin)) {
         log::warn!(
             "only root can connect to servers from namespace {namespace}: remove `user` from \
              `global`, or add `setcap cap_sys_admin` there"

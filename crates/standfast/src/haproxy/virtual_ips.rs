@@ -21,32 +21,32 @@ pub(crate) struct VirtualIps {
     path: PathBuf,
     all: OnceCell<BTreeSet<IpAddr>>,
     /// Addresses that were already logged.
-    told: RefCell<BTreeSet<IpAddr>>,
+    logged: RefCell<BTreeSet<IpAddr>>,
 }
 
 impl VirtualIps {
     /// Those of the file on the command line, or of this machine's service.
     pub(super) fn new(options: &Options) -> Self {
-        let usual = Self::usual();
-        Self { path: options.keepalived_conf.clone().unwrap_or(usual.path), ..usual }
+        let service = Self::from_service();
+        Self { path: options.keepalived_conf.clone().unwrap_or(service.path), ..service }
     }
 
     /// Those of the file that this machine's service reads.
-    pub(crate) fn usual() -> Self {
-        Self { path: services::failover(), all: OnceCell::new(), told: RefCell::default() }
+    pub(crate) fn from_service() -> Self {
+        Self { path: services::failover(), all: OnceCell::new(), logged: RefCell::default() }
     }
 
     /// Whether this missing address is a virtual IP. Logs this once.
-    pub(crate) fn expect(&self, address: IpAddr) -> bool {
+    pub(crate) fn is_virtual_ip(&self, address: IpAddr) -> bool {
         let all = || sys::panics::contained(|| read(&self.path)).unwrap_or_default();
-        let is_ours = self.all.get_or_init(all).contains(&address);
-        if is_ours && self.told.borrow_mut().insert(address) {
+        let is_virtual = self.all.get_or_init(all).contains(&address);
+        if is_virtual && self.logged.borrow_mut().insert(address) {
             log::info!(
                 "{address} is not on this machine, but is a virtual IP in {}: binding to it anyway",
                 self.path.display()
             );
         }
-        is_ours
+        is_virtual
     }
 
     /// Describes an error, with advice if the address is missing.

@@ -22,12 +22,12 @@ use sys::signals::Signal;
 
 use super::{Master, prepare};
 use crate::cli::haproxy::Options;
-use crate::haproxy::child::{InheritedWorker, Wait, Worker};
-use crate::haproxy::orders;
-use crate::haproxy::passing::SocketEndpoint;
+use crate::haproxy::master_cli;
+use crate::haproxy::messages::SocketEndpoint;
 use crate::haproxy::programs::InheritedProgram;
 use crate::haproxy::record::{Record, Recorder};
-use crate::haproxy::start::{self, Read};
+use crate::haproxy::start::{self, LoadedConfig};
+use crate::haproxy::worker_handle::{HangTimer, InheritedWorker, Worker};
 use crate::process::upgrade::{self, Handover, HandoverMessage};
 
 /// What a master leaves to the program that it becomes. Fields are added, never renamed.
@@ -39,7 +39,8 @@ pub(in crate::haproxy) struct Predecessor {
     /// The serving worker, then older ones.
     workers: Vec<InheritedWorker>,
     /// Those of them that are killed unless they answer their last reload soon.
-    silent: Vec<u32>,
+    #[serde(rename = "silent")]
+    unresponsive: Vec<u32>,
     pub(super) programs: Vec<InheritedProgram>,
     /// What the worker knew of its servers, as a server state file of HAProxy. A change of the columns that we add to it
     /// needs a new version of [`Format::RoleState`].
@@ -56,7 +57,7 @@ pub(in crate::haproxy) struct Predecessor {
     pub(super) refusal: Option<String>,
     /// The directory that it was in, unless that is removed. The name of `-C` may not lead there any more.
     #[serde(skip)]
-    entered: Option<PathBuf>,
+    working_directory: Option<PathBuf>,
 }
 
 impl HandoverMessage for Predecessor {
@@ -72,8 +73,8 @@ impl HandoverMessage for Predecessor {
 impl Predecessor {
     /// What was left to this program, if another one has become it.
     pub(in crate::haproxy) fn take() -> Result<Option<Self>, TooNew> {
-        let entered = std::env::current_dir().ok();
-        Ok(upgrade::take_handover()?.map(|message| Self { entered, ..message }))
+        let working_directory = std::env::current_dir().ok();
+        Ok(upgrade::take_handover()?.map(|message| Self { working_directory, ..message }))
     }
 
     /// The configuration to go on with, and its sockets: that of the files, or else the one in force.
@@ -83,35 +84,35 @@ impl Predecessor {
     pub(in crate::haproxy) fn prepare(
         &mut self,
         options: &Options,
-    ) -> Result<(Read, Record, Listeners), String> {
-        let held = self.listeners();
+    ) -> Result<(LoadedConfig, Record, Listeners), String> {
+        let inherited = self.listeners();
         let running = sys::inherited::take(self.record);
-        let of_files = match start::enter_directory(options) {
-            true => prepare(options, Recorder::default(), &held),
+        let from_files = match start::enter_directory(options) {
+            true => prepare(options, Recorder::default(), &inherited),
             false => {
                 // Unix sockets, pid file and `chroot` of the configuration in force are there.
-                let _ = self.entered.as_ref().map(std::env::set_current_dir);
+                let _ = self.working_directory.as_ref().map(std::env::set_current_dir);
                 Err("cannot change to the -C directory".to_owned())
             }
         };
-        of_files.or_else(|reason| {
+        from_files.or_else(|reason| {
             let record: Record = running
                 .and_then(|file| upgrade::unseal(&file.into(), Format::RoleState))
                 .map_err(|error| {
                     format!("{reason}; the running configuration cannot be restored: {error}")
                 })?;
             self.refusal = Some(reason);
-            prepare(options, Recorder::new(record), &held)
+            prepare(options, Recorder::new(record), &inherited)
         })
     }
 
     /// Its listening sockets.
     fn listeners(&mut self) -> Listeners {
         let mut listeners = Listeners::default();
-        for (place, interface, namespace, socket) in self.sockets.drain(..) {
+        for (endpoint, interface, namespace, socket) in self.sockets.drain(..) {
             match sys::inherited::take(socket) {
                 Ok(socket) => {
-                    listeners.add(place.into(), Network { interface, namespace }, socket);
+                    listeners.add(endpoint.into(), Network { interface, namespace }, socket);
                 }
                 Err(error) => log::warn!("a listening socket was not inherited: {error}"),
             }
@@ -122,8 +123,8 @@ impl Predecessor {
     /// Its workers: the first still serves.
     pub(super) fn workers(&self, now: u64) -> Vec<Worker> {
         let inherit = |&worker: &InheritedWorker| {
-            let awaited = self.silent.contains(&worker.0).then(|| Wait::begin(now));
-            Worker::inherit(worker, awaited)
+            let hang_timer = self.unresponsive.contains(&worker.0).then(|| HangTimer::start(now));
+            Worker::inherit(worker, hang_timer)
                 .inspect_err(|error| log::error!("cannot take over a previous worker: {error}"))
                 .ok()
         };
@@ -139,13 +140,13 @@ impl Predecessor {
 
 impl Master {
     /// Becomes another program. Returns only if that is impossible: why.
-    pub(super) fn become_program(&mut self, program: &Path, has_old_states: bool) -> String {
+    pub(super) fn exec_upgrade(&mut self, program: &Path, has_old_states: bool) -> String {
         let record = upgrade::seal("haproxy-record", Format::RoleState, &self.generation.record);
         let record = match record {
             Ok(file) => file,
             Err(error) => return error.to_string(),
         };
-        self.programs.retire(Signal::DumpData.number());
+        self.programs.signal_reload(Signal::DumpData.number());
         let mut handover = Handover::default();
         let sockets = self
             .listeners
@@ -156,28 +157,28 @@ impl Master {
             })
             .collect();
         let workers = self.worker.iter().chain(&self.former);
-        let silent = self.former.iter().filter(|it| it.silence().is_some());
+        let unresponsive = self.former.iter().filter(|it| it.running_hang_timer().is_some());
         let predecessor = Predecessor {
             directory: self.directory.clone(),
             sockets,
             workers: workers.map(|it| it.hand_over(&mut handover)).collect(),
-            silent: silent.map(|it| it.child.pid()).collect(),
+            unresponsive: unresponsive.map(|it| it.child.pid()).collect(),
             programs: self.programs.hand_over(&mut handover),
             states: self.states.as_ref().map(|it| handover.keep(it)),
             has_old_states,
             record: handover.keep(&record),
-            reloads: orders::lock(&self.overview).reloads.0 + 1,
+            reloads: master_cli::lock(&self.cli_state).reloads.0 + 1,
             refusal: None,
-            entered: None,
+            working_directory: None,
         };
         let message = match predecessor.seal() {
             Ok(file) => file,
             Err(error) => return error.to_string(),
         };
         log::info!("The binary was replaced: upgrading to {}", program.display());
-        self.history.pause();
+        self.journal.pause();
         let error = handover.exec(program, &message);
-        self.history.resume(&self.options);
+        self.journal.resume(&self.options);
         error.to_string()
     }
 }
@@ -190,18 +191,21 @@ mod tests {
     use super::*;
 
     fn fixture(name: &str) -> String {
-        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/format-1");
-        std::fs::read_to_string(format!("{folder}/{name}")).unwrap()
+        let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/format-1");
+        std::fs::read_to_string(format!("{directory}/{name}")).unwrap()
     }
 
     #[test]
     fn format_1_message_is_read() {
         let message = fixture("proxy-upgrade/predecessor.json");
-        let left: Predecessor = serde_json::from_str(&message).unwrap();
-        assert_eq!((left.sockets.len(), left.workers[0], left.reloads), (3, (36, 19, 12, 15), 3));
+        let predecessor: Predecessor = serde_json::from_str(&message).unwrap();
+        assert_eq!(
+            (predecessor.sockets.len(), predecessor.workers[0], predecessor.reloads),
+            (3, (36, 19, 12, 15), 3)
+        );
         let mut stored: Value = serde_json::from_str(&message).unwrap();
         stored["has_old_states"] = false.into();
-        assert_eq!(json!(left), stored);
+        assert_eq!(json!(predecessor), stored);
     }
 
     #[test]

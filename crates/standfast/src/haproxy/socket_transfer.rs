@@ -20,14 +20,14 @@ use proxy::listen::{self, Listeners};
 
 const IO_TIMEOUT: Duration = Duration::from_secs(1);
 /// A socket's metadata: two names of at most 255 bytes with their lengths, and options.
-const MOST_BYTES: usize = 2 * 256 + 4;
+const MAX_METADATA_BYTES: usize = 2 * 256 + 4;
 /// Limit to detect invalid numbers.
-const MOST_SOCKETS: usize = 1 << 20;
+const MAX_SOCKETS: usize = 1 << 20;
 
 /// The listening sockets of the process behind this runtime API. On failure everything is bound
 /// anew, with a warning.
 pub(super) fn sockets(path: &Path) -> Listeners {
-    ask(path).unwrap_or_else(|error| {
+    request_sockets(path).unwrap_or_else(|error| {
         log::warn!("Failed to get the sockets from the old process at {}: {error}", path.display());
         Listeners::default()
     })
@@ -47,7 +47,7 @@ pub(super) fn abstract_sockets(pid: u32, listeners: &mut Listeners) {
     }
 }
 
-fn ask(path: &Path) -> io::Result<Listeners> {
+fn request_sockets(path: &Path) -> io::Result<Listeners> {
     let mut stream = UnixStream::connect(path)?;
     stream.set_read_timeout(Some(IO_TIMEOUT))?;
     stream.set_write_timeout(Some(IO_TIMEOUT))?;
@@ -55,34 +55,36 @@ fn ask(path: &Path) -> io::Result<Listeners> {
     let mut number = [0; 4];
     stream.read_exact(&mut number)?;
     let number = usize::try_from(i32::from_ne_bytes(number)).unwrap_or(usize::MAX);
-    if number > MOST_SOCKETS {
+    if number > MAX_SOCKETS {
         return Err(io::Error::other(
             "the socket lacks `expose-fd listeners`, or is not an HAProxy runtime API",
         ));
     }
-    let (mut sockets, mut facts) = (Vec::new(), Vec::new());
-    let mut buffer = vec![0; sys::channel::MOST_DESCRIPTORS * MOST_BYTES];
+    let (mut sockets, mut metadata) = (Vec::new(), Vec::new());
+    let mut buffer = vec![0; sys::channel::MOST_DESCRIPTORS * MAX_METADATA_BYTES];
     while sockets.len() < number {
-        let (length, some) = sys::channel::read_descriptors(&stream, &mut buffer)?;
+        let (length, batch) = sys::channel::read_descriptors(&stream, &mut buffer)?;
         if length == 0 {
             return Err(io::Error::from(io::ErrorKind::UnexpectedEof));
         }
-        facts.extend_from_slice(&buffer[..length]);
-        sockets.extend(some);
-        let so_many = i32::try_from(sockets.len()).unwrap_or(i32::MAX);
-        let told = stream.write_all(&so_many.to_ne_bytes());
+        metadata.extend_from_slice(&buffer[..length]);
+        sockets.extend(batch);
+        let count = i32::try_from(sockets.len()).unwrap_or(i32::MAX);
+        let acknowledged = stream.write_all(&count.to_ne_bytes());
         // HAProxy may close the connection after the last socket.
         if sockets.len() < number {
-            told?;
+            acknowledged?;
         }
     }
-    let mut facts = facts.as_slice();
+    let mut metadata = metadata.as_slice();
     let mut listeners = Listeners::default();
     for socket in sockets {
-        let (Some(namespace), Some(interface)) = (name(&mut facts), name(&mut facts)) else {
+        let (Some(namespace), Some(interface)) =
+            (parse_name(&mut metadata), parse_name(&mut metadata))
+        else {
             break;
         };
-        facts = facts.get(4..).unwrap_or_default();
+        metadata = metadata.get(4..).unwrap_or_default();
         if let Some(endpoint) = endpoint(&socket) {
             listeners.add(endpoint, Network { interface, namespace }, socket);
         }
@@ -91,10 +93,10 @@ fn ask(path: &Path) -> io::Result<Listeners> {
 }
 
 /// Parses a name with its length; `None`: the text is truncated. An empty name means none.
-fn name(facts: &mut &[u8]) -> Option<Option<String>> {
-    let (length, rest) = facts.split_first()?;
+fn parse_name(metadata: &mut &[u8]) -> Option<Option<String>> {
+    let (length, rest) = metadata.split_first()?;
     let (name, rest) = rest.split_at_checked(usize::from(*length))?;
-    *facts = rest;
+    *metadata = rest;
     Some((!name.is_empty()).then(|| String::from_utf8_lossy(name).into_owned()))
 }
 
@@ -110,14 +112,14 @@ fn endpoint(socket: &OwnedFd) -> Option<Endpoint> {
     if let Some(name) = address.as_abstract_name() {
         return Some(Endpoint::Abstract(name.to_vec()));
     }
-    address.as_pathname().map(|path| Endpoint::Unix(settled(path)))
+    address.as_pathname().map(|path| Endpoint::Unix(final_path(path)))
 }
 
 /// Sockets are bound as `PATH.PID.tmp` and then renamed to PATH, which the kernel does not report.
-fn settled(path: &Path) -> PathBuf {
+fn final_path(path: &Path) -> PathBuf {
     let text = path.to_str().and_then(|text| text.strip_suffix(".tmp"));
     match text.and_then(|text| text.rsplit_once('.')) {
-        Some((before, pid)) if pid.parse::<u32>().is_ok() => before.into(),
+        Some((stem, pid)) if pid.parse::<u32>().is_ok() => stem.into(),
         _ => path.to_owned(),
     }
 }
@@ -127,17 +129,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_behind_their_length_are_read_to_the_last_byte() {
-        let mut facts: &[u8] = b"\x00\x04eth0rest";
-        assert_eq!(name(&mut facts), Some(None));
-        assert_eq!(name(&mut facts), Some(Some("eth0".to_owned())));
-        assert_eq!(facts, b"rest");
-        assert_eq!(name(&mut &b"\x05abc"[..]), None);
+    fn length_prefixed_names_are_parsed() {
+        let mut metadata: &[u8] = b"\x00\x04eth0rest";
+        assert_eq!(parse_name(&mut metadata), Some(None));
+        assert_eq!(parse_name(&mut metadata), Some(Some("eth0".to_owned())));
+        assert_eq!(metadata, b"rest");
+        assert_eq!(parse_name(&mut &b"\x05abc"[..]), None);
     }
 
     #[test]
-    fn a_socket_is_known_by_where_it_was_moved() {
-        assert_eq!(settled(Path::new("/run/a.sock.123.tmp")), Path::new("/run/a.sock"));
-        assert_eq!(settled(Path::new("/run/a.tmp")), Path::new("/run/a.tmp"));
+    fn temporary_socket_path_maps_to_its_final_path() {
+        assert_eq!(final_path(Path::new("/run/a.sock.123.tmp")), Path::new("/run/a.sock"));
+        assert_eq!(final_path(Path::new("/run/a.tmp")), Path::new("/run/a.tmp"));
     }
 }

@@ -11,16 +11,16 @@ use std::path::{Path, PathBuf};
 use status::proxy::{DIRECTORY, is_socket_name, socket_name};
 use sys::channel::Channel;
 
-use super::passing::WATCH_SOCKET;
+use super::messages::TRACKING_SOCKET;
 
 /// The socket. Its file goes with it, if we may still remove it; the next proxy removes it otherwise.
 #[derive(Debug)]
-pub(super) struct WatchSocket {
+pub(super) struct TrackingSocket {
     pub(super) listener: UnixListener,
     path: PathBuf,
 }
 
-impl WatchSocket {
+impl TrackingSocket {
     /// Listens. `None`: nobody can track this proxy, which the log says.
     pub(super) fn listen() -> Option<Self> {
         let listening = Self::listen_in(Path::new(DIRECTORY));
@@ -29,12 +29,12 @@ impl WatchSocket {
     }
 
     /// One that nobody finds until it takes the place of another.
-    pub(super) fn hidden() -> Option<Self> {
-        Self::hidden_in(Path::new(DIRECTORY)).ok()
+    pub(super) fn unpublished() -> Option<Self> {
+        Self::unpublished_in(Path::new(DIRECTORY)).ok()
     }
 
     /// Whether a socket has this process's name: after an upgrade that of the program before.
-    pub(super) fn is_shown() -> bool {
+    pub(super) fn is_published() -> bool {
         Path::new(DIRECTORY).join(socket_name(std::process::id())).exists()
     }
 
@@ -46,17 +46,17 @@ impl WatchSocket {
         {
             return Ok(());
         }
-        let new = Self::hidden_in(Path::new(DIRECTORY))?;
-        worker.send(WATCH_SOCKET, &[new.listener.as_fd()])?;
+        let new = Self::unpublished_in(Path::new(DIRECTORY))?;
+        worker.send(TRACKING_SOCKET, &[new.listener.as_fd()])?;
         let old = current.take();
-        let shown = current.insert(new.succeed(old)?);
-        log::warn!("{} was missing and has been recreated", shown.path.display());
+        let published = current.insert(new.publish_over(old)?);
+        log::warn!("{} was missing and has been recreated", published.path.display());
         Ok(())
     }
 
     /// Shows this hidden one in the place of another.
-    pub(super) fn succeed(mut self, old: Option<Self>) -> io::Result<Self> {
-        self.show()?;
+    pub(super) fn publish_over(mut self, old: Option<Self>) -> io::Result<Self> {
+        self.publish()?;
         if let Some(mut old) = old {
             // The file is no longer its to remove.
             old.path.clear();
@@ -65,7 +65,7 @@ impl WatchSocket {
     }
 
     /// Takes the name under which it is found, also from another socket.
-    pub(super) fn show(&mut self) -> io::Result<()> {
+    pub(super) fn publish(&mut self) -> io::Result<()> {
         let path = self.path.with_file_name(socket_name(std::process::id()));
         if path != self.path {
             fs::rename(&self.path, &path)?;
@@ -76,14 +76,14 @@ impl WatchSocket {
 
     fn listen_in(directory: &Path) -> io::Result<Self> {
         // It appears under its name only when it listens.
-        let mut socket = Self::hidden_in(directory)?;
-        socket.show()?;
+        let mut socket = Self::unpublished_in(directory)?;
+        socket.publish()?;
         Ok(socket)
     }
 
-    fn hidden_in(directory: &Path) -> io::Result<Self> {
+    fn unpublished_in(directory: &Path) -> io::Result<Self> {
         sys::fsafe::make_public_directory(directory)?;
-        remove_old(directory)?;
+        remove_stale(directory)?;
         let path = directory.join(format!(".{}", socket_name(std::process::id())));
         let _ = fs::remove_file(&path);
         let listener = UnixListener::bind(&path)?;
@@ -92,14 +92,14 @@ impl WatchSocket {
     }
 }
 
-impl Drop for WatchSocket {
+impl Drop for TrackingSocket {
     fn drop(&mut self) {
         let _ = fs::remove_file(&self.path);
     }
 }
 
 /// Removes the sockets of proxies that could not do so themselves.
-fn remove_old(directory: &Path) -> io::Result<()> {
+fn remove_stale(directory: &Path) -> io::Result<()> {
     for entry in fs::read_dir(directory)?.flatten() {
         if entry.file_name().to_str().is_some_and(is_socket_name)
             // One that hangs must not hold us up.
@@ -121,21 +121,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_dead_proxy_left_is_removed() {
-        let folder = std::env::temp_dir().join(format!("standfast-watched-{}", std::process::id()));
-        fs::create_dir_all(&folder).unwrap();
-        let (dead, alive) = (folder.join(socket_name(1)), folder.join(socket_name(2)));
+    fn socket_of_a_dead_proxy_is_removed() {
+        let directory =
+            std::env::temp_dir().join(format!("standfast-watched-{}", std::process::id()));
+        fs::create_dir_all(&directory).unwrap();
+        let (dead, alive) = (directory.join(socket_name(1)), directory.join(socket_name(2)));
         drop(UnixListener::bind(&dead).unwrap());
         let other = UnixListener::bind(&alive).unwrap();
         // It hangs, and has no room for more clients.
         listen(&other, Backlog::new(0).unwrap()).unwrap();
         let _client = UnixStream::connect(&alive).unwrap();
-        let socket = WatchSocket::listen_in(&folder).unwrap();
+        let socket = TrackingSocket::listen_in(&directory).unwrap();
         assert!(!dead.exists() && alive.exists());
         let own = socket.path.clone();
         assert!(UnixStream::connect(&own).is_ok());
         drop(socket);
         assert!(!own.exists());
-        fs::remove_dir_all(&folder).unwrap();
+        fs::remove_dir_all(&directory).unwrap();
     }
 }

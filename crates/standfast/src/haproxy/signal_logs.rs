@@ -7,58 +7,58 @@ use proxy::state::{Counters, ProxyState, World};
 use sample::inputs::ProcessView as _;
 
 /// They take no new connections, or take them again.
-pub(super) fn paused(world: &World, paused: bool) {
-    for front in world.proxies.iter().filter(|it| it.config.kind.is_frontend()) {
-        world.log_pause(front, paused);
+pub(super) fn paused(generation: &World, paused: bool) {
+    for front in generation.proxies.iter().filter(|it| it.config.kind.is_frontend()) {
+        generation.log_pause(front, paused);
     }
 }
 
 /// The soft stop has begun.
-pub(super) fn stopped(world: &World) {
-    for proxy in &world.proxies {
+pub(super) fn stopped(generation: &World) {
+    for proxy in &generation.proxies {
         let text = format!(
             "Proxy {} stopped (cumulated conns: FE: {}, BE: {}).",
             proxy.config.name,
             proxy.front.connections_total.load(Relaxed),
             total(&proxy.back)
         );
-        tell(world, proxy, level::WARNING, &text);
+        log_to_both(generation, proxy, level::WARNING, &text);
     }
 }
 
 /// `hard-stop-after` is over.
-pub(super) fn hard_stopped(world: &World) {
+pub(super) fn hard_stopped(generation: &World) {
     let text = "soft-stop running for too long, performing a hard-stop.";
     log::warn!("{text}");
-    world.logger().process_event(&world.config.global, level::WARNING, text);
-    for proxy in &world.proxies {
-        if let left @ 1.. = proxy.front.sessions.load(Relaxed) {
+    generation.logger().process_event(&generation.config.global, level::WARNING, text);
+    for proxy in &generation.proxies {
+        if let remaining @ 1.. = proxy.front.sessions.load(Relaxed) {
             let name = &proxy.config.name;
             let text =
-                format!("Proxy {name} hard-stopped ({left} remaining conns will be closed).");
-            tell(world, proxy, level::WARNING, &text);
+                format!("Proxy {name} hard-stopped ({remaining} remaining conns will be closed).");
+            log_to_both(generation, proxy, level::WARNING, &text);
         }
     }
 }
 
 /// How the servers are, and how busy everybody is.
-pub(super) fn servers(world: &World) {
+pub(super) fn dump_servers(generation: &World) {
     log::warn!("SIGHUP received, dumping servers states.");
-    for proxy in &world.proxies {
+    for proxy in &generation.proxies {
         let name = &proxy.config.name;
         let text = format!("SIGHUP received, dumping servers states for proxy {name}.");
-        note(world, proxy, level::NOTICE, &text);
+        log_to_proxy(generation, proxy, level::NOTICE, &text);
         for server in &proxy.servers {
-            let Some(facts) = world.server(name, &server.config.name) else { continue };
+            let Some(snapshot) = generation.server(name, &server.config.name) else { continue };
             let text = format!(
                 "SIGHUP: Server {name}/{} is {}. Conn: {} act, {} pend, {} tot.",
                 server.config.name,
-                if facts.up { "UP" } else { "DOWN" },
-                facts.sessions,
-                facts.queued,
+                if snapshot.up { "UP" } else { "DOWN" },
+                snapshot.sessions,
+                snapshot.queued,
                 total(&server.counters)
             );
-            tell(world, proxy, level::NOTICE, &text);
+            log_to_both(generation, proxy, level::NOTICE, &text);
         }
         let (usable, unassigned) = match proxy.pool.lock() {
             Ok(pool) => (pool.usable(), pool.queued()),
@@ -76,23 +76,23 @@ pub(super) fn servers(world: &World) {
              tot(FE+BE): {}+{}.",
             proxy.front.sessions.load(Relaxed),
             proxy.back.sessions.load(Relaxed),
-            waiting(world, proxy),
+            queued_requests(generation, proxy),
             proxy.front.connections_total.load(Relaxed),
             total(&proxy.back)
         );
-        tell(world, proxy, level::NOTICE, &text);
+        log_to_both(generation, proxy, level::NOTICE, &text);
     }
 }
 
 /// What the memory is used for: for whoever started us alone, as they are many lines.
-pub(super) fn memory(world: &World) {
-    super::say::print(&proxy::api::usage(world));
+pub(super) fn dump_memory(generation: &World) {
+    super::stderr::print(&proxy::api::usage(generation));
 }
 
 /// Requests that wait for a server of this proxy.
-fn waiting(world: &World, proxy: &ProxyState) -> u32 {
-    let facts = sample::inputs::ProcessView::proxy(world, &proxy.config.name);
-    facts.map_or(0, |facts| facts.queued)
+fn queued_requests(generation: &World, proxy: &ProxyState) -> u32 {
+    let snapshot = sample::inputs::ProcessView::proxy(generation, &proxy.config.name);
+    snapshot.map_or(0, |snapshot| snapshot.queued)
 }
 
 fn total(counters: &Counters) -> u64 {
@@ -100,11 +100,11 @@ fn total(counters: &Counters) -> u64 {
 }
 
 /// For whoever started us, and for the readers of the proxy's log.
-fn tell(world: &World, proxy: &ProxyState, level: u8, text: &str) {
+fn log_to_both(generation: &World, proxy: &ProxyState, level: u8, text: &str) {
     log::warn!("{text}");
-    note(world, proxy, level, text);
+    log_to_proxy(generation, proxy, level, text);
 }
 
-fn note(world: &World, proxy: &ProxyState, level: u8, text: &str) {
-    world.logger().event(&proxy.config.logs, level, text);
+fn log_to_proxy(generation: &World, proxy: &ProxyState, level: u8, text: &str) {
+    generation.logger().event(&proxy.config.logs, level, text);
 }

@@ -22,8 +22,8 @@ use crate::difference::Difference;
 
 /// The journal, unless nobody may write one.
 #[derive(Debug)]
-pub(super) struct History {
-    journal: Option<Journal>,
+pub(super) struct ProxyJournal {
+    writer: Option<Journal>,
     /// File, line and keyword of the changes in the configuration that is sent to the worker.
     changes: Vec<String>,
     /// The process that served died, and no other one serves yet.
@@ -33,7 +33,7 @@ pub(super) struct History {
 
 /// Where the journal of a proxy with this configuration is. Several proxies on a machine are told apart by
 /// the name of their file.
-fn place(options: &Options) -> PathBuf {
+fn journal_path(options: &Options) -> PathBuf {
     let name = options.files.first().and_then(|file| file.file_stem()).unwrap_or_default();
     let suffix = match name.to_string_lossy() {
         name if name.is_empty() || name == "haproxy" => String::new(),
@@ -44,85 +44,85 @@ fn place(options: &Options) -> PathBuf {
 
 /// Whether this process may write a journal: an ordinary user's proxy has no place for one, unless the service
 /// manager gave it one.
-pub(super) fn is_possible() -> bool {
+pub(super) fn is_writable() -> bool {
     sys::users::own_ids().0 == 0 || std::env::var_os("STATE_DIRECTORY").is_some()
 }
 
-impl History {
+impl ProxyJournal {
     /// Starts writing. `continues`: another version of the program did so until now.
     pub(super) fn start(options: &Options, continues: bool) -> Self {
-        let (journal, changes) = (None, Vec::new());
-        let mut history = Self { journal, changes, has_died: false, is_stopping: false };
-        if is_possible() {
-            history.open(options, continues || !options.finish.is_empty());
+        let (writer, changes) = (None, Vec::new());
+        let mut journal = Self { writer, changes, has_died: false, is_stopping: false };
+        if is_writable() {
+            journal.open(options, continues || !options.finish.is_empty());
         }
         let version = env!("CARGO_PKG_VERSION");
         let file = options.files.first().map(|file| file.display().to_string()).unwrap_or_default();
         match continues {
             true => {
                 let text = format!("the proxy was upgraded to Standfast {version}");
-                history.tell(Severity::Info, "upgraded", text, None);
+                journal.record(Severity::Info, "upgraded", text, None);
             }
             false => {
                 let text = format!("the proxy started with {file} (Standfast {version})");
-                history.tell(Severity::Info, "started", text, None);
+                journal.record(Severity::Info, "started", text, None);
             }
         }
-        history
+        journal
     }
 
     fn open(&mut self, options: &Options, continues: bool) {
         let origin = Origin {
-            path: place(options),
+            path: journal_path(options),
             node: sys::users::host_name(),
             role: PROXY.to_owned(),
             boot: sys::clock::boot_id(),
             is_first: !continues,
             earlier: Vec::new(),
         };
-        let journal = Journal::start(origin);
-        journal.follow_webhooks(published_webhooks(options));
-        self.journal = Some(journal);
-        self.call_webhooks(options);
+        let writer = Journal::start(origin);
+        writer.follow_webhooks(published_webhooks(options));
+        self.writer = Some(writer);
+        self.load_webhooks(options);
     }
 
     /// Events go to the webhooks of keepalived.conf, as those of the daemon do.
-    fn call_webhooks(&self, options: &Options) {
-        let Some(journal) = &self.journal else { return };
+    fn load_webhooks(&self, options: &Options) {
+        let Some(writer) = &self.writer else { return };
         let options = options.clone();
         // The journal's thread has too small a stack for reading a configuration.
-        journal.call_webhooks(move || {
+        writer.call_webhooks(move || {
             let reader = std::thread::Builder::new().spawn(move || webhooks(&options))?;
             Ok(reader.join().ok().flatten())
         });
     }
 
-    fn tell(&mut self, severity: Severity, kind: &str, text: String, cause: Option<String>) {
-        if let Some(journal) = &mut self.journal {
+    fn record(&mut self, severity: Severity, kind: &str, text: String, cause: Option<String>) {
+        if let Some(writer) = &mut self.writer {
             let now: Timestamp = role::timestamp(sys::clock::unix_now());
-            journal.tell(Event { cause, ..event(now, severity, kind, text) }, 0);
+            writer.tell(Event { cause, ..event(now, severity, kind, text) }, 0);
         }
     }
 
     /// Adds an event of the worker's: what [`message`] made.
-    pub(super) fn hear(&mut self, text: &str) {
-        if let Some(journal) = &mut self.journal
+    pub(super) fn record_worker_event(&mut self, text: &str) {
+        if let Some(writer) = &mut self.writer
             && let Ok((event, lost)) = serde_json::from_str::<(Event, u64)>(text)
         {
             self.is_stopping |= event.kind == STOPPING;
-            journal.tell(event, lost);
+            writer.tell(event, lost);
         }
     }
 
     /// The process that told us all has ended; without an order it has died.
-    pub(super) fn ended(&mut self) {
+    pub(super) fn proxy_exited(&mut self) {
         if !self.is_stopping {
-            self.died("cause unknown");
+            self.worker_died("cause unknown");
         }
     }
 
     /// The worker gets another configuration than the one with the files `before`.
-    pub(super) fn reloads(
+    pub(super) fn reload_sent(
         &mut self,
         options: &Options,
         before: &[ConfigurationFile],
@@ -131,33 +131,33 @@ impl History {
         let after = after.configuration(&options.files);
         let compare = || Difference::new::<HaProxy>(before, &after).changes;
         self.changes = sys::panics::contained(compare).unwrap_or_default();
-        self.call_webhooks(options);
+        self.load_webhooks(options);
     }
 
     /// The worker died. `how`: its exit status or signal, in words.
-    pub(super) fn died(&mut self, how: &str) {
+    pub(super) fn worker_died(&mut self, cause: &str) {
         self.has_died = true;
-        let text = format!("the proxy worker died: {how}");
-        self.tell(Severity::Error, DIED, text, None);
+        let text = format!("the proxy worker died: {cause}");
+        self.record(Severity::Error, DIED, text, None);
     }
 
     /// We got a signal.
-    pub(super) fn signal(&mut self, signal: Signal) {
-        if let Some(event) = stop(signal)
+    pub(super) fn signal_received(&mut self, signal: Signal) {
+        if let Some(event) = stop_event(signal)
             && !std::mem::replace(&mut self.is_stopping, true)
-            && let Some(journal) = &mut self.journal
+            && let Some(writer) = &mut self.writer
         {
-            journal.tell(event, 0);
+            writer.tell(event, 0);
         }
     }
 
     /// The worker serves; `anew`: after a reload.
-    pub(super) fn serves(&mut self, anew: bool) {
+    pub(super) fn worker_serving(&mut self, is_reload: bool) {
         if std::mem::take(&mut self.has_died) {
             let text = "a new worker has replaced it".to_owned();
-            self.tell(Severity::Info, "restarted", text, None);
+            self.record(Severity::Info, "restarted", text, None);
         }
-        if anew {
+        if is_reload {
             self.reloaded();
         }
     }
@@ -169,20 +169,20 @@ impl History {
             text.push_str(": ");
             text.push_str(&changes.join("; "));
         }
-        self.tell(Severity::Info, "reloaded", text, None);
+        self.record(Severity::Info, "reloaded", text, None);
     }
 
     /// The present configuration stays.
-    pub(super) fn refused(&mut self, reason: String) {
+    pub(super) fn reload_refused(&mut self, reason: String) {
         self.changes.clear();
         let text = "reload refused: the running configuration stays active".to_owned();
-        self.tell(Severity::Warning, "reload-refused", text, Some(reason));
+        self.record(Severity::Warning, "reload-refused", text, Some(reason));
     }
 
     /// Writes what is queued: another program takes this process over.
     pub(super) fn pause(&mut self) {
-        if let Some(journal) = self.journal.take() {
-            journal.end();
+        if let Some(writer) = self.writer.take() {
+            writer.end();
         }
     }
 
@@ -192,15 +192,15 @@ impl History {
     }
 }
 
-impl Drop for History {
+impl Drop for ProxyJournal {
     fn drop(&mut self) {
-        self.tell(Severity::Info, STOPPED, "the proxy has stopped".to_owned(), None);
+        self.record(Severity::Info, STOPPED, "the proxy has stopped".to_owned(), None);
         self.pause();
     }
 }
 
 /// What the journal says of a signal that stops the proxy.
-pub(super) fn stop(signal: Signal) -> Option<Event> {
+pub(super) fn stop_event(signal: Signal) -> Option<Event> {
     let stops = matches!(signal, Signal::Terminate | Signal::Interrupt | Signal::DumpData);
     let now: Timestamp = role::timestamp(sys::clock::unix_now());
     let text = "the proxy is stopping".to_owned();
@@ -209,14 +209,14 @@ pub(super) fn stop(signal: Signal) -> Option<Event> {
 }
 
 /// An event on its way from the worker to the master.
-pub(super) fn message(event: &Event, lost: u64) -> String {
+pub(super) fn encode_event(event: &Event, lost: u64) -> String {
     serde_json::to_string(&(event, lost)).unwrap_or_default()
 }
 
 /// Whether a file that was read is part of the configuration itself, and no key, map or page.
-pub(super) fn is_configuration(file: &Path, given: &[PathBuf]) -> bool {
+pub(super) fn is_configuration(file: &Path, config_paths: &[PathBuf]) -> bool {
     let is_part = haproxy_cfg::is_read_from_folder(file);
-    given.iter().any(|it| file == it || (is_part && file.parent() == Some(it)))
+    config_paths.iter().any(|it| file == it || (is_part && file.parent() == Some(it)))
 }
 
 #[cfg(test)]
@@ -227,7 +227,7 @@ mod tests {
     fn several_proxies_have_their_own_journals() {
         let name = |file: &str| {
             let options = Options { files: vec![file.into()], ..Options::default() };
-            place(&options).file_name().unwrap().to_str().unwrap().to_owned()
+            journal_path(&options).file_name().unwrap().to_str().unwrap().to_owned()
         };
         assert_eq!(name("/etc/haproxy/haproxy.cfg"), "proxy.journal");
         assert_eq!(name("/etc/haproxy/web.cfg"), "proxy_web.journal");
@@ -235,20 +235,25 @@ mod tests {
     }
 
     #[test]
-    fn keys_and_maps_are_not_in_a_difference() {
-        let given = ["/etc/haproxy/haproxy.cfg".into(), "/etc/haproxy/conf.d".into()];
-        let is_told = |file: &str| is_configuration(Path::new(file), &given);
-        assert!(is_told("/etc/haproxy/haproxy.cfg") && is_told("/etc/haproxy/conf.d/web.cfg"));
-        assert!(!is_told("/etc/haproxy/site.pem") && !is_told("/etc/haproxy/conf.d/certs/a.pem"));
+    fn keys_and_maps_are_not_configuration_files() {
+        let config_paths = ["/etc/haproxy/haproxy.cfg".into(), "/etc/haproxy/conf.d".into()];
+        let is_compared = |file: &str| is_configuration(Path::new(file), &config_paths);
+        assert!(
+            is_compared("/etc/haproxy/haproxy.cfg") && is_compared("/etc/haproxy/conf.d/web.cfg")
+        );
+        assert!(
+            !is_compared("/etc/haproxy/site.pem")
+                && !is_compared("/etc/haproxy/conf.d/certs/a.pem")
+        );
         for name in ["site.pem", "tokens.map", ".hidden.cfg"] {
-            assert!(!is_told(&format!("/etc/haproxy/conf.d/{name}")), "{name}");
+            assert!(!is_compared(&format!("/etc/haproxy/conf.d/{name}")), "{name}");
         }
     }
 
     #[test]
-    fn an_event_of_the_worker_arrives() {
+    fn worker_event_survives_encoding() {
         let event = event(Timestamp::from_micros(5), Severity::Error, "backend-down", "x".into());
-        let came: (Event, u64) = serde_json::from_str(&message(&event, 7)).unwrap();
-        assert_eq!(came, (event, 7));
+        let decoded: (Event, u64) = serde_json::from_str(&encode_event(&event, 7)).unwrap();
+        assert_eq!(decoded, (event, 7));
     }
 }

@@ -24,21 +24,21 @@ use sys::clock::Clock;
 use sys::event_loop::{EventLoop, Interest, Token};
 
 use super::confinement::Confinement;
-use super::orders::CLIENT;
+use super::master_cli::CLIENT;
 use super::record::Record;
 use crate::cli::haproxy::Options;
 
 /// Maximum size of a configuration with all its files.
-const MOST_BYTES: u64 = 1 << 30;
+const MAX_BYTES: u64 = 1 << 30;
 /// Timeout for the other side to read a message.
 const SEND_TIMEOUT: u64 = 10_000_000_000;
 
 /// The message with a new socket on which others watch the proxy.
-pub(super) const WATCH_SOCKET: &[u8] = b"w";
+pub(super) const TRACKING_SOCKET: &[u8] = b"w";
 /// What the message of a refused reload begins with.
-const REFUSAL: &str = "refused: ";
+const REFUSAL_PREFIX: &str = "refused: ";
 /// In characters.
-const LONGEST_REASON: usize = 1000;
+const MAX_REASON_CHARS: usize = 1000;
 
 /// A configuration to be sent.
 #[derive(Debug, Serialize, Deserialize)]
@@ -47,7 +47,7 @@ pub(super) struct Generation {
     pub(super) record: Record,
     sockets: Vec<(SocketEndpoint, Option<String>, Option<String>)>,
     /// It is no reload: only the files that the configuration names were read again.
-    pub(super) is_renewal: bool,
+    pub(super) is_refresh: bool,
     /// For the master: what the worker that runs it has given up.
     #[serde(skip)]
     pub(super) confinement: Confinement,
@@ -76,8 +76,8 @@ impl From<&Endpoint> for SocketEndpoint {
 }
 
 impl From<SocketEndpoint> for Endpoint {
-    fn from(place: SocketEndpoint) -> Self {
-        match place {
+    fn from(address: SocketEndpoint) -> Self {
+        match address {
             SocketEndpoint::Ip(address) => Self::Ip(address),
             SocketEndpoint::Datagram(address) => Self::Datagram(address),
             SocketEndpoint::Unix(path) => Self::Unix(path),
@@ -91,14 +91,14 @@ impl Generation {
     /// Creates it from what the master has read and bound.
     pub(super) fn new(mut options: Options, record: Record, listeners: &Listeners) -> Self {
         // `-C`: the worker is to follow us, from wherever it is. Only text can be sent.
-        let entered = options.directory.take().and_then(|_| std::env::current_dir().ok());
-        options.directory = entered.filter(|it| it.to_str().is_some());
-        let place = |it: &proxy::listen::Listener| {
+        let current = options.directory.take().and_then(|_| std::env::current_dir().ok());
+        options.directory = current.filter(|it| it.to_str().is_some());
+        let address = |it: &proxy::listen::Listener| {
             let Network { interface, namespace } = it.network.clone();
             (SocketEndpoint::from(&it.endpoint), interface, namespace)
         };
-        let sockets = listeners.iter().map(place).collect();
-        Self { options, record, sockets, is_renewal: false, confinement: Confinement::default() }
+        let sockets = listeners.iter().map(address).collect();
+        Self { options, record, sockets, is_refresh: false, confinement: Confinement::default() }
     }
 
     /// Sends it with its sockets, except for those in `held`, which the worker has already.
@@ -108,19 +108,19 @@ impl Generation {
     pub(super) fn send(
         &self,
         listeners: &Listeners,
-        held: &Listeners,
+        known: &Listeners,
         channel: &Channel,
     ) -> io::Result<()> {
         // The worker finds its own by their addresses. Of two with the same one it might keep the one that we close.
-        let repeated: HashSet<_> = held.repeated().collect();
-        let new = listeners.iter().zip(listeners.not_in(held));
+        let repeated: HashSet<_> = known.repeated().collect();
+        let new = listeners.iter().zip(listeners.not_in(known));
         let new: Vec<_> = new.map(|(it, new)| new || repeated.contains(&it.endpoint)).collect();
         let bytes = postcard::to_stdvec(&(self, &new)).map_err(io::Error::other)?;
         let file = sys::memfd::sealed("haproxy-configuration", &bytes)?;
         send(channel, b"c", &[file.as_fd()])?;
         let sockets = listeners.iter().zip(new).filter(|(_, new)| *new);
         let sockets: Vec<BorrowedFd<'_>> = sockets.map(|(it, _)| it.as_fd()).collect();
-        sockets.chunks(MAX_DESCRIPTORS).try_for_each(|some| send(channel, b"s", some))
+        sockets.chunks(MAX_DESCRIPTORS).try_for_each(|batch| send(channel, b"s", batch))
     }
 
     /// All its sockets: the received ones, and from `own` those that did not come because we have them.
@@ -130,13 +130,13 @@ impl Generation {
     pub(super) fn listeners(
         &self,
         mut own: Listeners,
-        mut came: Listeners,
+        mut received: Listeners,
     ) -> io::Result<Listeners> {
         let mut all = Listeners::default();
-        for place in &self.sockets {
-            let (endpoint, network) = standing(place);
-            let came = came.take(&endpoint, &network);
-            let found = came.or_else(|| own.take(&endpoint, &network));
+        for address in &self.sockets {
+            let (endpoint, network) = bind_address(address);
+            let received = received.take(&endpoint, &network);
+            let found = received.or_else(|| own.take(&endpoint, &network));
             all.push(found.ok_or_else(|| {
                 io::Error::other(format!("received no socket for {}", listen::address(&endpoint)))
             })?);
@@ -146,15 +146,15 @@ impl Generation {
 }
 
 /// The address that a socket was bound to.
-fn standing(place: &(SocketEndpoint, Option<String>, Option<String>)) -> (Endpoint, Network) {
-    let (place, interface, namespace) = place.clone();
-    (place.into(), Network { interface, namespace })
+fn bind_address(address: &(SocketEndpoint, Option<String>, Option<String>)) -> (Endpoint, Network) {
+    let (address, interface, namespace) = address.clone();
+    (address.into(), Network { interface, namespace })
 }
 
 /// Tells the worker why the configuration that it serves stays after a reload.
-pub(super) fn tell_refusal(reason: &str, channel: &Channel) {
-    let reason: String = reason.chars().take(LONGEST_REASON).collect();
-    if let Err(error) = send(channel, format!("{REFUSAL}{reason}").as_bytes(), &[]) {
+pub(super) fn send_refusal(reason: &str, channel: &Channel) {
+    let reason: String = reason.chars().take(MAX_REASON_CHARS).collect();
+    if let Err(error) = send(channel, format!("{REFUSAL_PREFIX}{reason}").as_bytes(), &[]) {
         log::debug!("cannot send the reason for the refused reload to the worker: {error}");
     }
 }
@@ -194,7 +194,8 @@ pub(super) struct Inbox {
 }
 
 /// See [`MasterMessage::NoRoom`].
-pub(super) const NO_ROOM: &str = "the worker has no file descriptors left for the configuration";
+pub(super) const OUT_OF_DESCRIPTORS: &str =
+    "the worker has no file descriptors left for the configuration";
 
 /// What [`Inbox::read`] found.
 #[derive(Debug)]
@@ -206,11 +207,11 @@ pub(super) enum MasterMessage {
     /// A client of the runtime API.
     Client(UnixStream),
     /// A new socket on which others watch the proxy.
-    WatchSocket(UnixListener),
+    TrackingSocket(UnixListener),
     /// Why a reload changes nothing.
     Refusal(String),
     /// A configuration is lost: the process has no descriptors left for it.
-    NoRoom,
+    OutOfDescriptors,
     /// The master is gone.
     Closed,
 }
@@ -228,9 +229,9 @@ impl Inbox {
                 Incoming::Message { bytes, descriptors } if bytes == b"c" => {
                     *self = Self::default();
                     let Some(file) = descriptors.into_iter().next() else {
-                        return Ok(MasterMessage::NoRoom);
+                        return Ok(MasterMessage::OutOfDescriptors);
                     };
-                    let bytes = sys::memfd::read_all(&file.into(), MOST_BYTES)?;
+                    let bytes = sys::memfd::read_all(&file.into(), MAX_BYTES)?;
                     let generation = postcard::from_bytes(&bytes).map_err(io::Error::other)?;
                     self.generation = Some(generation);
                 }
@@ -240,32 +241,33 @@ impl Inbox {
                         return Ok(MasterMessage::Client(client.into()));
                     }
                 }
-                Incoming::Message { bytes, descriptors } if bytes == WATCH_SOCKET => {
+                Incoming::Message { bytes, descriptors } if bytes == TRACKING_SOCKET => {
                     if let Some(listener) = descriptors.into_iter().next() {
-                        return Ok(MasterMessage::WatchSocket(listener.into()));
+                        return Ok(MasterMessage::TrackingSocket(listener.into()));
                     }
                 }
-                Incoming::Message { bytes, .. } if bytes.starts_with(REFUSAL.as_bytes()) => {
-                    let reason = String::from_utf8_lossy(&bytes[REFUSAL.len()..]).into_owned();
+                Incoming::Message { bytes, .. } if bytes.starts_with(REFUSAL_PREFIX.as_bytes()) => {
+                    let reason =
+                        String::from_utf8_lossy(&bytes[REFUSAL_PREFIX.len()..]).into_owned();
                     return Ok(MasterMessage::Refusal(reason));
                 }
                 // Sockets of a configuration that found no room.
                 Incoming::Message { .. } if self.generation.is_none() => {}
                 Incoming::Message { descriptors, .. } if descriptors.is_empty() => {
                     *self = Self::default();
-                    return Ok(MasterMessage::NoRoom);
+                    return Ok(MasterMessage::OutOfDescriptors);
                 }
                 Incoming::Message { descriptors, .. } => self.sockets.extend(descriptors),
             }
             let count = |new: &Vec<bool>| new.iter().filter(|new| **new).count();
-            let awaited = self.generation.as_ref().map(|(_, new)| count(new));
-            if awaited.is_some_and(|awaited| awaited <= self.sockets.len())
+            let expected = self.generation.as_ref().map(|(_, new)| count(new));
+            if expected.is_some_and(|expected| expected <= self.sockets.len())
                 && let Some((generation, new)) = self.generation.take()
             {
                 let mut listeners = Listeners::default();
-                let places = generation.sockets.iter().zip(new).filter(|(_, new)| *new);
-                for ((place, _), socket) in places.zip(self.sockets.drain(..)) {
-                    let (endpoint, network) = standing(place);
+                let addresses = generation.sockets.iter().zip(new).filter(|(_, new)| *new);
+                for ((address, _), socket) in addresses.zip(self.sockets.drain(..)) {
+                    let (endpoint, network) = bind_address(address);
                     listeners.add(endpoint, network, socket);
                 }
                 return Ok(MasterMessage::Generation(Box::new(generation), listeners));
@@ -279,7 +281,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_configuration_arrives_with_all_its_sockets_in_order() {
+    fn configuration_arrives_with_all_its_sockets_in_order() {
         let mut listeners = Listeners::default();
         for port in 1..=20 {
             let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -291,33 +293,33 @@ mod tests {
         let generation = Generation::new(options.clone(), Record::default(), &listeners);
         generation.send(&listeners, &Listeners::default(), &master).unwrap();
         let mut inbox = Inbox::default();
-        let MasterMessage::Generation(came, sockets) = inbox.read(&worker).unwrap() else {
+        let MasterMessage::Generation(received, sockets) = inbox.read(&worker).unwrap() else {
             panic!("cut")
         };
-        let sockets = came.listeners(Listeners::default(), sockets).unwrap();
-        assert_eq!(came.options, options);
+        let sockets = received.listeners(Listeners::default(), sockets).unwrap();
+        assert_eq!(received.options, options);
         let address = |it: &proxy::listen::Listener| {
             let socket = std::net::TcpListener::from(it.as_fd().try_clone_to_owned().unwrap());
             (it.endpoint.clone(), socket.local_addr().unwrap())
         };
-        let (sent, got): (Vec<_>, Vec<_>) =
+        let (sent, arrived): (Vec<_>, Vec<_>) =
             (listeners.iter().map(address).collect(), sockets.iter().map(address).collect());
-        assert_eq!(sent, got);
+        assert_eq!(sent, arrived);
 
         // What the worker has stays there.
-        let (held, last) = (listeners.clone(), SocketAddr::from(([198, 51, 100, 2], 80)));
+        let (known, last) = (listeners.clone(), SocketAddr::from(([198, 51, 100, 2], 80)));
         let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         listeners.add(Endpoint::Ip(last), Network::default(), socket.into());
         let generation = Generation::new(options, Record::default(), &listeners);
-        generation.send(&listeners, &held, &master).unwrap();
-        let MasterMessage::Generation(came, new) = inbox.read(&worker).unwrap() else {
+        generation.send(&listeners, &known, &master).unwrap();
+        let MasterMessage::Generation(received, new) = inbox.read(&worker).unwrap() else {
             panic!("cut")
         };
         assert_eq!(new.iter().map(|it| &it.endpoint).collect::<Vec<_>>(), [&Endpoint::Ip(last)]);
-        assert!(came.listeners(Listeners::default(), new.clone()).is_err());
-        assert_eq!(came.listeners(sockets, new).unwrap().iter().count(), 21);
+        assert!(received.listeners(Listeners::default(), new.clone()).is_err());
+        assert_eq!(received.listeners(sockets, new).unwrap().iter().count(), 21);
         assert!(matches!(inbox.read(&worker).unwrap(), MasterMessage::Nothing));
-        tell_refusal("it is empty", &master);
+        send_refusal("it is empty", &master);
         assert!(
             matches!(inbox.read(&worker), Ok(MasterMessage::Refusal(it)) if it == "it is empty")
         );
@@ -326,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_sockets_of_one_address_master_and_worker_keep_the_same() {
+    fn master_and_worker_keep_the_same_of_two_sockets_with_one_address() {
         let endpoint = Endpoint::Ip(SocketAddr::from(([198, 51, 100, 1], 80)));
         let socket = || std::net::TcpListener::bind("127.0.0.1:0").unwrap().into();
         let mut one = Listeners::default();
@@ -335,13 +337,14 @@ mod tests {
         two.add(endpoint, Network::default(), socket());
         let (master, worker) = Channel::pair().unwrap();
         let mut own = Listeners::default();
-        for (now, held) in [(&one, &Listeners::default()), (&two, &one), (&one, &two)] {
+        for (now, known) in [(&one, &Listeners::default()), (&two, &one), (&one, &two)] {
             let generation = Generation::new(Options::default(), Record::default(), now);
-            generation.send(now, held, &master).unwrap();
-            let Ok(MasterMessage::Generation(came, new)) = Inbox::default().read(&worker) else {
+            generation.send(now, known, &master).unwrap();
+            let Ok(MasterMessage::Generation(received, new)) = Inbox::default().read(&worker)
+            else {
                 panic!("cut")
             };
-            own = came.listeners(own, new).unwrap();
+            own = received.listeners(own, new).unwrap();
         }
         assert_eq!(own.as_known(&one).not_in(&one), [false]);
     }

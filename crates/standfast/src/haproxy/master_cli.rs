@@ -25,18 +25,18 @@ use sys::clock::Clock;
 use sys::event_loop::{EventLoop, Interest, Token};
 use sys::signals::Signal;
 
-use super::programs::Shown;
-use super::say;
+use super::programs::ProgramEntry;
+use super::stderr;
 
 /// Message with one end of a socket pair: a client of the worker's runtime API.
 pub(super) const CLIENT: &[u8] = b"a";
 /// So many clients are answered at a time, more wait.
-const CLIENTS: usize = 16;
+const MAX_CLIENTS: usize = 16;
 /// Timeout for clients and the worker.
 const IO_TIMEOUT: Duration = Duration::from_secs(60);
 /// The longest line, which may have thousands of commands, and the longest payload.
-const LINE: u64 = 4 << 20;
-const LONGEST_PAYLOAD: usize = 64 << 20;
+const MAX_LINE_BYTES: u64 = 4 << 20;
+const MAX_PAYLOAD_BYTES: usize = 64 << 20;
 
 const HELP: &str = "\
 The following commands are valid at this level:
@@ -61,7 +61,7 @@ The following commands are valid at this level:
 
 /// The master's state for clients.
 #[derive(Debug)]
-pub(super) struct Overview {
+pub(super) struct CliState {
     started: Instant,
     /// Numbers of reloads: of all, and of those that were refused since the last good one.
     pub(super) reloads: (u32, u32),
@@ -70,40 +70,40 @@ pub(super) struct Overview {
     /// One of them has said `hard-reload`.
     pub(super) is_hard: bool,
     /// The messages of the start or the last reload.
-    said: String,
+    startup_logs: String,
     /// Those whose reload the master has passed on: the worker may still refuse it.
     pub(super) unconfirmed: Vec<Requester>,
     /// The worker, if there is one.
-    pub(super) worker: Option<Present>,
+    pub(super) worker: Option<WorkerEntry>,
     /// Workers before it that have not ended yet, the latest first, each with the number of the reload that replaced it.
-    former: Vec<(Present, u32)>,
+    former: Vec<(WorkerEntry, u32)>,
     /// The programs that run beside it.
-    pub(super) programs: Vec<Shown>,
+    pub(super) programs: Vec<ProgramEntry>,
     clients: AtomicUsize,
 }
 
-impl Overview {
+impl CliState {
     /// A worker takes the place of the one that is there, which becomes an old one.
-    pub(super) fn put_in_charge(&mut self, pid: u32, channel: Channel) {
+    pub(super) fn set_current_worker(&mut self, pid: u32, channel: Channel) {
         let known = self.former.extract_if(.., |(it, _)| it.pid == pid).next();
         let since = known.map_or_else(Instant::now, |(it, _)| it.since);
-        if let Some(before) = self.worker.replace(Present { pid, since, channel }) {
-            self.former.insert(0, (before, self.reloads.0));
+        if let Some(previous) = self.worker.replace(WorkerEntry { pid, since, channel }) {
+            self.former.insert(0, (previous, self.reloads.0));
         }
     }
 
     /// A reload begins: its messages take the place of those before.
-    pub(super) fn begin_reload(&mut self) {
-        self.said.clear();
-        say::record_anew();
+    pub(super) fn start_reload(&mut self) {
+        self.startup_logs.clear();
+        stderr::restart_recording();
     }
 
     /// The start or a reload is over: tells clients what came of it, as HAProxy does since 2.7.
-    pub(super) fn answer(&mut self, clients: Vec<Requester>, result: Result<(), &str>) {
-        self.said.push_str(&say::so_far());
+    pub(super) fn respond(&mut self, clients: Vec<Requester>, result: Result<(), &str>) {
+        self.startup_logs.push_str(&stderr::take_recorded());
         let text = match result {
             Ok(()) => "Success=1\n--\n\n".to_owned(),
-            Err(error) => format!("Success=0\n--\n{error}\n{}\n", self.said),
+            Err(error) => format!("Success=0\n--\n{error}\n{}\n", self.startup_logs),
         };
         for client in clients {
             // It may have stopped waiting.
@@ -112,7 +112,7 @@ impl Overview {
     }
 
     /// This worker has ended.
-    pub(super) fn forget(&mut self, pid: u32) {
+    pub(super) fn remove_worker(&mut self, pid: u32) {
         self.worker.take_if(|it| it.pid == pid);
         self.former.retain(|(it, _)| it.pid != pid);
     }
@@ -124,7 +124,7 @@ impl Overview {
     }
 
     /// The worker that `@1` or `@!PID` means, given without the `@`.
-    fn find(&self, target: &str) -> Option<&Present> {
+    fn find(&self, target: &str) -> Option<&WorkerEntry> {
         let Some(pid) = target.strip_prefix('!') else {
             return self.worker.as_ref().filter(|_| target == "1");
         };
@@ -137,34 +137,34 @@ impl Overview {
 type Requester = Sender<String>;
 
 /// The worker has said what came of a reload.
-pub(super) fn confirm(shared: &Shared, result: Result<(), &str>) {
-    let mut overview = lock(shared);
-    let clients = std::mem::take(&mut overview.unconfirmed);
-    overview.answer(clients, result);
+pub(super) fn finish_reload(shared: &SharedCliState, result: Result<(), &str>) {
+    let mut state = lock(shared);
+    let clients = std::mem::take(&mut state.unconfirmed);
+    state.respond(clients, result);
 }
 
 /// The worker.
 #[derive(Debug)]
-pub(super) struct Present {
+pub(super) struct WorkerEntry {
     pub(super) pid: u32,
     pub(super) since: Instant,
     pub(super) channel: Channel,
 }
 
 /// Shared by the master and all clients.
-pub(super) type Shared = Arc<Mutex<Overview>>;
+pub(super) type SharedCliState = Arc<Mutex<CliState>>;
 
 /// The initial state.
-pub(super) fn overview() -> Shared {
+pub(super) fn new_state() -> SharedCliState {
     let clients = AtomicUsize::new(0);
     let started = Instant::now();
     let (worker, programs, waiting, unconfirmed) = (None, Vec::new(), Vec::new(), Vec::new());
-    Arc::new(Mutex::new(Overview {
+    Arc::new(Mutex::new(CliState {
         started,
         reloads: (0, 0),
         waiting,
         is_hard: false,
-        said: String::new(),
+        startup_logs: String::new(),
         unconfirmed,
         worker,
         former: Vec::new(),
@@ -174,7 +174,7 @@ pub(super) fn overview() -> Shared {
 }
 
 /// Locks the state; it is consistent even after a panic.
-pub(super) fn lock(shared: &Shared) -> MutexGuard<'_, Overview> {
+pub(super) fn lock(shared: &SharedCliState) -> MutexGuard<'_, CliState> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -221,9 +221,9 @@ fn parse_bind(text: &str, system: &dyn Environment) -> Result<Bind, String> {
         format!("global\n stats socket {address} level admin mode 600 {}\n", options.join(" "));
     let loaded =
         haproxy_cfg::load(&[BIND_FILE.into()], &Options::default(), &WithBindFile(line, system));
-    let wrong = loaded.findings.iter().find(|it| it.class == HaproxyLevel::Alert);
-    if let Some(wrong) = wrong {
-        return Err(format!("'-S {text}' : {}", wrong.message));
+    let invalid = loaded.findings.iter().find(|it| it.class == HaproxyLevel::Alert);
+    if let Some(invalid) = invalid {
+        return Err(format!("'-S {text}' : {}", invalid.message));
     }
     let bind = loaded.config.and_then(|mut config| config.global.api.pop());
     bind.ok_or_else(|| {
@@ -233,7 +233,7 @@ fn parse_bind(text: &str, system: &dyn Environment) -> Result<Bind, String> {
 
 /// The addresses that a program binds when it begins. In an upgrade our own sockets were closed by the `exec`: a file that
 /// leads to one is that of a successor (`-sf`), which would be left without it.
-pub(super) fn to_bind(addresses: &[String], is_upgrade: bool) -> Vec<String> {
+pub(super) fn addresses_to_bind(addresses: &[String], is_upgrade: bool) -> Vec<String> {
     let is_bound =
         |it: &Endpoint| matches!(it, Endpoint::Unix(path) if proxy::listen::is_bound(path));
     let is_taken =
@@ -248,7 +248,7 @@ pub(super) fn to_bind(addresses: &[String], is_upgrade: bool) -> Vec<String> {
 pub(super) fn listen(
     addresses: &[String],
     listeners: &mut Listeners,
-    shared: &Shared,
+    shared: &SharedCliState,
 ) -> Result<(), String> {
     let binds = addresses.iter().map(|it| parse_bind(it, &System));
     let binds = binds.collect::<Result<Vec<_>, _>>()?;
@@ -269,7 +269,9 @@ pub(super) fn listen(
             .spawn(move || accept(socket, level, &shared))
             .map_err(|error| error.to_string())?;
     }
-    for (listener, _) in listeners.iter().zip(listeners.not_in(&bound)).filter(|(_, left)| *left) {
+    for (listener, _) in
+        listeners.iter().zip(listeners.not_in(&bound)).filter(|(_, is_unused)| *is_unused)
+    {
         // This ends its thread.
         let _ = sys::accept::stop_listening(listener);
     }
@@ -278,7 +280,7 @@ pub(super) fn listen(
 }
 
 /// Serves clients as long as the socket listens.
-fn accept(socket: OwnedFd, level: Level, shared: &Shared) {
+fn accept(socket: OwnedFd, level: Level, shared: &SharedCliState) {
     let tcp = TcpListener::from(socket);
     let _ = tcp.set_nonblocking(false);
     if tcp.local_addr().is_ok() {
@@ -291,7 +293,7 @@ fn accept(socket: OwnedFd, level: Level, shared: &Shared) {
 fn serve(
     clients: impl Iterator<Item = io::Result<impl Client + 'static>>,
     level: Level,
-    shared: &Shared,
+    shared: &SharedCliState,
 ) {
     for accepted in clients {
         let client = match accepted {
@@ -304,18 +306,20 @@ fn serve(
             }
         };
         // It waits for its turn, and those behind it wait to be accepted: an order must not be lost.
-        while lock(shared).clients.load(Ordering::Relaxed) >= CLIENTS {
+        while lock(shared).clients.load(Ordering::Relaxed) >= MAX_CLIENTS {
             std::thread::sleep(Duration::from_millis(10));
         }
         lock(shared).clients.fetch_add(1, Ordering::Relaxed);
         let theirs = Arc::clone(shared);
         let thread = std::thread::Builder::new().name("master-client".to_owned());
-        let talk = move || {
+        let run_session = move || {
             // The client may have disconnected.
-            let _ = client.quiet_after(IO_TIMEOUT).and_then(|()| talk(&client, level, &theirs));
+            let _ = client
+                .set_timeouts(IO_TIMEOUT)
+                .and_then(|()| serve_session(&client, level, &theirs));
             lock(&theirs).clients.fetch_sub(1, Ordering::Relaxed);
         };
-        if thread.spawn(talk).is_err() {
+        if thread.spawn(run_session).is_err() {
             lock(shared).clients.fetch_sub(1, Ordering::Relaxed);
         }
     }
@@ -325,7 +329,7 @@ fn serve(
 trait Client: Send + AsFd {
     fn reader(&self) -> Box<dyn Read + '_>;
     fn writer(&self) -> Box<dyn Write + '_>;
-    fn quiet_after(&self, time: Duration) -> io::Result<()>;
+    fn set_timeouts(&self, time: Duration) -> io::Result<()>;
 }
 
 macro_rules! client {
@@ -337,7 +341,7 @@ macro_rules! client {
             fn writer(&self) -> Box<dyn Write + '_> {
                 Box::new(self)
             }
-            fn quiet_after(&self, time: Duration) -> io::Result<()> {
+            fn set_timeouts(&self, time: Duration) -> io::Result<()> {
                 self.set_read_timeout(Some(time))?;
                 self.set_write_timeout(Some(time))
             }
@@ -359,7 +363,7 @@ struct Session {
     target: String,
 }
 
-fn talk(client: &dyn Client, level: Level, shared: &Shared) -> io::Result<()> {
+fn serve_session(client: &dyn Client, level: Level, shared: &SharedCliState) -> io::Result<()> {
     let (mut reader, mut writer) = (BufReader::new(client.reader()), client.writer());
     let mut session = Session::new(level);
     loop {
@@ -370,16 +374,17 @@ fn talk(client: &dyn Client, level: Level, shared: &Shared) -> io::Result<()> {
                 None => write!(writer, "master> ")?,
             }
         }
-        let line = line(&mut reader, LINE, true)?.filter(|line| !proxy::api::is_http(line));
+        let line =
+            read_line(&mut reader, MAX_LINE_BYTES, true)?.filter(|line| !proxy::api::is_http(line));
         let Some(line) = line else { return Ok(()) };
         let (commands, payload) = match proxy::api::with_payload(&line) {
-            Some((commands, end)) => (commands, Some(payload(&mut reader, end)?)),
+            Some((commands, end)) => (commands, Some(read_payload(&mut reader, end)?)),
             None => (&*line, None),
         };
-        let mut commands = commands_of(commands).into_iter().peekable();
+        let mut commands = split_commands(commands).into_iter().peekable();
         while let Some(command) = commands.next() {
             let payload = if commands.peek().is_none() { payload.as_deref() } else { None };
-            if obey(command, payload, &mut session, shared, client)?.is_break() {
+            if run_command(command, payload, &mut session, shared, client)?.is_break() {
                 return Ok(());
             }
         }
@@ -387,7 +392,7 @@ fn talk(client: &dyn Client, level: Level, shared: &Shared) -> io::Result<()> {
 }
 
 /// The commands of a line. `@@1 a; b` is one, `@1 a; b`: the worker gets the rest of the line.
-fn commands_of(line: &str) -> Vec<&str> {
+fn split_commands(line: &str) -> Vec<&str> {
     let (mut commands, mut at) = (Vec::new(), 0);
     for part in proxy::api::split(line, [';']) {
         if part.trim_start().starts_with("@@") {
@@ -404,11 +409,15 @@ fn commands_of(line: &str) -> Vec<&str> {
 
 /// The next line without its end. Where the client ends within a line of commands, those before the last `;` count.
 /// `None`: the client has ended, or the line is too long.
-fn line(reader: &mut impl io::BufRead, most: u64, is_order: bool) -> io::Result<Option<String>> {
+fn read_line(
+    reader: &mut impl io::BufRead,
+    max_bytes: u64,
+    is_command: bool,
+) -> io::Result<Option<String>> {
     let mut line = Vec::new();
-    let is_whole = (reader.take(most).read_until(b'\n', &mut line)? as u64) < most;
+    let is_within_limit = (reader.take(max_bytes).read_until(b'\n', &mut line)? as u64) < max_bytes;
     if line.pop_if(|last| *last == b'\n').is_none() {
-        let end = proxy::api::last_border(&line).filter(|_| is_order && is_whole);
+        let end = proxy::api::last_border(&line).filter(|_| is_command && is_within_limit);
         let Some(end) = end else { return Ok(None) };
         line.truncate(end);
     }
@@ -417,11 +426,11 @@ fn line(reader: &mut impl io::BufRead, most: u64, is_order: bool) -> io::Result<
 }
 
 /// The lines up to the one that is `end`, as they are passed on: behind the command, with that line.
-fn payload(reader: &mut impl io::BufRead, end: &str) -> io::Result<String> {
+fn read_payload(reader: &mut impl io::BufRead, end: &str) -> io::Result<String> {
     let mut text = format!("<<{end}\n");
-    while text.len() < LONGEST_PAYLOAD {
-        let line =
-            line(reader, LONGEST_PAYLOAD as u64, false)?.ok_or(io::ErrorKind::UnexpectedEof)?;
+    while text.len() < MAX_PAYLOAD_BYTES {
+        let line = read_line(reader, MAX_PAYLOAD_BYTES as u64, false)?
+            .ok_or(io::ErrorKind::UnexpectedEof)?;
         text.push_str(&line);
         text.push('\n');
         if line == end {
@@ -432,44 +441,44 @@ fn payload(reader: &mut impl io::BufRead, end: &str) -> io::Result<String> {
 }
 
 /// Runs a command, or has the worker run it. `Break`: the conversation is over.
-fn obey(
+fn run_command(
     command: &str,
     payload: Option<&str>,
     session: &mut Session,
-    shared: &Shared,
+    shared: &SharedCliState,
     client: &dyn Client,
 ) -> io::Result<ControlFlow<()>> {
-    let (to, command) = match command.strip_prefix('@') {
-        None if is_about_session(command) => (String::new(), command),
+    let (target, command) = match command.strip_prefix('@') {
+        None if is_session_setting(command) => (String::new(), command),
         None => (session.target.clone(), command),
         Some(rest) => {
-            let (to, command) = rest.split_once([' ', '\t']).unwrap_or((rest, ""));
-            let to = if to == "master" || to == "0" { "" } else { to };
-            (to.to_owned(), command.trim_start())
+            let (target, command) = rest.split_once([' ', '\t']).unwrap_or((rest, ""));
+            let target = if target == "master" || target == "0" { "" } else { target };
+            (target.to_owned(), command.trim_start())
         }
     };
     match command.trim_end() {
         // `@1` alone: forwards all following lines.
-        "" => session.target = to,
+        "" => session.target = target,
         "quit" => return Ok(ControlFlow::Break(())),
         "prompt" => session.prompt = !session.prompt,
         mode @ ("prompt n" | "prompt i" | "prompt p") => session.prompt = mode == "prompt p",
-        _ if !to.is_empty() => {
-            let order = session.introduce(command) + payload.unwrap_or("\n");
-            let Some(worker) = pass_on(&to, &order, shared)? else {
+        _ if !target.is_empty() => {
+            let request = session.with_settings(command) + payload.unwrap_or("\n");
+            let Some(worker) = forward_to_worker(&target, &request, shared)? else {
                 let unknown = "Can't find the target PID matching the prefix";
-                writeln!(client.writer(), "{unknown} '@{to}'")?;
+                writeln!(client.writer(), "{unknown} '@{target}'")?;
                 return Ok(ControlFlow::Continue(()));
             };
             if proxy::api::follows(command) {
-                follow(&worker, client)?;
+                stream_response(&worker, client)?;
             } else {
                 worker.shutdown(std::net::Shutdown::Write)?;
                 io::copy(&mut &worker, &mut client.writer())?;
             }
         }
         _ => {
-            client.writer().write_all(order(command, session, shared).as_bytes())?;
+            client.writer().write_all(run_master_command(command, session, shared).as_bytes())?;
             if matches!(command.trim_end(), "reload" | "hard-reload") {
                 return Ok(ControlFlow::Break(()));
             }
@@ -479,7 +488,7 @@ fn obey(
 }
 
 /// Whether a command sets something for those that follow. The worker would forget it: it gets each by itself.
-fn is_about_session(command: &str) -> bool {
+fn is_session_setting(command: &str) -> bool {
     let words: Vec<_> = command.split_ascii_whitespace().collect();
     matches!(words[..], ["operator" | "user"] | ["experimental-mode", "on" | "off"])
         || matches!(words[..], ["set", "severity-output", "none" | "number" | "string"])
@@ -492,7 +501,7 @@ impl Session {
 
     /// A command for the worker, after what this client may do there: the worker knows us as somebody who may do
     /// everything.
-    fn introduce(&self, command: &str) -> String {
+    fn with_settings(&self, command: &str) -> String {
         let level = match self.level {
             Level::Admin => "",
             Level::Operator => "operator -;",
@@ -505,10 +514,10 @@ impl Session {
 }
 
 /// Commands of the master itself.
-fn order(command: &str, session: &mut Session, shared: &Shared) -> String {
+fn run_master_command(command: &str, session: &mut Session, shared: &SharedCliState) -> String {
     const DENIED: &str = "Permission denied\n\n";
     match command.split_ascii_whitespace().collect::<Vec<_>>()[..] {
-        ["show", "proc", ..] => format!("{}\n", processes(&lock(shared))),
+        ["show", "proc", ..] => format!("{}\n", show_proc(&lock(shared))),
         ["show", "version"] => format!("{}\n\n", haproxy_cfg::VERSION),
         ["show", "cli", "level"] => format!("{}\n\n", session.level.word()),
         ["operator"] if session.level < Level::Operator => DENIED.to_owned(),
@@ -539,7 +548,7 @@ fn order(command: &str, session: &mut Session, shared: &Shared) -> String {
         {
             DENIED.to_owned()
         }
-        ["show", "startup-logs"] => format!("{}\n", lock(shared).said),
+        ["show", "startup-logs"] => format!("{}\n", lock(shared).startup_logs),
         [word @ ("reload" | "hard-reload")] => reload(shared, word == "hard-reload")
             .unwrap_or_else(|error| format!("Success=0\n--\n{error}\n\n")),
         ["help", ..] => format!("{HELP}\n"),
@@ -549,12 +558,12 @@ fn order(command: &str, session: &mut Session, shared: &Shared) -> String {
 
 /// Has the master reload, and waits for that: the client's next `show proc` is to tell what came of it, and its next
 /// command for the worker is to find the new configuration.
-fn reload(shared: &Shared, is_hard: bool) -> Result<String, String> {
+fn reload(shared: &SharedCliState, is_hard: bool) -> Result<String, String> {
     let (sender, done) = mpsc::channel();
     {
-        let mut overview = lock(shared);
-        overview.waiting.push(sender);
-        overview.is_hard |= is_hard;
+        let mut state = lock(shared);
+        state.waiting.push(sender);
+        state.is_hard |= is_hard;
     }
     sys::process::signal(std::process::id(), Signal::DumpStats)
         .map_err(|error| error.to_string())?;
@@ -562,30 +571,30 @@ fn reload(shared: &Shared, is_hard: bool) -> Result<String, String> {
     done.recv_timeout(IO_TIMEOUT).map_err(|_| "timed out waiting for the reload".to_owned())
 }
 
-fn processes(overview: &Overview) -> String {
+fn show_proc(state: &CliState) -> String {
     let row = |cells: [&str; 5]| {
         let [pid, kind, reloads, uptime, version] = cells;
         format!("{pid:<15} {kind:<15} {reloads:<15} {uptime:<15} {version:<15}\n")
     };
     let process = |pid: u32, kind, reloads: &str, since| {
-        row([&pid.to_string(), kind, reloads, &age(since), haproxy_cfg::VERSION])
+        row([&pid.to_string(), kind, reloads, &format_uptime(since), haproxy_cfg::VERSION])
     };
-    let (done, failed) = overview.reloads;
+    let (done, failed) = state.reloads;
     let mut text = row(["#<PID>", "<type>", "<reloads>", "<uptime>", "<version>"]);
     let reloads = format!("{done} [failed: {failed}]");
-    text.push_str(&process(std::process::id(), "master", &reloads, overview.started));
+    text.push_str(&process(std::process::id(), "master", &reloads, state.started));
     text.push_str("# workers\n");
-    if let Some(worker) = &overview.worker {
+    if let Some(worker) = &state.worker {
         text.push_str(&process(worker.pid, "worker", "0", worker.since));
     }
-    if !overview.former.is_empty() {
+    if !state.former.is_empty() {
         text.push_str("# old workers\n");
     }
-    for (worker, _) in &overview.former {
-        let outlived = overview.outlived(worker.pid).to_string();
+    for (worker, _) in &state.former {
+        let outlived = state.outlived(worker.pid).to_string();
         text.push_str(&process(worker.pid, "worker", &outlived, worker.since));
     }
-    let mut programs: Vec<_> = overview.programs.iter().collect();
+    let mut programs: Vec<_> = state.programs.iter().collect();
     programs.sort_by_key(|it| it.outlived);
     for (title, former) in [("# programs\n", false), ("# old programs\n", true)] {
         let mut all = programs.iter().filter(|it| (it.outlived > 0) == former).peekable();
@@ -593,25 +602,35 @@ fn processes(overview: &Overview) -> String {
             break;
         }
         text.push_str(title);
-        for Shown { name, pid, since, outlived } in all {
-            text.push_str(&row([&pid.to_string(), name, &outlived.to_string(), &age(*since), "-"]));
+        for ProgramEntry { name, pid, since, outlived } in all {
+            text.push_str(&row([
+                &pid.to_string(),
+                name,
+                &outlived.to_string(),
+                &format_uptime(*since),
+                "-",
+            ]));
         }
     }
     text
 }
 
 /// `0d00h02m07s`
-fn age(since: Instant) -> String {
+fn format_uptime(since: Instant) -> String {
     let seconds = since.elapsed().as_secs();
     let (days, hours) = (seconds / 86400, seconds / 3600 % 24);
     format!("{days}d{hours:02}h{:02}m{:02}s", seconds / 60 % 60, seconds % 60)
 }
 
 /// Forwards a command with its end of line to the worker. Returns the connection, if there is this worker.
-fn pass_on(to: &str, order: &str, shared: &Shared) -> io::Result<Option<UnixStream>> {
+fn forward_to_worker(
+    target: &str,
+    request: &str,
+    shared: &SharedCliState,
+) -> io::Result<Option<UnixStream>> {
     let ours = {
-        let overview = lock(shared);
-        let Some(worker) = overview.find(to) else { return Ok(None) };
+        let state = lock(shared);
+        let Some(worker) = state.find(target) else { return Ok(None) };
         let (ours, theirs) = UnixStream::pair()?;
         let theirs = OwnedFd::from(theirs);
         worker.channel.send(CLIENT, &[theirs.as_fd()])?;
@@ -619,12 +638,12 @@ fn pass_on(to: &str, order: &str, shared: &Shared) -> io::Result<Option<UnixStre
     };
     ours.set_read_timeout(Some(IO_TIMEOUT))?;
     ours.set_write_timeout(Some(IO_TIMEOUT))?;
-    (&ours).write_all(&sample::raw::show(order.as_bytes()))?;
+    (&ours).write_all(&sample::raw::show(request.as_bytes()))?;
     Ok(Some(ours))
 }
 
 /// Copies an answer without an end until the client says something or goes.
-fn follow(worker: &UnixStream, client: &dyn Client) -> io::Result<()> {
+fn stream_response(worker: &UnixStream, client: &dyn Client) -> io::Result<()> {
     const WORKER: Token = Token(0);
     const CLIENT: Token = Token(1);
     let mut events = EventLoop::new(Clock::Monotonic)?;
@@ -655,7 +674,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_with_options_is_read_as_a_stats_socket() {
+    fn address_with_options_is_parsed_as_a_stats_socket() {
         let system = Memory::new().with_user("adm", 4);
         let read = |text| parse_bind(text, &system);
         let it = read("/run/haproxy-master.sock,mode,660,group,adm").unwrap();
@@ -666,59 +685,59 @@ mod tests {
         assert_eq!((it.permissions.0, it.level), (Some(0o600), Level::User));
         assert_eq!(read(":9999").unwrap().endpoints, read("*:9999").unwrap().endpoints);
         assert_eq!(read("fd@7").unwrap().endpoints, [Endpoint::Descriptor(7)]);
-        for wrong in ["", "/run/x,mode", "/run/x,mode,rw", "/run/x,colour,red", "fd@x"] {
-            assert!(read(wrong).is_err(), "{wrong}");
+        for invalid in ["", "/run/x,mode", "/run/x,mode,rw", "/run/x,colour,red", "fd@x"] {
+            assert!(read(invalid).is_err(), "{invalid}");
         }
     }
 
     /// What a client of this level hears who says this and ends.
-    fn said(level: Level, text: &str) -> String {
+    fn output_of(level: Level, text: &str) -> String {
         let (mut client, ours) = UnixStream::pair().unwrap();
         client.write_all(text.as_bytes()).unwrap();
         client.shutdown(std::net::Shutdown::Write).unwrap();
-        talk(&ours, level, &overview()).unwrap();
+        serve_session(&ours, level, &new_state()).unwrap();
         drop(ours);
         io::read_to_string(client).unwrap()
     }
 
     #[test]
-    fn the_level_is_lowered_also_while_the_worker_is_chosen() {
-        assert_eq!(said(Level::Admin, "@1; user; @master show cli level\n"), "user\n\n");
+    fn level_can_be_lowered_while_a_worker_is_the_target() {
+        assert_eq!(output_of(Level::Admin, "@1; user; @master show cli level\n"), "user\n\n");
     }
 
     #[test]
     fn a_line_may_have_thousands_of_commands() {
         let text = format!("{}show cli level\n", "operator;".repeat(8000));
-        assert_eq!(said(Level::Admin, &text), "operator\n\n");
+        assert_eq!(output_of(Level::Admin, &text), "operator\n\n");
     }
 
     #[test]
-    fn the_master_answers_as_haproxy_does() {
-        let said = |text| said(Level::Admin, text);
-        assert_eq!(said("show version\n"), format!("{}\n\n", haproxy_cfg::VERSION));
-        let text = said("show proc\n");
+    fn master_responds_as_haproxy_does() {
+        let output_of = |text| output_of(Level::Admin, text);
+        assert_eq!(output_of("show version\n"), format!("{}\n\n", haproxy_cfg::VERSION));
+        let text = output_of("show proc\n");
         assert!(
             text.starts_with("#<PID>          <type>          <reloads>       <uptime> "),
             "{text}"
         );
         assert!(text.contains("master          0 [failed: 0]   0d00h00m00s"), "{text}");
-        let lost = "Can't find the target PID matching the prefix '@!99'\n";
-        assert_eq!(said("@!99 show info\n"), lost);
-        assert_eq!(said("show versi"), "", "half a line is no command");
+        let not_found = "Can't find the target PID matching the prefix '@!99'\n";
+        assert_eq!(output_of("@!99 show info\n"), not_found);
+        assert_eq!(output_of("show versi"), "", "half a line is no command");
     }
 
     #[test]
-    fn a_client_may_do_what_its_level_allows() {
+    fn level_limits_the_commands_of_a_client() {
         assert_eq!(
-            said(Level::User, "reload\noperator; show cli level\n").matches("denied").count(),
+            output_of(Level::User, "reload\noperator; show cli level\n").matches("denied").count(),
             1
         );
         assert_eq!(
-            said(Level::Admin, "operator; show cli level\nuser;show cli level\n"),
+            output_of(Level::Admin, "operator; show cli level\nuser;show cli level\n"),
             "operator\n\nuser\n\n"
         );
         let session = |level, experimental| {
-            Session { experimental, ..Session::new(level) }.introduce("show info")
+            Session { experimental, ..Session::new(level) }.with_settings("show info")
         };
         assert_eq!(session(Level::Admin, false), "show info");
         assert_eq!(session(Level::Operator, false), "operator -;show info");
@@ -726,7 +745,7 @@ mod tests {
     }
 
     /// What the worker gets for a client of its own.
-    fn worker_of(channel: &Channel) -> UnixStream {
+    fn accept_forwarded(channel: &Channel) -> UnixStream {
         loop {
             if let Ok(sys::channel::Incoming::Message { descriptors, .. }) = channel.receive() {
                 return UnixStream::from(descriptors.into_iter().next().unwrap());
@@ -736,34 +755,39 @@ mod tests {
     }
 
     #[test]
-    fn a_payload_goes_to_the_worker_and_is_no_command() {
+    fn payload_is_forwarded_and_not_run_as_commands() {
         let (ours, theirs) = Channel::pair().unwrap();
-        let shared = overview();
-        lock(&shared).worker = Some(Present { pid: 7, since: Instant::now(), channel: ours });
-        let (mut client, served) = UnixStream::pair().unwrap();
+        let shared = new_state();
+        lock(&shared).worker = Some(WorkerEntry { pid: 7, since: Instant::now(), channel: ours });
+        let (mut client, master_side) = UnixStream::pair().unwrap();
         client.write_all(b"@1 add map m <<\na b\nshow version\n\n").unwrap();
         client.shutdown(std::net::Shutdown::Write).unwrap();
-        let talking = std::thread::spawn(move || talk(&served, Level::Operator, &shared));
-        let worker = worker_of(&theirs);
-        let heard = io::read_to_string(&worker).unwrap();
-        assert_eq!(heard, "operator -;add map m <<\na b\nshow version\n\n");
+        let session =
+            std::thread::spawn(move || serve_session(&master_side, Level::Operator, &shared));
+        let worker = accept_forwarded(&theirs);
+        let received = io::read_to_string(&worker).unwrap();
+        assert_eq!(received, "operator -;add map m <<\na b\nshow version\n\n");
         (&worker).write_all(b"done\n").unwrap();
         drop(worker);
-        talking.join().unwrap().unwrap();
+        session.join().unwrap().unwrap();
         assert_eq!(io::read_to_string(client).unwrap(), "done\n");
     }
 
     #[test]
-    fn a_ring_is_followed_until_the_client_goes() {
+    fn ring_is_streamed_until_the_client_disconnects() {
         let (ours, theirs) = Channel::pair().unwrap();
-        let shared = overview();
-        lock(&shared).worker = Some(Present { pid: 7, since: Instant::now(), channel: ours });
-        let (mut client, served) = UnixStream::pair().unwrap();
+        let shared = new_state();
+        lock(&shared).worker = Some(WorkerEntry { pid: 7, since: Instant::now(), channel: ours });
+        let (mut client, master_side) = UnixStream::pair().unwrap();
         client.write_all(b"@1 show events r -w\n").unwrap();
-        let talking = std::thread::spawn(move || talk(&served, Level::Admin, &shared));
-        let worker = worker_of(&theirs);
-        let mut heard = BufReader::new(&worker);
-        assert_eq!(line(&mut heard, LINE, true).unwrap().as_deref(), Some("show events r -w"));
+        let session =
+            std::thread::spawn(move || serve_session(&master_side, Level::Admin, &shared));
+        let worker = accept_forwarded(&theirs);
+        let mut received = BufReader::new(&worker);
+        assert_eq!(
+            read_line(&mut received, MAX_LINE_BYTES, true).unwrap().as_deref(),
+            Some("show events r -w")
+        );
         for text in ["one\n", "two\n"] {
             (&worker).write_all(text.as_bytes()).unwrap();
             let mut copied = [0; 4];
@@ -771,10 +795,14 @@ mod tests {
             assert_eq!(copied, text.as_bytes());
         }
         client.shutdown(std::net::Shutdown::Write).unwrap();
-        assert_eq!(line(&mut heard, LINE, true).unwrap(), None, "the worker knows");
+        assert_eq!(
+            read_line(&mut received, MAX_LINE_BYTES, true).unwrap(),
+            None,
+            "the worker knows"
+        );
         (&worker).write_all(b"last\n").unwrap();
         drop(worker);
-        talking.join().unwrap().unwrap();
+        session.join().unwrap().unwrap();
         assert_eq!(io::read_to_string(client).unwrap(), "last\n");
     }
 }

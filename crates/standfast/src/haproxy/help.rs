@@ -45,7 +45,7 @@ pub(super) fn version(long: bool) -> String {
          Running on: {2}\n",
         haproxy_cfg::VERSION,
         env!("CARGO_PKG_VERSION"),
-        system(),
+        uname(),
     );
     if long {
         let mut features = String::new();
@@ -93,11 +93,11 @@ pub(super) fn version(long: bool) -> String {
 /// `-dK`.
 pub(super) fn keywords() -> String {
     let mut text = "# List of registered configuration keywords:\n".to_owned();
-    for (place, mut names) in haproxy_cfg::keywords() {
+    for (section, mut names) in haproxy_cfg::keywords() {
         names.sort_unstable();
-        text.push_str(&format!("{place}\n"));
-        for (name, acted_on) in names {
-            let remark = if acted_on { "" } else { "  (no effect here)" };
+        text.push_str(&format!("{section}\n"));
+        for (name, has_effect) in names {
+            let remark = if has_effect { "" } else { "  (no effect here)" };
             text.push_str(&format!("\t{name}{remark}\n"));
         }
     }
@@ -105,7 +105,7 @@ pub(super) fn keywords() -> String {
 }
 
 /// The output of `uname -srvm`.
-fn system() -> String {
+fn uname() -> String {
     let read =
         |name| std::fs::read_to_string(format!("/proc/sys/kernel/{name}")).unwrap_or_default();
     format!(

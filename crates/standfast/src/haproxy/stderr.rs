@@ -8,26 +8,26 @@ use std::time::Duration;
 use log::{Level, LevelFilter, Log, Metadata, Record};
 
 /// What the names of the project's crates begin with.
-const OURS: &str = "standfast";
+const CRATE_PREFIX: &str = "standfast";
 /// A message waits so long for room in a pipe.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Log level error is shown as alert, info as notice. Details are shown with `-d`.
-struct Console;
+struct StderrLogger;
 
-static CONSOLE: Console = Console;
-static INTRODUCED: AtomicBool = AtomicBool::new(false);
+static LOGGER: StderrLogger = StderrLogger;
+static BANNER_PRINTED: AtomicBool = AtomicBool::new(false);
 /// The last message was lost: the next ones do not wait until one gets through.
 static STALLED: AtomicBool = AtomicBool::new(false);
 /// Messages wait for their reader without a limit.
-static PATIENT: AtomicBool = AtomicBool::new(false);
+static BLOCKING: AtomicBool = AtomicBool::new(false);
 /// All messages since the start, until they are taken.
-static SAID: Mutex<Option<String>> = Mutex::new(Some(String::new()));
+static RECORDED: Mutex<Option<String>> = Mutex::new(Some(String::new()));
 /// Determined before the process changes its root directory.
 static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
 
 /// Sends `log` messages to standard error; `quiet`: discards them.
-pub(super) fn start(quiet: bool, debug: bool) {
+pub(super) fn init(quiet: bool, debug: bool) {
     let level = match (quiet, debug) {
         (true, _) => LevelFilter::Off,
         (_, true) => LevelFilter::Debug,
@@ -36,18 +36,18 @@ pub(super) fn start(quiet: bool, debug: bool) {
     log::set_max_level(level);
     PROGRAM.get_or_init(|| std::env::current_exe().unwrap_or_default());
     // A second call in one process only changes the level.
-    let _ = log::set_logger(&CONSOLE);
+    let _ = log::set_logger(&LOGGER);
 }
 
 /// For a process that serves nobody: it loses no message, however slow a pager's user is.
 pub(super) fn wait_for_reader() {
-    PATIENT.store(true, Ordering::Relaxed);
+    BLOCKING.store(true, Ordering::Relaxed);
 }
 
 /// Writes to standard error. A reader that has stopped loses the text, and does not stop checks, the
 /// runtime API or the master.
 pub(super) fn print(text: &str) {
-    let timeout = match (PATIENT.load(Ordering::Relaxed), STALLED.load(Ordering::Relaxed)) {
+    let timeout = match (BLOCKING.load(Ordering::Relaxed), STALLED.load(Ordering::Relaxed)) {
         (true, _) => Duration::MAX,
         (_, true) => Duration::ZERO,
         _ => WRITE_TIMEOUT,
@@ -58,19 +58,19 @@ pub(super) fn print(text: &str) {
 }
 
 /// Takes the messages so far and stops recording.
-pub(super) fn so_far() -> String {
-    SAID.lock().unwrap_or_else(PoisonError::into_inner).take().unwrap_or_default()
+pub(super) fn take_recorded() -> String {
+    RECORDED.lock().unwrap_or_else(PoisonError::into_inner).take().unwrap_or_default()
 }
 
 /// Records messages again, from now on.
-pub(super) fn record_anew() {
-    *SAID.lock().unwrap_or_else(PoisonError::into_inner) = Some(String::new());
+pub(super) fn restart_recording() {
+    *RECORDED.lock().unwrap_or_else(PoisonError::into_inner) = Some(String::new());
 }
 
 /// Records a message for `show startup-logs`.
 pub(super) fn record(text: &str) {
-    if let Some(said) = &mut *SAID.lock().unwrap_or_else(PoisonError::into_inner) {
-        said.push_str(text);
+    if let Some(recorded) = &mut *RECORDED.lock().unwrap_or_else(PoisonError::into_inner) {
+        recorded.push_str(text);
     }
 }
 
@@ -83,16 +83,16 @@ fn write(text: &str) {
 }
 
 /// Writes text that already has this format.
-pub(super) fn raw(lines: &str) {
+pub(super) fn write_formatted(lines: &str) {
     if !lines.is_empty() {
-        introduce();
+        print_banner();
         write(lines);
     }
 }
 
 /// Prints the program's name once before the first message, because people paste their output.
-fn introduce() {
-    if INTRODUCED.swap(true, Ordering::Relaxed) {
+fn print_banner() {
+    if BANNER_PRINTED.swap(true, Ordering::Relaxed) {
         return;
     }
     let pid = std::process::id();
@@ -106,10 +106,10 @@ fn introduce() {
     ));
 }
 
-impl Log for Console {
+impl Log for StderrLogger {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         // Other libraries log every connection.
-        metadata.level() <= log::max_level() && metadata.target().starts_with(OURS)
+        metadata.level() <= log::max_level() && metadata.target().starts_with(CRATE_PREFIX)
     }
 
     fn log(&self, record: &Record<'_>) {
@@ -123,7 +123,7 @@ impl Log for Console {
             Level::Debug | Level::Trace => "[DEBUG]   ",
         };
         if record.level() <= Level::Warn {
-            introduce();
+            print_banner();
         }
         write(&format!("{label} ({}) : {}\n", std::process::id(), record.args()));
     }
