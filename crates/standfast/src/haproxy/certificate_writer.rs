@@ -33,24 +33,24 @@ use crate::cli::haproxy::Options;
 use crate::process::ROLE_WORD;
 use crate::process::child::{ChildHandle, parent_channel};
 
-/// The hidden word, after `role`, by which the program knows that it is one.
+/// The hidden argument after `role` that starts a certificate writer.
 pub(crate) const CERTIFICATE_WRITER_WORD: &str = "files";
-/// The name of the child. With `haproxy` in it or in its arguments, `-sf $(pgrep -n haproxy)` would find it in the place
+/// The child's process name. With `haproxy` in its name or arguments, `-sf $(pgrep -n haproxy)` would find it instead
 /// of the proxy.
 const NAME: &str = "standfast-files";
-/// The name under which events for the journal come; no file has it. They get no answer.
+/// The pseudo file name of a journal event. No response is sent.
 const JOURNAL: &str = "";
-/// The name under which the number of a process of `-sf` or `-st` comes that is to be stopped. It gets no answer.
+/// The pseudo file name of a request to stop a process of `-sf` or `-st`, given by its pid. No response is sent.
 const STOP_OLD_PROCESS: &str = ".";
-/// The message that brings a file with the states of servers. It gets no answer.
+/// The message that carries a file with server states. No response is sent.
 pub(super) const STATES: &[u8] = b"states";
-/// The start of a message that requests a dedicated socket. The response goes to the channel that it brings.
+/// The prefix of a request for a dedicated socket. The response goes to the channel that the request carries.
 const SOCKET: &[u8] = b"\0\0socket";
-/// How long a thread that serves clients waits for that, and then does not ask again, in nanoseconds.
+/// How long a serving thread waits for a dedicated socket, and how long requests pause after a timeout, in nanoseconds.
 const SOCKET_TIMEOUT: u64 = 2_000_000_000;
 /// Maximum number of messages that are read together.
 const MAX_BATCH: usize = 256;
-/// How long the disk may take.
+/// The timeout for writing a file.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What the proxy may request.
@@ -62,20 +62,20 @@ pub(super) struct WritablePaths {
     listeners: BTreeSet<(Option<String>, SocketAddr)>,
 }
 
-/// What a proxy said.
+/// A request of the serving process that the caller of [`WritablePaths::serve`] must complete.
 pub(super) enum WorkerRequest {
-    /// It wanted this written, and it is.
+    /// This file was written on request.
     Written { file: PathBuf, text: String },
     /// An event for the journal.
     Event(String),
-    /// What it knows of its servers.
+    /// The current server states.
     States(OwnedFd),
-    /// It serves, and may not tell this process of `-sf` or `-st` to stop.
+    /// The process serves, but lacks the permission to stop this process of `-sf` or `-st`.
     StopOldProcess(u32),
 }
 
 impl WritablePaths {
-    /// That of a configuration. Its files are certificates and keys of accounts.
+    /// Allows the managed certificates, ACME account keys and UDP listeners of a configuration.
     pub(super) fn new(config: &Config) -> Self {
         let certificates = config.managed.iter().map(|it| &it.file);
         let accounts = config.authorities.iter().map(|it| &it.account_file);
@@ -90,7 +90,7 @@ impl WritablePaths {
         Self { files: certificates.chain(accounts).cloned().collect(), listeners }
     }
 
-    /// The same for a worker that was replaced: it writes no files.
+    /// The permissions of a former worker, which may not write files.
     pub(super) fn without_files(&self) -> Self {
         Self { files: BTreeSet::new(), listeners: self.listeners.clone() }
     }
@@ -100,7 +100,7 @@ impl WritablePaths {
         !self.listeners.is_empty()
     }
 
-    /// Sends a dedicated socket to `reply`. A refusal is the end of that channel.
+    /// Sends a dedicated socket to `reply`. A refusal closes that channel without a response.
     fn bind(&self, request: &[u8], reply: OwnedFd) -> io::Result<()> {
         let request: Request = postcard::from_bytes(request).map_err(io::Error::other)?;
         if !self.listeners.contains(&(request.0.clone(), request.1)) {
@@ -109,17 +109,18 @@ impl WritablePaths {
         Channel::from_fd(reply)?.send(SOCKET, &[dedicated::bind(&request)?.as_fd()])
     }
 
-    /// Those of another configuration too: the worker may refuse it, and go on with the one before.
+    /// Also allows what another configuration names. Nothing is removed, because the worker may refuse that
+    /// configuration and keep the previous one.
     pub(super) fn add(&mut self, config: &Config) {
         let mut other = Self::new(config);
         self.files.append(&mut other.files);
         self.listeners.append(&mut other.listeners);
     }
 
-    /// Does what is asked, and adds it to `all`. `false`: nobody asks any more. The caller must [`confirm`] a file
-    /// that is written.
+    /// Handles queued requests and appends them to `requests`. Returns `false` if the channel is closed. The caller
+    /// must [`confirm`] each written file.
     pub(super) fn serve(&self, channel: &Channel, requests: &mut Vec<WorkerRequest>) -> bool {
-        // Whoever is told much looks at other things in between.
+        // Limit the batch, so that a flood of requests does not starve the caller's event loop.
         for _ in 0..MAX_BATCH {
             let bytes = match channel.receive() {
                 Ok(Incoming::Message { bytes, descriptors }) if bytes == STATES => {
@@ -166,42 +167,42 @@ impl WritablePaths {
     }
 }
 
-/// Says that the file is written.
+/// Confirms that the requested file is written.
 pub(super) fn confirm(channel: &Channel) {
     respond(channel, &Ok(()));
 }
 
 fn respond(channel: &Channel, result: &Result<(), String>) {
-    // Who does not hear it asks again.
+    // If the response is lost, the client repeats its request.
     let _ = postcard::to_stdvec(result).map(|response| channel.send(&response, &[]));
 }
 
 /// Sends an event for the journal; waits while the channel is full.
 ///
 /// # Errors
-/// The master has gone, or does not read.
+/// The receiver has exited, or does not read.
 pub(super) fn send_event(channel: &Channel, event: &str) -> io::Result<()> {
     let bytes = postcard::to_stdvec(&(JOURNAL, event)).map_err(io::Error::other)?;
     send(channel, &bytes, &[])
 }
 
-/// Has the child, which is still root, stop a process of `-sf` or `-st`.
+/// Asks the certificate writer, which is still root, to stop a process of `-sf` or `-st`.
 ///
 /// # Errors
-/// The child has gone, or does not read.
+/// The certificate writer has exited, or does not read.
 pub(super) fn request_stop(channel: &Channel, pid: u32) -> io::Result<()> {
     let bytes =
         postcard::to_stdvec(&(STOP_OLD_PROCESS, pid.to_string())).map_err(io::Error::other)?;
     send(channel, &bytes, &[])
 }
 
-/// Has the other end of this channel bind the proxy's dedicated sockets.
+/// Delegates binding the proxy's dedicated sockets to the process at the other end of this channel.
 pub(super) fn delegate_sockets(channel: Channel) {
     let paused_until = AtomicU64::new(0);
     dedicated::delegate(Box::new(move |request| request_socket(&channel, request, &paused_until)));
 }
 
-/// `paused_until`: after a timeout, the other clients must not each wait as long.
+/// After a timeout, requests fail at once until `paused_until`, so that other clients do not each wait as long.
 fn request_socket(
     channel: &Channel,
     request: &Request,
@@ -231,7 +232,7 @@ fn request_socket(
     Err(io::ErrorKind::TimedOut.into())
 }
 
-/// The proxy's side.
+/// The serving process's connection to the master or the certificate writer.
 #[derive(Debug)]
 pub(super) struct WriterClient {
     channel: Mutex<Channel>,
@@ -240,16 +241,16 @@ pub(super) struct WriterClient {
 }
 
 impl WriterClient {
-    /// Asks the other end of this channel.
+    /// Sends requests to the process at the other end of this channel.
     pub(super) fn new(channel: Channel) -> Self {
         Self { channel: Mutex::new(channel), _child: None }
     }
 
-    /// Starts a child for the files of a configuration, while we have our privileges; `journal`: it writes that
-    /// too. Returns the way for events as well.
+    /// Starts a certificate writer for a configuration. Call this before dropping privileges. With `has_journal`, the
+    /// child writes the journal too. Also returns a channel for events.
     ///
     /// # Errors
-    /// It cannot be started.
+    /// The child cannot be started.
     pub(super) fn start(
         config: &Config,
         options: &Options,
@@ -276,7 +277,7 @@ impl proxy::acme::Keeper for WriterClient {
     fn keep(&self, file: &Path, pem: &str) -> Result<(), String> {
         let failed = |error: io::Error| error.to_string();
         let channel = self.channel.lock().unwrap_or_else(PoisonError::into_inner);
-        // An answer that came too late.
+        // Discard late responses to earlier requests.
         while let Ok(Incoming::Message { .. }) = channel.receive() {}
         let request = postcard::to_stdvec(&(file, pem)).map_err(|error| error.to_string())?;
         send(&channel, &request, &[]).map_err(failed)?;
@@ -302,16 +303,17 @@ impl proxy::acme::Keeper for WriterClient {
     }
 }
 
-/// The child: writes files, and perhaps the journal, until the proxy has ended; returns the exit status.
+/// Runs the certificate writer, which may also write the journal, until the proxy has exited; returns the exit status.
 pub(crate) fn run() -> u8 {
     sys::process::set_name(NAME);
     let serve = || -> io::Result<()> {
-        // `killall /usr/sbin/haproxy` and signals for a group find this process too. It ends with the proxy.
+        // `killall /usr/sbin/haproxy` and signals to the group reach this process too. It exits only when the proxy
+        // does.
         let _signals = Signals::block(&Signal::HAPROXY)?;
         let channel = parent_channel()?;
         let mut events = EventLoop::new(Clock::Monotonic)?;
         events.register(&channel, Token(0), Interest::Readable)?;
-        // The first message says which files there are. None that comes later can.
+        // The first message lists the writable files. No later message can add any.
         let (writable_paths, options, has_journal): (WritablePaths, Options, bool) = loop {
             events.wait(None, &mut Vec::new())?;
             match channel.receive()? {
@@ -333,7 +335,7 @@ pub(crate) fn run() -> u8 {
                         journal.record_worker_event(&event)
                     }
                     (WorkerRequest::Written { .. }, _) => confirm(&channel),
-                    // Only those of the command line, and each of them once.
+                    // Signal only processes named on the command line, each at most once.
                     (WorkerRequest::StopOldProcess(pid), _) => {
                         for (pid, signal) in old_processes.extract_if(.., |it| it.0 == pid) {
                             let _ = sys::process::signal(pid, signal);
@@ -363,7 +365,7 @@ mod tests {
     #[test]
     fn only_files_of_the_configuration_are_written_and_keep_their_mode() {
         let directory =
-            std::env::temp_dir().join(format!("standfast-keeper-{}", std::process::id()));
+            std::env::temp_dir().join(format!("standfast-writer-{}", std::process::id()));
         std::fs::create_dir_all(&directory).unwrap();
         let (file, link) = (directory.join("a.pem"), directory.join("link.pem"));
         std::fs::write(&file, "-----BEGIN PRIVATE KEY-----").unwrap();

@@ -13,7 +13,7 @@ use sys::caps::{self, Capability};
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Confinement {
     root: Option<PathBuf>,
-    /// Device and inode of that folder: a worker stays in it when its name comes to mean another one.
+    /// Device and inode of the `chroot` directory. A worker stays in that directory even if its path is replaced.
     root_identity: Option<(u64, u64)>,
     uid: Option<u32>,
     gid: Option<u32>,
@@ -22,7 +22,7 @@ pub(super) struct Confinement {
     allows_setuid: bool,
     threads: Option<u32>,
     processors: CpuMap,
-    /// Those that it opens before its root changes: it finds no others afterwards.
+    /// The network namespaces that the worker opens before its `chroot`. It cannot open others afterwards.
     namespaces: Vec<(String, Option<u64>)>,
 }
 
@@ -47,7 +47,7 @@ impl Confinement {
         }
     }
 
-    /// That of a configuration which follows this one. A folder that is missing is no other one.
+    /// The confinement of the next configuration. A `chroot` directory that has disappeared does not count as a change.
     pub(super) fn next(&self, config: &Config) -> Self {
         let mut next = Self::of(config);
         if next.root == self.root {
@@ -61,13 +61,13 @@ impl Confinement {
         self.root.is_some() || self.uid.is_some() || self.gid.is_some()
     }
 
-    /// Why a child of this process could not begin with it.
+    /// Why a child of this process could not start with these restrictions.
     pub(super) fn start_error(&self) -> Option<String> {
         if let Some(root) = self.root.as_ref().filter(|it| !is_auto_root(it) && !it.is_dir()) {
             return Some(format!("the `chroot` directory {} does not exist", root.display()));
         }
         let (uid, gid) = sys::users::own_ids();
-        // Who is not root stays what it is, where the file says root.
+        // A process that is not root keeps its ids if the configuration names root.
         let changes = |id: Option<u32>, own| id.is_some_and(|id| id != own && id != 0);
         let needs = [
             ("chroot", self.root.is_some(), Capability::SysChroot),

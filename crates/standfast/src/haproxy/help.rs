@@ -37,7 +37,7 @@ Usage : haproxy [-f <cfgfile|cfgdir>]* [ -vdVD ] [ -n <maxconn> ] [ -p <pidfile>
 /// HAProxy's features that scripts ask for and that are missing here.
 const ABSENT: [&str; 7] = ["51DEGREES", "DEVICEATLAS", "LUA", "OT", "QUIC", "WURFL", "ZLIB"];
 
-/// `-v`, and with `long` `-vv`.
+/// The output of `-v`, or with `long` that of `-vv`.
 pub(super) fn version(long: bool) -> String {
     let mut text = format!(
         "HAProxy version {0}-standfast{1} 2026/12/17 - Standfast {1}, replacing HAProxy\n\
@@ -90,7 +90,7 @@ pub(super) fn version(long: bool) -> String {
     text
 }
 
-/// `-dK`.
+/// The output of `-dK`.
 pub(super) fn keywords() -> String {
     let mut text = "# List of registered configuration keywords:\n".to_owned();
     for (section, mut names) in haproxy_cfg::keywords() {

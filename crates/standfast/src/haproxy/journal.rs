@@ -20,19 +20,18 @@ use super::virtual_ips::{published_webhooks, webhooks};
 use crate::cli::haproxy::Options;
 use crate::difference::Difference;
 
-/// The journal, unless nobody may write one.
+/// The journal of a proxy. It discards events if this process may not write one.
 #[derive(Debug)]
 pub(super) struct ProxyJournal {
     writer: Option<Journal>,
     /// File, line and keyword of the changes in the configuration that is sent to the worker.
     changes: Vec<String>,
-    /// The process that served died, and no other one serves yet.
+    /// The serving process has died, and no other one serves yet.
     has_died: bool,
     is_stopping: bool,
 }
 
-/// Where the journal of a proxy with this configuration is. Several proxies on a machine are told apart by
-/// the name of their file.
+/// The journal's path. Several proxies on one machine are distinguished by the name of their configuration file.
 fn journal_path(options: &Options) -> PathBuf {
     let name = options.files.first().and_then(|file| file.file_stem()).unwrap_or_default();
     let suffix = match name.to_string_lossy() {
@@ -42,14 +41,14 @@ fn journal_path(options: &Options) -> PathBuf {
     path(&directory(), PROXY, &suffix)
 }
 
-/// Whether this process may write a journal: an ordinary user's proxy has no place for one, unless the service
-/// manager gave it one.
+/// Whether this process may write a journal. An ordinary user's proxy has no directory for one, unless the service
+/// manager provides it.
 pub(super) fn is_writable() -> bool {
     sys::users::own_ids().0 == 0 || std::env::var_os("STATE_DIRECTORY").is_some()
 }
 
 impl ProxyJournal {
-    /// Starts writing. `continues`: another version of the program did so until now.
+    /// Opens the journal. `continues`: the previous binary wrote it until an upgrade.
     pub(super) fn start(options: &Options, continues: bool) -> Self {
         let (writer, changes) = (None, Vec::new());
         let mut journal = Self { writer, changes, has_died: false, is_stopping: false };
@@ -86,7 +85,7 @@ impl ProxyJournal {
         self.load_webhooks(options);
     }
 
-    /// Events go to the webhooks of keepalived.conf, as those of the daemon do.
+    /// Sends events to the webhooks in keepalived.conf, as the failover daemon does.
     fn load_webhooks(&self, options: &Options) {
         let Some(writer) = &self.writer else { return };
         let options = options.clone();
@@ -104,7 +103,7 @@ impl ProxyJournal {
         }
     }
 
-    /// Adds an event of the worker's: what [`message`] made.
+    /// Records an event that the worker encoded with [`encode_event`].
     pub(super) fn record_worker_event(&mut self, text: &str) {
         if let Some(writer) = &mut self.writer
             && let Ok((event, lost)) = serde_json::from_str::<(Event, u64)>(text)
@@ -114,14 +113,14 @@ impl ProxyJournal {
         }
     }
 
-    /// The process that told us all has ended; without an order it has died.
+    /// Records that the serving process has exited. Unless it was asked to stop, it has died.
     pub(super) fn proxy_exited(&mut self) {
         if !self.is_stopping {
             self.worker_died("cause unknown");
         }
     }
 
-    /// The worker gets another configuration than the one with the files `before`.
+    /// Notes how the configuration that was sent to the worker differs from the files `before`.
     pub(super) fn reload_sent(
         &mut self,
         options: &Options,
@@ -134,14 +133,14 @@ impl ProxyJournal {
         self.load_webhooks(options);
     }
 
-    /// The worker died. `how`: its exit status or signal, in words.
+    /// Records the worker's death. `cause` describes its exit status or signal.
     pub(super) fn worker_died(&mut self, cause: &str) {
         self.has_died = true;
         let text = format!("the proxy worker died: {cause}");
         self.record(Severity::Error, DIED, text, None);
     }
 
-    /// We got a signal.
+    /// Records the first signal that stops the proxy.
     pub(super) fn signal_received(&mut self, signal: Signal) {
         if let Some(event) = stop_event(signal)
             && !std::mem::replace(&mut self.is_stopping, true)
@@ -151,7 +150,7 @@ impl ProxyJournal {
         }
     }
 
-    /// The worker serves; `anew`: after a reload.
+    /// Records a restart or a reload, now that the worker serves.
     pub(super) fn worker_serving(&mut self, is_reload: bool) {
         if std::mem::take(&mut self.has_died) {
             let text = "a new worker has replaced it".to_owned();
@@ -172,21 +171,21 @@ impl ProxyJournal {
         self.record(Severity::Info, "reloaded", text, None);
     }
 
-    /// The present configuration stays.
+    /// Records a refused reload.
     pub(super) fn reload_refused(&mut self, reason: String) {
         self.changes.clear();
         let text = "reload refused: the running configuration stays active".to_owned();
         self.record(Severity::Warning, "reload-refused", text, Some(reason));
     }
 
-    /// Writes what is queued: another program takes this process over.
+    /// Flushes and closes the journal before an `exec`.
     pub(super) fn pause(&mut self) {
         if let Some(writer) = self.writer.take() {
             writer.end();
         }
     }
 
-    /// That program could not.
+    /// Reopens the journal after a failed `exec`.
     pub(super) fn resume(&mut self, options: &Options) {
         self.open(options, true);
     }
@@ -199,7 +198,7 @@ impl Drop for ProxyJournal {
     }
 }
 
-/// What the journal says of a signal that stops the proxy.
+/// The journal event for a signal, if that signal stops the proxy.
 pub(super) fn stop_event(signal: Signal) -> Option<Event> {
     let stops = matches!(signal, Signal::Terminate | Signal::Interrupt | Signal::DumpData);
     let now: Timestamp = role::timestamp(sys::clock::unix_now());
@@ -208,12 +207,12 @@ pub(super) fn stop_event(signal: Signal) -> Option<Event> {
     stops.then(|| Event { cause, ..event(now, Severity::Info, STOPPING, text) })
 }
 
-/// An event on its way from the worker to the master.
+/// Encodes an event, and the number of events lost, for the channel from worker to master.
 pub(super) fn encode_event(event: &Event, lost: u64) -> String {
     serde_json::to_string(&(event, lost)).unwrap_or_default()
 }
 
-/// Whether a file that was read is part of the configuration itself, and no key, map or page.
+/// Whether a file that was read is a configuration file, and not a key, map or error page.
 pub(super) fn is_configuration(file: &Path, config_paths: &[PathBuf]) -> bool {
     let is_part = haproxy_cfg::is_read_from_folder(file);
     config_paths.iter().any(|it| file == it || (is_part && file.parent() == Some(it)))

@@ -43,21 +43,21 @@ use crate::process::upgrade::{UpgradeCheck, has_outdated_libraries};
 
 const SIGNALS: Token = Token(1);
 const PROGRAM: Token = Token(4);
-/// A worker that was told to stop requests something.
+/// A former worker that is stopping has sent a request.
 const FORMER_REQUEST: Token = Token(7);
 const UPGRADE_CHECK: Token = Token(6);
-/// How often we look whether the socket for `track_proxy` is still there.
+/// The interval for checking that the `track_proxy` socket still exists, in nanoseconds.
 const SOCKET_CHECK_INTERVAL: u64 = 1_000_000_000;
-/// Time until a terminated worker is killed: it may wait for those who depend on it first.
+/// The time from SIGTERM to SIGKILL, in nanoseconds. The worker may first wait for its trackers to release it.
 const KILL_TIMEOUT: u64 = 1_500_000_000 + RELEASE_WITHIN.as_nanos() as u64;
-/// What came of an upgrade whose worker has never served.
+/// The result of an upgrade whose new worker never served.
 const UPGRADE_FAILED: &str = "the new version failed to start: the old worker keeps serving";
-/// How long the start of the worker waits for the files.
+/// How long the start of a worker waits for the refreshed files.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
-/// After that we look so often whether they have come.
+/// The interval for polling the refresh thread after [`READ_TIMEOUT`], in nanoseconds.
 const REFRESH_POLL_INTERVAL: u64 = 100_000_000;
 
-/// What a configuration asks of the master itself.
+/// The settings of a configuration that apply to the master itself.
 struct MasterSettings {
     programs: Vec<Program>,
     no_exit_on_failure: bool,
@@ -74,19 +74,19 @@ impl MasterSettings {
     }
 }
 
-/// A configuration, what was read for it, and its sockets.
+/// A configuration, the record of what was read for it, and its sockets.
 type Prepared = (start::LoadedConfig, Record, Listeners);
 
-/// How far a reload is that brings another program.
+/// The stage of a reload that executes the installed binary.
 enum Upgrading {
-    /// The installed program is asked whether it could run.
+    /// The installed binary is checking whether it can run.
     Checking(UpgradeCheck),
-    /// It takes over when the worker has loaded the files.
+    /// The binary at this path takes over once the worker has loaded the files.
     Approved(PathBuf),
 }
 
 impl Upgrading {
-    /// When [`Master::go_on_with_reload`] is due without an event.
+    /// When [`Master::advance_reload`] is due without an event.
     fn poll_timeout(&self) -> Option<u64> {
         match self {
             Self::Checking(check) => check.poll_timeout(),
@@ -95,35 +95,36 @@ impl Upgrading {
     }
 }
 
-/// A new worker has not begun to serve yet.
+/// A worker replacement whose new worker does not serve yet.
 struct Replacement {
-    /// The worker that serves meanwhile: the first of [`Master::former`], as long as it lives.
+    /// The old worker, which serves meanwhile. It is the first of [`Master::former`] while it lives.
     pid: u32,
-    /// `hard-reload`: no old worker ends its last requests.
+    /// `hard-reload`: old workers do not finish their last requests.
     is_hard: bool,
-    /// Where the new one is to be watched. Who tracks the proxy must hear both, or it takes the old one's end for a stop.
+    /// The new worker's tracking socket. A tracker must be connected to both workers, or it takes the old one's exit
+    /// for a stop of the proxy.
     tracking_socket: Option<TrackingSocket>,
 }
 
-/// By this comes the configuration in force, with the other files as they are now.
+/// Receives the active configuration with the current contents of the files that it names.
 type FileRefresh = Receiver<Record>;
 
 /// The state of the master process.
 struct Master {
     options: Options,
-    /// The directory that we were started in.
+    /// The directory in which the master was started.
     directory: PathBuf,
     generation: Generation,
     listeners: Listeners,
-    /// The previous configuration, until the worker has answered a reload.
+    /// The previous configuration, kept until the worker has responded to a reload.
     previous: Option<(Generation, Listeners)>,
-    /// Those of the new one wait for that answer, which may be a refusal.
+    /// The settings of the new configuration. They apply only once the worker has accepted it.
     pending_settings: Option<MasterSettings>,
     events: EventLoop,
     signals: Signals,
     worker: Option<Worker>,
-    /// Workers before this one: the first may serve until ours does, the others end their last
-    /// requests.
+    /// Earlier workers, newest first. The first may serve until the current worker does; the others are finishing their
+    /// last requests.
     former: Vec<Worker>,
     replacement: Option<Replacement>,
     /// `mworker-max-reloads`
@@ -131,53 +132,52 @@ struct Master {
     /// When to start a worker, if none is running.
     start_at: u64,
     restarts: Restarts,
-    /// The signal that stops us, and when the worker is killed.
+    /// The signal that is stopping the master, and when to kill the worker.
     stopping: Option<(Signal, Option<u64>)>,
-    /// The foreground process that waits until we serve.
+    /// The foreground process that waits until the proxy serves.
     starting: Option<Starting>,
     /// Whether a worker has served.
     has_served: bool,
-    /// The worker is that of the program before: ours could not serve.
+    /// The worker belongs to the previous binary, because this binary's worker could not serve.
     has_outdated_worker: bool,
-    /// The worker takes the place of one that died, does not serve yet, and may lack files that have changed.
+    /// The worker replaces one that died, does not serve yet, and may lack files that have changed.
     needs_refresh: bool,
-    /// Those files are being read.
+    /// The result of the thread that is rereading the files.
     refresh: Option<FileRefresh>,
-    /// Why the next worker gets the configuration before the last reload.
+    /// Why the next worker gets the configuration from before the last reload.
     rollback_reason: Option<String>,
-    /// Why the last reload was refused. The worker tells it to those who ask, and so must its successor.
+    /// Why the last reload was refused. The worker reports this to its clients, so each new worker needs it too.
     refusal: Option<String>,
-    /// The state for clients of the master's runtime API.
+    /// The state that the master CLI shows.
     cli_state: SharedCliState,
-    /// The sockets of that API.
+    /// The listening sockets of the master CLI.
     cli_listeners: Listeners,
     /// The programs that run beside the worker.
     programs: Programs,
-    /// The installed program, until it takes over.
+    /// The upgrade in progress, until the installed binary takes over.
     upgrading: Option<Upgrading>,
-    /// A reload begins as soon as the one before has ended.
+    /// A reload starts as soon as the previous one has finished.
     is_reload_due: bool,
     /// The files are being read for a `hard-reload`.
     is_hard: bool,
-    /// How long we took to read the files at the last reload.
+    /// How long the master took to read the files at the last reload, in nanoseconds.
     read_duration: u64,
-    /// The exit status of a failed program: everything stops.
+    /// The exit status of the failure that is stopping the master.
     failure_code: Option<u8>,
-    /// `no-exit-on-failure`: nothing stops for a program, or for workers that cannot start.
+    /// `no-exit-on-failure`: the master keeps running when a program fails or workers cannot start.
     no_exit_on_failure: bool,
-    /// Files that the worker may have written: certificates by ACME.
+    /// The files that the master writes for the worker: ACME certificates and account keys.
     writable_paths: WritablePaths,
-    /// Where others watch the worker. It stays when a worker dies.
+    /// The socket on which trackers monitor the worker. It outlives a worker that dies.
     tracking_socket: Option<TrackingSocket>,
-    /// There was such a socket at the start, so others may depend on it. An ordinary user's proxy has none.
+    /// A tracking socket existed at startup, so trackers may depend on it. An ordinary user's proxy has none.
     is_trackable: bool,
-    /// What the worker knew of its servers last: the next one goes on with that.
+    /// The server states that the worker last reported. The next worker resumes with them.
     states: Option<OwnedFd>,
-    /// The journal.
     journal: ProxyJournal,
 }
 
-/// Runs until the end; returns the exit status.
+/// Runs the master until it stops; returns the exit status.
 pub(super) fn run(
     options: Options,
     record: Record,
@@ -193,7 +193,7 @@ pub(super) fn run(
     let addresses = master_cli::addresses_to_bind(&options.master_api, is_upgrade);
     if let Err(error) = master_cli::listen(&addresses, &mut cli_listeners, &cli_state) {
         log::error!("[haproxy.main()] {error}");
-        // The worker of the program before would end with us.
+        // During an upgrade, exiting would also end the previous binary's worker.
         if predecessor.is_none() {
             return 1;
         }
@@ -226,7 +226,7 @@ pub(super) fn run(
             log::warn!("worker {}: {error}", worker.child.pid());
         }
     }
-    // The worker of the program before answers on a socket of its own, and goes on if ours cannot serve.
+    // The previous binary's worker has its own tracking socket, and keeps serving if the new worker cannot.
     let tracking_socket =
         if is_upgrade { TrackingSocket::unpublished() } else { TrackingSocket::listen() };
     let mut master = Master {
@@ -269,7 +269,7 @@ pub(super) fn run(
     };
     master.generation.confinement = Confinement::of(&config);
     master.apply_settings(&MasterSettings::of(&config), is_upgrade);
-    // Its maps and lists may take hundreds of megabytes.
+    // The configuration's maps and lists may take hundreds of megabytes.
     drop(config);
     sys::memory::give_back();
     let status = master.run().unwrap_or_else(|error| {
@@ -277,9 +277,9 @@ pub(super) fn run(
         1
     });
     if master.has_served {
-        paused.release();
+        paused.cancel_resume();
     } else if let Some(worker) = &mut master.worker {
-        // Its sockets have to be closed before paused processes can listen again.
+        // The worker's sockets must be closed before the paused processes can listen again.
         worker.child.kill_and_wait();
     }
     status
@@ -292,21 +292,21 @@ impl Master {
         loop {
             let now = self.events.now();
             if self.worker.is_none() && self.stopping.is_none() && self.start_at <= now {
-                // If a worker could not start with the new files, the next one is offered them when it serves.
+                // If a worker could not start with the refreshed files, the next one receives them only once it serves.
                 if self.needs_refresh && self.previous.is_none() && self.rollback_reason.is_none() {
                     self.refresh_before_start();
                 }
                 let now = self.events.now();
                 let started = self.start_worker(now);
                 match started.map_err(|error| format!("cannot start a worker: {error}")) {
-                    // Memory, processes or descriptors are used up, and may come back.
+                    // Memory, processes or descriptors are used up, and may become available again.
                     Err(error) if self.has_served => {
                         log::error!("[haproxy.main()] {error}");
                         let decision = self.restarts.spawn_failed(Duration::from_nanos(now));
                         self.start_at = now + decision.delay.as_nanos() as u64;
                         self.needs_refresh |= self.previous.is_none();
                     }
-                    // The worker of the program before would end with us.
+                    // Exiting would also end the previous binary's worker.
                     Err(error) if !self.former.is_empty() => {
                         log::error!("[haproxy.main()] {error}");
                         self.reinstate_former();
@@ -335,7 +335,7 @@ impl Master {
                 self.handle_former_requests();
             }
             self.worker.iter_mut().for_each(Worker::confirm_write);
-            // Only once: a process that waits for a dead disk takes long to die.
+            // Kill only once: a process that waits for a dead disk takes a long time to exit.
             if let Some((_, kill_at)) = &mut self.stopping
                 && kill_at.take_if(|at| *at <= woken.now).is_some()
             {
@@ -349,7 +349,7 @@ impl Master {
             let exited = self.worker.take_if(|worker| worker.child.process.has_ended());
             if let Some(mut worker) = exited {
                 master_cli::lock(&self.cli_state).remove_worker(worker.child.pid());
-                // The new configuration may be the cause.
+                // No refresh after a death during a reload: the new configuration may be the cause.
                 self.needs_refresh |= self.previous.is_none();
                 if self.previous.is_some() {
                     let reason = "the worker died during the last reload";
@@ -375,16 +375,16 @@ impl Master {
             let has_no_children = self.programs.is_empty() && self.former.is_empty();
             if let (None, true, Some((signal, _))) = (&self.worker, has_no_children, self.stopping)
             {
-                let code = self.failure_code.unwrap_or_else(|| master_exit_code(signal));
+                let code = self.failure_code.unwrap_or_else(|| exit_code(signal));
                 log::warn!("All workers exited. Exiting... ({code})");
                 return Ok(code);
             }
         }
     }
 
-    /// Without its file, the next daemon would count the proxy as down.
+    /// Recreates a deleted tracking socket. Without it, the next failover daemon would count the proxy as down.
     fn restore_tracking_socket(&mut self) {
-        // A worker of the program before may not know the message, and one that relieves another brings its own socket.
+        // The previous binary's worker may not know the message, and a replacement worker brings its own socket.
         if self.has_outdated_worker || self.replacement.is_some() || self.stopping.is_some() {
             return;
         }
@@ -393,7 +393,8 @@ impl Master {
             && let Err(error) =
                 TrackingSocket::restore(&mut self.tracking_socket, &worker.child.channel)
         {
-            // With `User=` we may not make the folder. `standfast doctor` tells of the socket.
+            // With `User=`, the master may not be allowed to create the directory. `standfast doctor` reports the
+            // missing socket.
             log::debug!("track_proxy: cannot recreate the socket: {error}");
         }
     }
@@ -401,44 +402,48 @@ impl Master {
     fn start_worker(&mut self, now: u64) -> io::Result<()> {
         let tracking_socket =
             self.replacement.as_ref().map_or(&self.tracking_socket, |it| &it.tracking_socket);
-        // They are up to a second old: a server that was enabled just before a reload would be in maintenance again.
+        // A replacement worker gets no saved states on a reload. They are up to a second old, so a server that was
+        // enabled just before the reload would be back in maintenance.
         let mut states = self
             .states
             .as_ref()
             .filter(|_| self.replacement.is_none() || self.generation.is_refresh);
-        // They may be the cause. Only for the last try: a short lack of memory must not end a maintenance.
-        let is_last_try = self.restarts.is_last_attempt() && self.previous.is_none();
-        if is_last_try && states.take().is_some() {
+        // The states may be why workers fail. Drop them only for the last attempt: a brief memory shortage must not
+        // take a server out of maintenance.
+        let is_last_attempt = self.restarts.is_last_attempt() && self.previous.is_none();
+        if is_last_attempt && states.take().is_some() {
             log::warn!("workers keep failing to start: retrying without the saved server states");
         }
         let worker = Worker::start(tracking_socket.as_ref(), states, now)?;
         worker.register(&self.events)?;
         let (child, channel) = (&worker.child, &worker.child.channel);
         if self.has_served {
-            // These have handed their tables to an earlier worker.
+            // The processes of `-sf` have already sent their stick tables to an earlier worker.
             self.generation.options.finish.clear();
         }
-        // As with `-sf`: it is to learn the tables of `peers` from the one that serves, before its own counts hold.
+        // As with `-sf`, the new worker must learn the `peers` tables from the serving one before its own counters are
+        // valid.
         let serving =
             self.former.first().filter(|_| self.replacement.is_some() || !self.has_served);
         self.generation.options.finish.extend(serving.map(|it| it.child.pid()));
         if let Err(error) = self.generation.send(&self.listeners, &Listeners::default(), channel) {
             log::warn!("worker {}: {error}", child.pid());
-            // It would wait for ever. One that has closed its channel ends by itself, and says why.
+            // The worker would wait forever for its configuration. One that has closed its channel exits by itself and
+            // logs why.
             if !matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset) {
                 let _ = child.kill();
             }
         }
         master_cli::lock(&self.cli_state).set_current_worker(child.pid(), channel.try_clone()?);
         if self.has_outdated_worker {
-            // This worker gets the program and the files that were held back.
+            // The new worker runs the binary and the files that the failed upgrade held back.
             self.refusal = None;
         }
         (self.worker, self.has_outdated_worker) = (Some(worker), false);
         Ok(())
     }
 
-    /// Returns the exit status if the master stops too.
+    /// Handles the exit of the current worker. Returns the exit status if the master stops too.
     fn handle_worker_exit(&mut self, worker: &Worker, status: ExitStatus) -> Option<u8> {
         let code = programs::exit_code(status);
         let text = format!(
@@ -468,10 +473,11 @@ impl Master {
         if !self.has_served {
             return Some(1);
         }
-        // Scripts end the worker from before a reload, and expect that another one serves.
+        // After a reload, scripts terminate what they take for the old worker, and expect a new one to serve.
         let is_terminated = status.signal() == Some(Signal::Terminate.number());
         if code == 0 || (is_terminated && !worker.is_reloaded) {
-            // The worker was stopped by somebody else. After `-st`, another one would share the ports with our successor.
+            // Another process stopped the worker. After `-st`, a restarted worker would share the ports with the new
+            // proxy.
             log::warn!("All workers exited. Exiting... (0)");
             return Some(0);
         }
@@ -484,7 +490,7 @@ impl Master {
         None
     }
 
-    /// An upgrade has failed, and the worker of the program before goes on: everybody is told.
+    /// Reports that an upgrade has failed and the previous binary's worker keeps serving.
     fn report_failed_upgrade(&mut self) {
         self.has_outdated_worker = true;
         master_cli::finish_reload(&self.cli_state, Err(UPGRADE_FAILED));
@@ -494,7 +500,7 @@ impl Master {
         crate::systemd::ready();
     }
 
-    /// Removes former workers that have ended their last requests.
+    /// Reaps former workers that have finished their last requests.
     fn reap_former(&mut self) {
         for mut former in self.former.extract_if(.., |it| it.child.process.has_ended()) {
             master_cli::lock(&self.cli_state).remove_worker(former.child.pid());
@@ -506,7 +512,7 @@ impl Master {
         }
     }
 
-    /// A new worker cannot serve: the one before goes on, if there is one.
+    /// Makes the newest former worker current again, because the new one cannot serve. Returns whether there was one.
     fn reinstate_former(&mut self) -> bool {
         if self.former.is_empty() {
             return false;
@@ -525,13 +531,13 @@ impl Master {
         true
     }
 
-    /// Goes by these settings, and starts the programs.
+    /// Applies the master's settings and starts the programs.
     fn apply_settings(&mut self, settings: &MasterSettings, is_reload: bool) {
         self.max_reloads = settings.max_reloads;
         self.no_exit_on_failure = settings.no_exit_on_failure;
         for program in settings.programs.iter().filter(|it| !(is_reload && it.only_once)) {
             let started = self.programs.start(program, &self.events, PROGRAM);
-            // A wrong path must not end a proxy that serves.
+            // A wrong program path must not stop a proxy that is serving.
             if started.inspect_err(|error| log::error!("{error}")).is_err() && !is_reload {
                 self.fail(1);
             }
@@ -553,7 +559,7 @@ impl Master {
         }
     }
 
-    /// A program failed, or no worker starts: stop everything, unless the file says otherwise.
+    /// Stops everything after a program has failed or no worker can start, unless `no-exit-on-failure` is set.
     fn fail(&mut self, code: u8) {
         if self.stopping.is_none() && !self.no_exit_on_failure {
             log::error!("exit-on-failure: killing every processes with SIGTERM");
@@ -563,7 +569,7 @@ impl Master {
         }
     }
 
-    /// Writes what an authority has made for the worker. Whoever takes its place finds that too.
+    /// Handles the worker's requests. A certificate that is written also goes into the record, for the next worker.
     fn handle_worker_requests(&mut self) {
         let Some(worker) = &mut self.worker else { return };
         let mut requests = Vec::new();
@@ -575,19 +581,19 @@ impl Master {
             match it {
                 WorkerRequest::Event(event) => self.journal.record_worker_event(&event),
                 WorkerRequest::States(file) => self.states = Some(file),
-                // The master tells them itself.
+                // The master signals the old processes itself.
                 WorkerRequest::StopOldProcess(_) => {}
                 WorkerRequest::Written { file, text } => {
-                    worker.owes_confirmation = true;
+                    worker.awaits_confirmation = true;
                     worker.confirm_write();
-                    let before = self.previous.as_mut().map(|(generation, _)| generation);
-                    for generation in before.into_iter().chain([&mut self.generation]) {
+                    let previous = self.previous.as_mut().map(|(generation, _)| generation);
+                    for generation in previous.into_iter().chain([&mut self.generation]) {
                         generation.record.rewrite(&file, text.as_bytes());
                     }
                 }
             }
         }
-        // The thread may have read the certificate before.
+        // The refresh thread may have read the certificate before it was written.
         if has_written && self.refresh.take().is_some() {
             self.start_refresh();
         }
@@ -616,16 +622,15 @@ impl Master {
                     worker.is_loading = false;
                     self.replace_hung_worker("has a hung thread");
                 }
-                // Somebody else has told it. We would end with it anyway, and our sockets take clients until then.
-                STOPPING if self.stopping.is_none() => {
-                    self.handle_signal(Signal::DumpData);
-                }
+                // Another process has signalled the worker. The master would exit with it anyway, and its sockets would
+                // queue clients until then.
+                STOPPING if self.stopping.is_none() => self.handle_signal(Signal::DumpData),
                 _ => {}
             }
         }
     }
 
-    /// The worker serves the latest configuration.
+    /// Handles the worker's report that it serves the latest configuration.
     fn handle_serving(&mut self) -> Result<(), String> {
         self.restarts.started();
         crate::called::show();
@@ -635,7 +640,7 @@ impl Master {
             self.refusal = None;
         }
         if is_reloaded {
-            // It has the latest files, and a thread would bring the configuration before.
+            // The worker has the latest files, and a pending refresh would bring back the previous configuration.
             (self.needs_refresh, self.refresh) = (false, None);
         }
         self.journal.worker_serving(is_reloaded);
@@ -643,7 +648,7 @@ impl Master {
             self.programs.signal_reload(Signal::DumpData.number());
             self.apply_settings(&settings, true);
         }
-        // Before the former worker hears that it is to stop.
+        // Publish the socket before the former worker is signalled to stop.
         if let Some(tracking_socket) = self
             .tracking_socket
             .as_mut()
@@ -655,7 +660,7 @@ impl Master {
         }
         if !self.has_served {
             match self.stopping.is_none().then(|| start::write_pid(&self.options)).transpose() {
-                // The file has our number from the program before, or that of who has stopped us.
+                // During an upgrade the file already has this pid, or that of the process that stopped this one.
                 Err(error) if !self.former.is_empty() => log::warn!("{error}"),
                 written => drop(written?),
             }
@@ -670,11 +675,11 @@ impl Master {
         }
         self.complete_replacement();
         if matches!(self.upgrading, Some(Upgrading::Approved(_))) {
-            // The reload ends when the next program's worker serves.
+            // The reload is complete only when the next binary's worker serves.
             return Ok(());
         }
         log::info!("Loading success.");
-        // In the place of what a refused reload has left there.
+        // Clear the status that a refused reload has left.
         crate::systemd::status("");
         crate::systemd::ready();
         if let Some(starting) = self.starting.take() {
@@ -708,7 +713,7 @@ impl Master {
                 log::warn!("Exiting Master process...");
                 crate::systemd::stopping();
                 self.stopping.get_or_insert((signal, None));
-                // While any process has them open, clients would queue there.
+                // While any process has the listening sockets open, clients would queue on them.
                 self.listeners = Listeners::default();
                 if let Some((_, listeners)) = &mut self.previous {
                     *listeners = Listeners::default();
@@ -732,6 +737,7 @@ impl Master {
         }
     }
 
+    /// Returns to the previous configuration after a reload has failed.
     fn roll_back(&mut self) {
         self.pending_settings = None;
         if let Some((generation, listeners)) = self.previous.take() {
@@ -744,7 +750,7 @@ impl Master {
 /// Reloads: the master rereads the files and sends the new configuration to the worker, or executes the installed binary
 /// if that or a library has changed.
 impl Master {
-    /// Has the files read again. If they are invalid nothing changes.
+    /// Schedules a reload. If the files are invalid, nothing changes.
     fn reload(&mut self) {
         if self.stopping.is_some() {
             return;
@@ -758,15 +764,15 @@ impl Master {
         self.is_reload_due = true;
     }
 
-    /// One reload at a time: the worker's answer does not say which one it means, and the next program takes the
-    /// latest worker for the one that serves. Reloads that are ordered meanwhile become one.
+    /// Runs one reload at a time: the worker's response does not identify its reload, and after an upgrade the next
+    /// binary assumes that the newest worker is serving. Reloads that are requested meanwhile are merged into one.
     fn advance_reload(&mut self) {
         self.advance_upgrade();
         let is_busy = self.is_loading() || self.upgrading.is_some() || self.stopping.is_some();
         if is_busy || !std::mem::take(&mut self.is_reload_due) {
             return;
         }
-        // A worker of the program before may not understand us, and has other sockets.
+        // The previous binary's worker may not understand this master's messages, and has other sockets.
         if self.has_outdated_worker || sys::process::is_outdated() || has_outdated_libraries() {
             match UpgradeCheck::start(
                 &crate::called::name(),
@@ -782,7 +788,7 @@ impl Master {
         self.reload_files();
     }
 
-    /// Becomes the installed program, once that has said that it could run.
+    /// Executes the installed binary once its check has passed.
     fn advance_upgrade(&mut self) {
         let is_loading = self.is_loading();
         let result = match &mut self.upgrading {
@@ -796,8 +802,8 @@ impl Master {
             return;
         }
         self.handle_worker_requests();
-        // It may have seen other files than the next reload means, and is asked again. The files do not wait for that:
-        // reloads may go on coming faster than it answers.
+        // Another reload is due and the check may have seen older files, so the check is repeated. The files are loaded
+        // without waiting for it, because reloads may keep arriving faster than checks finish.
         if self.is_reload_due {
             if was_checking && !self.is_loading() && !self.has_outdated_worker {
                 self.reload_files();
@@ -817,16 +823,17 @@ impl Master {
         }
     }
 
-    /// Only a worker that has both configurations knows which states of servers outlast the change: so the old one
-    /// reloads before it leaves them to the new one. `false`: it cannot, as with a keyword of the new program.
+    /// Reloads the old worker before an upgrade, because only a worker that has both configurations knows which server
+    /// states survive the change. Returns `false` if that is impossible, for example because of a keyword that only the
+    /// new binary knows.
     fn send_last_configuration(&mut self) -> bool {
         let can_load = self.worker.is_some() && !self.is_loading() && !self.has_outdated_worker;
         let Some(Ok(prepared)) = can_load.then(|| self.reread(Recorder::default())) else {
             return false;
         };
         if self.needs_replacement(&prepared.0.config) {
-            // The next program's worker is the relief, and begins as the file says. One in between would have to hand
-            // on stick tables that it is still learning.
+            // The next binary's worker is the replacement, and starts with the states in the configuration. An
+            // intermediate worker would have to pass on stick tables that it is still learning.
             return false;
         }
         self.switch_generation(prepared, false).is_ok()
@@ -837,9 +844,10 @@ impl Master {
         self.worker.as_ref().map_or(is_worker_pending, |it| it.is_loading)
     }
 
-    /// A reload by this program.
+    /// Reloads without executing another binary.
     fn reload_files(&mut self) {
-        // Who orders one from now on may have changed a file that is read already.
+        // A client that requests a reload from now on may have changed a file that was already read, so it waits for
+        // the next one.
         let waiting = {
             let mut cli_state = master_cli::lock(&self.cli_state);
             cli_state.start_reload();
@@ -851,13 +859,13 @@ impl Master {
         if let Err(error) = &result {
             log::error!("{error}; the running configuration stays active");
         }
-        // Somebody may have removed the file of a socket.
+        // Rebind the master CLI, in case a socket file was removed.
         if let Err(error) =
             master_cli::listen(&self.options.master_api, &mut self.cli_listeners, &self.cli_state)
         {
             log::warn!("-S: {error}");
         }
-        // What we needed for reading, the worker needs now, beside its old configuration.
+        // Release the memory used for parsing: the worker now needs as much, in addition to its old configuration.
         sys::memory::give_back();
         {
             let mut cli_state = master_cli::lock(&self.cli_state);
@@ -873,13 +881,13 @@ impl Master {
         }
     }
 
-    /// A reload was refused: the journal, the worker, whom people ask, and the service manager are told.
+    /// Reports a refused reload to the journal, the worker (for its clients) and the service manager.
     fn report_refusal(&mut self, reason: String) {
         self.record_refusal(reason);
         notify_reload_failed();
     }
 
-    /// The same without the service manager.
+    /// Reports a refused reload to the journal and the worker.
     fn record_refusal(&mut self, reason: String) {
         if let Some(worker) = &self.worker {
             messages::send_refusal(&reason, &worker.child.channel);
@@ -891,13 +899,13 @@ impl Master {
     fn load_new_configuration(&mut self) -> Result<(), String> {
         let prepared = self.reread(Recorder::default())?;
         let confinement = self.generation.confinement.next(&prepared.0.config);
-        if let Some(start_error) = confinement.start_error() {
-            let text = format!("cannot start a new worker: {start_error}");
+        if let Some(error) = confinement.start_error() {
+            let text = format!("cannot start a new worker: {error}");
             if confinement != self.generation.confinement {
                 prepared.2.restore_permissions(&self.listeners);
                 return Err(text);
             }
-            // The file that is in force is no better, and certificates may be waiting.
+            // The active configuration has the same problem, and the reload may bring new certificates.
             log::warn!("{text}");
         }
         let loaded = self.switch_generation(prepared, false)?;
@@ -907,7 +915,7 @@ impl Master {
 
     fn reread(&mut self, recorder: Recorder<impl Environment>) -> Result<Prepared, String> {
         if let Some(directory) = &self.options.directory {
-            // `-C`: a deployment may have put another one in its place.
+            // `-C`: a deployment may have replaced the directory.
             std::env::set_current_dir(self.directory.join(directory)).map_err(|error| {
                 format!("Could not change to directory {} : {error}", directory.display())
             })?;
@@ -918,7 +926,7 @@ impl Master {
         prepared
     }
 
-    /// Sends the worker a configuration.
+    /// Makes this configuration the current one, and sends it to the worker.
     fn switch_generation(
         &mut self,
         prepared: Prepared,
@@ -932,7 +940,7 @@ impl Master {
         self.start_replacement(&loaded.config);
         if let Some(worker) = &mut self.worker {
             let now = self.events.now();
-            // One whose channel stays full hangs, and is replaced like any that does not answer.
+            // A worker whose channel stays full is hung, and is replaced like any other that does not respond.
             if let Err(error) = generation.send(&listeners, &self.listeners, &worker.child.channel)
                 && error.kind() != io::ErrorKind::TimedOut
             {
@@ -943,7 +951,7 @@ impl Master {
         }
         let last = std::mem::replace(&mut self.generation, generation);
         let bound = std::mem::replace(&mut self.listeners, listeners);
-        // Only now: this takes time, and the worker need not wait for it.
+        // Compare the files only now: it takes time, and the worker need not wait for it.
         let before = last.record.configuration(&self.options.files);
         self.previous.get_or_insert((last, bound));
         self.journal.reload_sent(&self.options, &before, &self.generation.record);
@@ -957,7 +965,7 @@ impl Master {
 /// This is needed when scripts open files or run commands while loading (the running worker has dropped privileges and
 /// is in its `chroot`), when the worker hangs, when its [`Confinement`] changes, or when the configuration requests it.
 impl Master {
-    /// Whether this configuration asks for a new worker, or the running one could not load it as we did.
+    /// Whether this configuration requests a new worker, or the running worker could not load it as the master did.
     fn needs_replacement(&self, config: &Config) -> bool {
         self.is_hard || config.global.renews_worker || self.replacement_reason(config).is_some()
     }
@@ -973,7 +981,7 @@ impl Master {
             .then_some("a Lua script opens files or runs commands while loading")
     }
 
-    /// Makes room for a new worker, if this configuration needs one.
+    /// Demotes the running worker, if this configuration needs a new one.
     fn start_replacement(&mut self, config: &Config) {
         if self.needs_replacement(config) && self.worker.is_some() {
             if let Some(reason) =
@@ -985,34 +993,34 @@ impl Master {
         }
     }
 
-    /// The worker cannot take the configuration that it was sent: a new one gets it.
+    /// Starts a new worker for the configuration that the running one cannot load.
     fn replace_hung_worker(&mut self, symptom: &str) {
         let Some(worker) = self.worker.as_ref().filter(|_| self.stopping.is_none()) else { return };
         log::error!("worker {} {symptom}: starting a new worker", worker.child.pid());
         self.demote_worker();
     }
 
-    /// When [`Self::end_silence`] is due.
+    /// When [`Self::handle_hung_workers`] is due.
     fn hang_timeout(&self) -> Option<u64> {
-        let waits = self.worker.iter().chain(&self.former).filter_map(Worker::running_hang_timer);
-        waits.map(HangTimer::poll_timeout).min()
+        let timers = self.worker.iter().chain(&self.former).filter_map(Worker::running_hang_timer);
+        timers.map(HangTimer::poll_timeout).min()
     }
 
-    /// Deals with workers that have not answered a reload in time.
+    /// Kills or replaces workers that have not responded to a reload in time.
     fn handle_hung_workers(&mut self) {
         let now = self.events.now();
-        for wait in
+        for timer in
             self.worker.iter_mut().chain(&mut self.former).filter_map(|it| it.hang_timer.as_mut())
         {
-            wait.tick(now);
+            timer.tick(now);
         }
         let is_hung = |it: &Worker| {
-            it.running_hang_timer().is_some_and(|wait| wait.has_expired(self.read_duration))
+            it.running_hang_timer().is_some_and(|timer| timer.has_expired(self.read_duration))
         };
         if let Some(index) = self.former.iter().position(is_hung) {
             let former = &mut self.former[index];
             former.hang_timer = None;
-            // It hears no signal either, and its other threads may go on accepting clients.
+            // A hung worker handles no signals either, and its other threads may keep accepting clients.
             if matches!(former.child.channel.receive(), Ok(Incoming::Empty)) {
                 kill(former);
             }
@@ -1024,7 +1032,8 @@ impl Master {
         }
     }
 
-    /// The worker, during a reload. A new one may take its time unless the next reload waits for it.
+    /// The worker whose response to a reload is limited in time. A new worker has no limit unless the next reload waits
+    /// for it.
     fn awaited_worker(&self) -> Option<&Worker> {
         let is_urgent = self.replacement.is_none() || self.is_reload_due;
         self.worker
@@ -1032,6 +1041,7 @@ impl Master {
             .filter(|_| self.previous.is_some() && self.stopping.is_none() && is_urgent)
     }
 
+    /// Makes the current worker the first former one. It keeps serving until a new worker does.
     fn demote_worker(&mut self) {
         let Some(mut worker) = self.worker.take() else { return };
         worker.hang_timer = None;
@@ -1043,18 +1053,19 @@ impl Master {
         self.former.insert(0, worker);
     }
 
-    /// The new worker serves: the old one ends its last requests.
+    /// Stops the old worker gracefully, now that the new one serves.
     fn complete_replacement(&mut self) {
         let Some(Replacement { pid, is_hard, tracking_socket }) = self.replacement.take() else {
             return;
         };
-        // The new worker does not answer on the old socket. If it has none, it gets one as soon as that can be made.
+        // The new worker does not listen on the old tracking socket. If it has none, it gets one as soon as that can be
+        // created.
         let old = self.tracking_socket.take();
         match tracking_socket.map(|new| new.publish_over(old)).transpose() {
             Ok(published) => self.tracking_socket = published,
             Err(error) => log::error!("track_proxy cannot monitor this proxy: {error}"),
         }
-        // A stop has told it already.
+        // If the master is stopping, it has already signalled the old worker.
         let old = self.former.first().filter(|it| it.child.pid() == pid && self.stopping.is_none());
         if let Some(old) = old {
             self.stop_former(old);
@@ -1066,7 +1077,7 @@ impl Master {
         }
     }
 
-    /// Tells an old worker to end: with its last client, or at once if it is overdue.
+    /// Stops a former worker: after its last client, or at once if it has exceeded `mworker-max-reloads`.
     fn stop_former(&self, old: &Worker) {
         let mut signal = Signal::DumpData;
         if self.is_overdue(old) {
@@ -1074,7 +1085,7 @@ impl Master {
             log::warn!("worker {pid} exceeded mworker-max-reloads: closing its connections");
             signal = Signal::Terminate;
         }
-        // It is registered already if it was dismissed before.
+        // Registering fails if an earlier call has already done it.
         let _ = self.events.register(&old.requests, FORMER_REQUEST, Interest::Readable);
         let _ = old.signal(signal);
     }
@@ -1090,7 +1101,8 @@ impl Master {
         }
     }
 
-    /// Ends old workers that have outlived too many reloads. The one that is being relieved gets its own word.
+    /// Stops former workers that have outlived too many reloads. [`Self::complete_replacement`] stops the one being
+    /// replaced.
     fn stop_overdue(&self) {
         let replaced = self.replacement.as_ref().map(|it| it.pid);
         let others = self.former.iter().filter(|it| Some(it.child.pid()) != replaced);
@@ -1102,11 +1114,11 @@ impl Master {
         self.max_reloads.is_some_and(|max| outlived > max)
     }
 
-    /// The new worker has ended before it served. `true`: the old one goes on.
+    /// Handles a new worker that exited before it served. Returns whether the old one is current again.
     fn cancel_replacement(&mut self) -> bool {
         let Some(replacement) = self.replacement.take() else { return false };
         match self.former.first().filter(|it| it.child.pid() == replacement.pid) {
-            // It may yet apply the configuration that we have given up: the next worker relieves it.
+            // The old worker may still apply the abandoned configuration, so the next worker replaces it.
             Some(old) if old.is_loading => self.replacement = Some(replacement),
             Some(_) => return self.reinstate_former(),
             None => {}
@@ -1118,7 +1130,7 @@ impl Master {
 /// File refresh for a worker that replaces a dead one. Since the last reload, certificates, maps and lists may have been
 /// updated on disk and through the old worker's runtime API. A thread reads them, because the disk or file server may hang.
 impl Master {
-    /// Clients are waiting, and must not meet an old certificate or list of revocations.
+    /// Refreshes the files before a worker starts: the waiting clients must not meet an outdated certificate or CRL.
     fn refresh_before_start(&mut self) {
         self.start_refresh();
         match self.receive_refresh(READ_TIMEOUT) {
@@ -1132,7 +1144,7 @@ impl Master {
         }
     }
 
-    /// Has the files read, unless a thread is still at it.
+    /// Starts a thread that rereads the files, unless one is still running.
     fn start_refresh(&mut self) {
         self.refresh =
             self.refresh.take().filter(|it| matches!(it.try_recv(), Err(TryRecvError::Empty)));
@@ -1147,11 +1159,11 @@ impl Master {
         let reader = std::thread::Builder::new().name("files".to_owned()).spawn(move || {
             let started_at = Instant::now();
             if let Some(directory) = directory {
-                // `-C`: a deployment may have put another one in its place.
+                // `-C`: a deployment may have replaced the directory.
                 let _ = std::env::set_current_dir(directory);
             }
             record.refresh(&config_paths);
-            // What was read before a file that hung may be hours old.
+            // If a read hung, the files that were read before it may be hours old.
             if started_at.elapsed() > READ_TIMEOUT {
                 record.refresh(&config_paths);
             }
@@ -1163,12 +1175,12 @@ impl Master {
         }
     }
 
-    /// When [`Self::go_on_with_renewal`] is due.
+    /// When [`Self::advance_refresh`] is due.
     fn refresh_timeout(&self) -> Option<u64> {
         self.refresh.as_ref().map(|_| self.events.now() + REFRESH_POLL_INTERVAL)
     }
 
-    /// Offers files that have come late to the worker, if that has nothing else to load.
+    /// Sends files that arrived late to the worker, unless it is loading a configuration.
     fn advance_refresh(&mut self) {
         let is_serving = self.worker.as_ref().is_some_and(|it| !it.is_loading);
         if !is_serving || self.upgrading.is_some() || self.stopping.is_some() {
@@ -1182,7 +1194,7 @@ impl Master {
         sys::memory::give_back();
     }
 
-    /// What the thread has read.
+    /// The refresh thread's result, if it arrives within `timeout`.
     fn receive_refresh(&mut self, timeout: Duration) -> Option<Record> {
         let result = self.refresh.as_ref()?.recv_timeout(timeout);
         if !matches!(result, Err(RecvTimeoutError::Timeout)) {
@@ -1201,10 +1213,10 @@ impl Master {
     }
 }
 
-/// Reads the configuration of this world, and binds what it needs beside the sockets that are `held`.
+/// Reads the configuration through `recorder`, and binds the addresses that are not in `bound` yet.
 ///
 /// # Errors
-/// Why a reload is refused.
+/// The reason for refusing the reload.
 fn prepare(
     options: &Options,
     recorder: Recorder<impl Environment>,
@@ -1213,7 +1225,7 @@ fn prepare(
     let loaded = sys::panics::contained(|| start::read_config(options, &recorder))
         .unwrap_or_else(Err)
         .map_err(|error| format!("Loading failure! {error}"))?;
-    // Such a file is more likely cut off than meant.
+    // A file without listeners is more likely truncated than intended.
     if !loaded.config.listens() && bound.iter().next().is_some() {
         return Err("Loading failure! There is nothing to listen on".to_owned());
     }
@@ -1225,7 +1237,7 @@ fn prepare(
     Ok((loaded, recorder.into_record(), listeners))
 }
 
-/// Informs the service manager of a reload without changes.
+/// Notifies the service manager that a reload was refused.
 fn notify_reload_failed() {
     crate::systemd::status("the last reload failed: the previous configuration is still in use");
     crate::systemd::ready();
@@ -1241,8 +1253,8 @@ fn kill(worker: &mut Worker) {
     let _ = worker.child.kill();
 }
 
-/// As HAProxy: 0 after a regular stop, 130 after an interrupt.
-fn master_exit_code(signal: Signal) -> u8 {
+/// The master's exit status, as in HAProxy: 0 after a regular stop, 130 after an interrupt.
+fn exit_code(signal: Signal) -> u8 {
     match signal {
         Signal::DumpData | Signal::Terminate => 0,
         other => 128 + u8::try_from(other.number()).unwrap_or_default(),

@@ -1,8 +1,7 @@
-//! The master's runtime API (`-S`): `show proc`, `reload`, and `@1 …`, which is forwarded to the
-//! worker.
+//! The master CLI (`-S`): `show proc`, `reload`, and `@1 …`, which is forwarded to the worker.
 //!
-//! Clients are rare and slow (people who type), so each has a thread. Requests to the worker use a
-//! socket pair of which the worker receives one end, as if a client had connected.
+//! Clients are rare and slow (often a person typing), so each has a thread. A forwarded command uses a socket pair of
+//! which the worker receives one end, as if a client had connected.
 
 use std::io::{self, BufRead as _, BufReader, Read, Write};
 use std::net::{IpAddr, TcpListener};
@@ -30,11 +29,11 @@ use super::stderr;
 
 /// Message with one end of a socket pair: a client of the worker's runtime API.
 pub(super) const CLIENT: &[u8] = b"a";
-/// So many clients are answered at a time, more wait.
+/// The maximum number of concurrent clients. Further ones wait.
 const MAX_CLIENTS: usize = 16;
 /// Timeout for clients and the worker.
 const IO_TIMEOUT: Duration = Duration::from_secs(60);
-/// The longest line, which may have thousands of commands, and the longest payload.
+/// Limits for a line, which may hold thousands of commands, and for a payload.
 const MAX_LINE_BYTES: u64 = 4 << 20;
 const MAX_PAYLOAD_BYTES: usize = 64 << 20;
 
@@ -59,31 +58,31 @@ The following commands are valid at this level:
   quit                                    : close this connection
 ";
 
-/// The master's state for clients.
+/// The part of the master's state that CLI clients see.
 #[derive(Debug)]
 pub(super) struct CliState {
     started: Instant,
-    /// Numbers of reloads: of all, and of those that were refused since the last good one.
+    /// The number of all reloads, and of those refused since the last successful one.
     pub(super) reloads: (u32, u32),
-    /// Clients that have ordered a reload: each waits to hear what came of it.
+    /// Clients that have requested a reload that has not started yet.
     pub(super) waiting: Vec<Requester>,
-    /// One of them has said `hard-reload`.
+    /// One of the waiting clients has requested `hard-reload`.
     pub(super) is_hard: bool,
     /// The messages of the start or the last reload.
     startup_logs: String,
-    /// Those whose reload the master has passed on: the worker may still refuse it.
+    /// Clients whose reload the master has sent to the worker, which may still refuse it.
     pub(super) unconfirmed: Vec<Requester>,
     /// The worker, if there is one.
     pub(super) worker: Option<WorkerEntry>,
-    /// Workers before it that have not ended yet, the latest first, each with the number of the reload that replaced it.
+    /// Former workers that have not exited yet, newest first, each with the number of the reload that replaced it.
     former: Vec<(WorkerEntry, u32)>,
-    /// The programs that run beside it.
+    /// The programs that run beside the worker.
     pub(super) programs: Vec<ProgramEntry>,
     clients: AtomicUsize,
 }
 
 impl CliState {
-    /// A worker takes the place of the one that is there, which becomes an old one.
+    /// Sets the current worker. The previous one becomes a former worker.
     pub(super) fn set_current_worker(&mut self, pid: u32, channel: Channel) {
         let known = self.former.extract_if(.., |(it, _)| it.pid == pid).next();
         let since = known.map_or_else(Instant::now, |(it, _)| it.since);
@@ -92,13 +91,13 @@ impl CliState {
         }
     }
 
-    /// A reload begins: its messages take the place of those before.
+    /// Discards the startup logs, and records those of the reload that is starting.
     pub(super) fn start_reload(&mut self) {
         self.startup_logs.clear();
         stderr::restart_recording();
     }
 
-    /// The start or a reload is over: tells clients what came of it, as HAProxy does since 2.7.
+    /// Sends clients the result of the start or a reload, as HAProxy does since 2.7.
     pub(super) fn respond(&mut self, clients: Vec<Requester>, result: Result<(), &str>) {
         self.startup_logs.push_str(&stderr::take_recorded());
         let text = match result {
@@ -106,24 +105,24 @@ impl CliState {
             Err(error) => format!("Success=0\n--\n{error}\n{}\n", self.startup_logs),
         };
         for client in clients {
-            // It may have stopped waiting.
+            // The client may have stopped waiting.
             let _ = client.send(text.clone());
         }
     }
 
-    /// This worker has ended.
+    /// Removes a worker that has exited.
     pub(super) fn remove_worker(&mut self, pid: u32) {
         self.worker.take_if(|it| it.pid == pid);
         self.former.retain(|(it, _)| it.pid != pid);
     }
 
-    /// How many reloads an old worker has outlived, with the one that replaced it; 0 for any other.
+    /// How many reloads a former worker has outlived, including the one that replaced it; 0 for any other pid.
     pub(super) fn outlived(&self, pid: u32) -> u32 {
         let found = self.former.iter().find(|(it, _)| it.pid == pid);
         found.map_or(0, |(_, replaced_by)| self.reloads.0 - replaced_by + 1)
     }
 
-    /// The worker that `@1` or `@!PID` means, given without the `@`.
+    /// The worker that `@1` or `@!PID` selects. `target` is without the `@`.
     fn find(&self, target: &str) -> Option<&WorkerEntry> {
         let Some(pid) = target.strip_prefix('!') else {
             return self.worker.as_ref().filter(|_| target == "1");
@@ -133,17 +132,17 @@ impl CliState {
     }
 }
 
-/// A client that has ordered a reload.
+/// A client that has requested a reload.
 type Requester = Sender<String>;
 
-/// The worker has said what came of a reload.
+/// Sends the result of a reload to the clients that wait for the worker's response.
 pub(super) fn finish_reload(shared: &SharedCliState, result: Result<(), &str>) {
     let mut state = lock(shared);
     let clients = std::mem::take(&mut state.unconfirmed);
     state.respond(clients, result);
 }
 
-/// The worker.
+/// A worker as the master CLI knows it.
 #[derive(Debug)]
 pub(super) struct WorkerEntry {
     pub(super) pid: u32,
@@ -178,10 +177,10 @@ pub(super) fn lock(shared: &SharedCliState) -> MutexGuard<'_, CliState> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The name under which the line is read.
+/// The pseudo file name under which the argument of `-S` is parsed.
 const BIND_FILE: &str = "-S";
 
-/// The running system, with one more file.
+/// An environment with one more file, [`BIND_FILE`], that has this text.
 struct WithBindFile<'a>(String, &'a dyn Environment);
 
 impl Environment for WithBindFile<'_> {
@@ -208,11 +207,11 @@ impl Environment for WithBindFile<'_> {
     }
 }
 
-/// An address with options, as in `/run/haproxy-master.sock,mode,600,level,operator`. Without options everything is
-/// allowed, to us alone.
+/// Parses an argument of `-S`: the arguments of `stats socket`, separated by commas, as in
+/// `/run/haproxy-master.sock,mode,600,level,operator`. The defaults are level `admin` and mode 600.
 ///
 /// # Errors
-/// What is wrong with it.
+/// The argument is invalid.
 fn parse_bind(text: &str, system: &dyn Environment) -> Result<Bind, String> {
     let words: Vec<_> =
         text.split(',').map(|word| format!("'{}'", word.replace('\'', "'\\''"))).collect();
@@ -231,8 +230,8 @@ fn parse_bind(text: &str, system: &dyn Environment) -> Result<Bind, String> {
     })
 }
 
-/// The addresses that a program binds when it begins. In an upgrade our own sockets were closed by the `exec`: a file that
-/// leads to one is that of a successor (`-sf`), which would be left without it.
+/// The addresses of `-S` to bind at startup. In an upgrade, the `exec` has closed this master's sockets, so a socket
+/// file that is still bound belongs to a newer proxy (`-sf`) and must not be taken from it.
 pub(super) fn addresses_to_bind(addresses: &[String], is_upgrade: bool) -> Vec<String> {
     let is_bound =
         |it: &Endpoint| matches!(it, Endpoint::Unix(path) if proxy::listen::is_bound(path));
@@ -241,7 +240,7 @@ pub(super) fn addresses_to_bind(addresses: &[String], is_upgrade: bool) -> Vec<S
     addresses.iter().filter(|it| !(is_upgrade && is_taken(it))).cloned().collect()
 }
 
-/// Listens on the addresses of `-S`, with the sockets of `listeners` as far as they can still be reached.
+/// Listens on the addresses of `-S`, reusing the sockets in `listeners` that are still reachable.
 ///
 /// # Errors
 /// An address is invalid or cannot be bound.
@@ -272,7 +271,7 @@ pub(super) fn listen(
     for (listener, _) in
         listeners.iter().zip(listeners.not_in(&bound)).filter(|(_, is_unused)| *is_unused)
     {
-        // This ends its thread.
+        // This ends the socket's accept thread.
         let _ = sys::accept::stop_listening(listener);
     }
     *listeners = bound;
@@ -305,7 +304,7 @@ fn serve(
                 continue;
             }
         };
-        // It waits for its turn, and those behind it wait to be accepted: an order must not be lost.
+        // This client waits for a slot, and later ones wait in the backlog: a command must not be lost.
         while lock(shared).clients.load(Ordering::Relaxed) >= MAX_CLIENTS {
             std::thread::sleep(Duration::from_millis(10));
         }
@@ -351,12 +350,12 @@ macro_rules! client {
 client!(std::net::TcpStream);
 client!(UnixStream);
 
-/// What a client has chosen so far.
+/// The settings that a client has made.
 struct Session {
     level: Level,
     /// `experimental-mode on`, for the worker.
     experimental: bool,
-    /// `set severity-output`, likewise.
+    /// `set severity-output`, for the worker.
     severity: Option<String>,
     prompt: bool,
     /// The process that gets commands without `@`; empty: the master.
@@ -391,7 +390,7 @@ fn serve_session(client: &dyn Client, level: Level, shared: &SharedCliState) -> 
     }
 }
 
-/// The commands of a line. `@@1 a; b` is one, `@1 a; b`: the worker gets the rest of the line.
+/// Splits a line into commands. `@@1 a; b` becomes the single command `@1 a; b`: the worker gets the rest of the line.
 fn split_commands(line: &str) -> Vec<&str> {
     let (mut commands, mut at) = (Vec::new(), 0);
     for part in proxy::api::split(line, [';']) {
@@ -399,7 +398,7 @@ fn split_commands(line: &str) -> Vec<&str> {
             commands.extend(line[at..].trim_start().strip_prefix('@'));
             break;
         }
-        // A blank at its end may be escaped.
+        // Do not trim the end: a trailing space may be escaped.
         commands.push(part.trim_start());
         at += part.len() + 1;
     }
@@ -407,8 +406,8 @@ fn split_commands(line: &str) -> Vec<&str> {
     commands
 }
 
-/// The next line without its end. Where the client ends within a line of commands, those before the last `;` count.
-/// `None`: the client has ended, or the line is too long.
+/// Reads a line and strips its terminator. If input ends within a line of commands, those before the last `;` are
+/// returned. `None`: input has ended, or the line is too long.
 fn read_line(
     reader: &mut impl io::BufRead,
     max_bytes: u64,
@@ -425,7 +424,7 @@ fn read_line(
     Ok(Some(line.trim_end_matches('\r').to_owned()))
 }
 
-/// The lines up to the one that is `end`, as they are passed on: behind the command, with that line.
+/// Reads a payload up to the line `end`. Returns it as it is forwarded after the command, including that line.
 fn read_payload(reader: &mut impl io::BufRead, end: &str) -> io::Result<String> {
     let mut text = format!("<<{end}\n");
     while text.len() < MAX_PAYLOAD_BYTES {
@@ -440,7 +439,7 @@ fn read_payload(reader: &mut impl io::BufRead, end: &str) -> io::Result<String> 
     Err(io::ErrorKind::InvalidData.into())
 }
 
-/// Runs a command, or has the worker run it. `Break`: the conversation is over.
+/// Runs a command or forwards it to the worker. `Break` closes the session.
 fn run_command(
     command: &str,
     payload: Option<&str>,
@@ -487,7 +486,8 @@ fn run_command(
     Ok(ControlFlow::Continue(()))
 }
 
-/// Whether a command sets something for those that follow. The worker would forget it: it gets each by itself.
+/// Whether a command changes a setting for later commands. The master keeps these, because the worker gets each command
+/// on a new connection.
 fn is_session_setting(command: &str) -> bool {
     let words: Vec<_> = command.split_ascii_whitespace().collect();
     matches!(words[..], ["operator" | "user"] | ["experimental-mode", "on" | "off"])
@@ -499,8 +499,8 @@ impl Session {
         Self { level, experimental: false, severity: None, prompt: false, target: String::new() }
     }
 
-    /// A command for the worker, after what this client may do there: the worker knows us as somebody who may do
-    /// everything.
+    /// Prefixes a command with the session's level and settings. The worker treats the master's connections as admin
+    /// level.
     fn with_settings(&self, command: &str) -> String {
         let level = match self.level {
             Level::Admin => "",
@@ -513,7 +513,7 @@ impl Session {
     }
 }
 
-/// Commands of the master itself.
+/// Runs a command of the master itself.
 fn run_master_command(command: &str, session: &mut Session, shared: &SharedCliState) -> String {
     const DENIED: &str = "Permission denied\n\n";
     match command.split_ascii_whitespace().collect::<Vec<_>>()[..] {
@@ -532,7 +532,7 @@ fn run_master_command(command: &str, session: &mut Session, shared: &SharedCliSt
         ["expert-mode" | "experimental-mode", ..] if session.level < Level::Admin => {
             DENIED.to_owned()
         }
-        // The first changes nothing, since no command needs it.
+        // `expert-mode` changes nothing, because no command needs it.
         ["expert-mode", "on" | "off"] => String::new(),
         ["experimental-mode", word @ ("on" | "off")] => {
             session.experimental = word == "on";
@@ -556,8 +556,8 @@ fn run_master_command(command: &str, session: &mut Session, shared: &SharedCliSt
     }
 }
 
-/// Has the master reload, and waits for that: the client's next `show proc` is to tell what came of it, and its next
-/// command for the worker is to find the new configuration.
+/// Requests a reload and waits for it: the client's next `show proc` must show the result, and its next command for the
+/// worker must see the new configuration.
 fn reload(shared: &SharedCliState, is_hard: bool) -> Result<String, String> {
     let (sender, done) = mpsc::channel();
     {
@@ -567,7 +567,7 @@ fn reload(shared: &SharedCliState, is_hard: bool) -> Result<String, String> {
     }
     sys::process::signal(std::process::id(), Signal::DumpStats)
         .map_err(|error| error.to_string())?;
-    // A master that stops does not reload.
+    // A master that is stopping does not reload.
     done.recv_timeout(IO_TIMEOUT).map_err(|_| "timed out waiting for the reload".to_owned())
 }
 
@@ -615,14 +615,15 @@ fn show_proc(state: &CliState) -> String {
     text
 }
 
-/// `0d00h02m07s`
+/// Formats an uptime as `0d00h02m07s`.
 fn format_uptime(since: Instant) -> String {
     let seconds = since.elapsed().as_secs();
     let (days, hours) = (seconds / 86400, seconds / 3600 % 24);
     format!("{days}d{hours:02}h{:02}m{:02}s", seconds / 60 % 60, seconds % 60)
 }
 
-/// Forwards a command with its end of line to the worker. Returns the connection, if there is this worker.
+/// Forwards a command, including its line terminator, to a worker. Returns the connection, or `None` if there is no
+/// such worker.
 fn forward_to_worker(
     target: &str,
     request: &str,
@@ -642,7 +643,7 @@ fn forward_to_worker(
     Ok(Some(ours))
 }
 
-/// Copies an answer without an end until the client says something or goes.
+/// Copies an unbounded response until the client sends something or disconnects.
 fn stream_response(worker: &UnixStream, client: &dyn Client) -> io::Result<()> {
     const WORKER: Token = Token(0);
     const CLIENT: Token = Token(1);
@@ -659,7 +660,7 @@ fn stream_response(worker: &UnixStream, client: &dyn Client) -> io::Result<()> {
             }
         }
         if ready.contains(&CLIENT) {
-            // Who has said all that it wants to say still gets what is there.
+            // A client that has only shut down its sending side still gets the pending output.
             worker.shutdown(std::net::Shutdown::Write)?;
             io::copy(&mut &*worker, &mut client.writer())?;
             return Ok(());
@@ -690,7 +691,7 @@ mod tests {
         }
     }
 
-    /// What a client of this level hears who says this and ends.
+    /// The output for a client of this level that sends `text` and closes.
     fn output_of(level: Level, text: &str) -> String {
         let (mut client, ours) = UnixStream::pair().unwrap();
         client.write_all(text.as_bytes()).unwrap();
@@ -744,7 +745,7 @@ mod tests {
         assert_eq!(session(Level::Admin, true), "experimental-mode on -;show info");
     }
 
-    /// What the worker gets for a client of its own.
+    /// Receives a forwarded client, as the worker does.
     fn accept_forwarded(channel: &Channel) -> UnixStream {
         loop {
             if let Ok(sys::channel::Incoming::Message { descriptors, .. }) = channel.receive() {
@@ -798,7 +799,7 @@ mod tests {
         assert_eq!(
             read_line(&mut received, MAX_LINE_BYTES, true).unwrap(),
             None,
-            "the worker knows"
+            "the worker sees EOF"
         );
         (&worker).write_all(b"last\n").unwrap();
         drop(worker);

@@ -33,11 +33,10 @@ const MAX_BYTES: u64 = 1 << 30;
 /// Timeout for the other side to read a message.
 const SEND_TIMEOUT: u64 = 10_000_000_000;
 
-/// The message with a new socket on which others watch the proxy.
+/// The message that carries a new tracking socket.
 pub(super) const TRACKING_SOCKET: &[u8] = b"w";
-/// What the message of a refused reload begins with.
+/// The prefix of the message for a refused reload.
 const REFUSAL_PREFIX: &str = "refused: ";
-/// In characters.
 const MAX_REASON_CHARS: usize = 1000;
 
 /// A configuration to be sent.
@@ -46,9 +45,9 @@ pub(super) struct Generation {
     pub(super) options: Options,
     pub(super) record: Record,
     sockets: Vec<(SocketEndpoint, Option<String>, Option<String>)>,
-    /// It is no reload: only the files that the configuration names were read again.
+    /// This is not a reload: only the files that the configuration names were reread.
     pub(super) is_refresh: bool,
-    /// For the master: what the worker that runs it has given up.
+    /// For the master: the restrictions of the worker that runs this configuration.
     #[serde(skip)]
     pub(super) confinement: Confinement,
 }
@@ -88,9 +87,10 @@ impl From<SocketEndpoint> for Endpoint {
 }
 
 impl Generation {
-    /// Creates it from what the master has read and bound.
+    /// Creates a generation from what the master has read and bound.
     pub(super) fn new(mut options: Options, record: Record, listeners: &Listeners) -> Self {
-        // `-C`: the worker is to follow us, from wherever it is. Only text can be sent.
+        // `-C`: send the absolute path, because the worker's own directory may differ. Only UTF-8 paths can be
+        // serialized.
         let current = options.directory.take().and_then(|_| std::env::current_dir().ok());
         options.directory = current.filter(|it| it.to_str().is_some());
         let address = |it: &proxy::listen::Listener| {
@@ -101,17 +101,18 @@ impl Generation {
         Self { options, record, sockets, is_refresh: false, confinement: Confinement::default() }
     }
 
-    /// Sends it with its sockets, except for those in `held`, which the worker has already.
+    /// Sends the configuration with its sockets, except for those in `known`, which the worker already has.
     ///
     /// # Errors
-    /// Out of memory or descriptors; or the worker has ended or does not read.
+    /// Out of memory or descriptors; or the worker has exited or does not read.
     pub(super) fn send(
         &self,
         listeners: &Listeners,
         known: &Listeners,
         channel: &Channel,
     ) -> io::Result<()> {
-        // The worker finds its own by their addresses. Of two with the same one it might keep the one that we close.
+        // The worker finds its sockets by address. Of two with the same address it might keep the one that the master
+        // closes, so these are always sent.
         let repeated: HashSet<_> = known.repeated().collect();
         let new = listeners.iter().zip(listeners.not_in(known));
         let new: Vec<_> = new.map(|(it, new)| new || repeated.contains(&it.endpoint)).collect();
@@ -123,10 +124,10 @@ impl Generation {
         sockets.chunks(MAX_DESCRIPTORS).try_for_each(|batch| send(channel, b"s", batch))
     }
 
-    /// All its sockets: the received ones, and from `own` those that did not come because we have them.
+    /// All sockets of this configuration: those in `received`, and from `own` those that the master did not send again.
     ///
     /// # Errors
-    /// One is missing.
+    /// A socket is missing.
     pub(super) fn listeners(
         &self,
         mut own: Listeners,
@@ -151,7 +152,7 @@ fn bind_address(address: &(SocketEndpoint, Option<String>, Option<String>)) -> (
     (address.into(), Network { interface, namespace })
 }
 
-/// Tells the worker why the configuration that it serves stays after a reload.
+/// Sends the worker the reason why a reload was refused.
 pub(super) fn send_refusal(reason: &str, channel: &Channel) {
     let reason: String = reason.chars().take(MAX_REASON_CHARS).collect();
     if let Err(error) = send(channel, format!("{REFUSAL_PREFIX}{reason}").as_bytes(), &[]) {
@@ -193,24 +194,24 @@ pub(super) struct Inbox {
     sockets: Vec<OwnedFd>,
 }
 
-/// See [`MasterMessage::NoRoom`].
+/// The error text for [`MasterMessage::OutOfDescriptors`].
 pub(super) const OUT_OF_DESCRIPTORS: &str =
     "the worker has no file descriptors left for the configuration";
 
 /// What [`Inbox::read`] found.
 #[derive(Debug)]
 pub(super) enum MasterMessage {
-    /// Nothing whole yet.
+    /// No complete message has arrived yet.
     Nothing,
     /// A configuration and its received sockets: see [`Generation::listeners`].
     Generation(Box<Generation>, Listeners),
     /// A client of the runtime API.
     Client(UnixStream),
-    /// A new socket on which others watch the proxy.
+    /// A new tracking socket.
     TrackingSocket(UnixListener),
-    /// Why a reload changes nothing.
+    /// Why a reload was refused.
     Refusal(String),
-    /// A configuration is lost: the process has no descriptors left for it.
+    /// A configuration was lost, because the process has no descriptors left to receive it.
     OutOfDescriptors,
     /// The master is gone.
     Closed,
@@ -236,7 +237,7 @@ impl Inbox {
                     self.generation = Some(generation);
                 }
                 Incoming::Message { bytes, descriptors } if bytes == CLIENT => {
-                    // The system has closed the connection of one that found no room.
+                    // If no descriptor was free, the kernel has closed the client's connection.
                     if let Some(client) = descriptors.into_iter().next() {
                         return Ok(MasterMessage::Client(client.into()));
                     }
@@ -251,7 +252,7 @@ impl Inbox {
                         String::from_utf8_lossy(&bytes[REFUSAL_PREFIX.len()..]).into_owned();
                     return Ok(MasterMessage::Refusal(reason));
                 }
-                // Sockets of a configuration that found no room.
+                // Discard the sockets of a configuration that could not be received.
                 Incoming::Message { .. } if self.generation.is_none() => {}
                 Incoming::Message { descriptors, .. } if descriptors.is_empty() => {
                     *self = Self::default();
@@ -294,7 +295,7 @@ mod tests {
         generation.send(&listeners, &Listeners::default(), &master).unwrap();
         let mut inbox = Inbox::default();
         let MasterMessage::Generation(received, sockets) = inbox.read(&worker).unwrap() else {
-            panic!("cut")
+            panic!("incomplete configuration")
         };
         let sockets = received.listeners(Listeners::default(), sockets).unwrap();
         assert_eq!(received.options, options);
@@ -306,14 +307,14 @@ mod tests {
             (listeners.iter().map(address).collect(), sockets.iter().map(address).collect());
         assert_eq!(sent, arrived);
 
-        // What the worker has stays there.
+        // Sockets that the worker already has are not sent again.
         let (known, last) = (listeners.clone(), SocketAddr::from(([198, 51, 100, 2], 80)));
         let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         listeners.add(Endpoint::Ip(last), Network::default(), socket.into());
         let generation = Generation::new(options, Record::default(), &listeners);
         generation.send(&listeners, &known, &master).unwrap();
         let MasterMessage::Generation(received, new) = inbox.read(&worker).unwrap() else {
-            panic!("cut")
+            panic!("incomplete configuration")
         };
         assert_eq!(new.iter().map(|it| &it.endpoint).collect::<Vec<_>>(), [&Endpoint::Ip(last)]);
         assert!(received.listeners(Listeners::default(), new.clone()).is_err());
@@ -342,7 +343,7 @@ mod tests {
             generation.send(now, known, &master).unwrap();
             let Ok(MasterMessage::Generation(received, new)) = Inbox::default().read(&worker)
             else {
-                panic!("cut")
+                panic!("incomplete configuration")
             };
             own = received.listeners(own, new).unwrap();
         }

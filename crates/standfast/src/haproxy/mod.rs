@@ -8,23 +8,21 @@
 //!
 //! | task | module |
 //! |---|---|
-//! | output of `-v`, `-vv` and the usage | `texts` |
-//! | messages on standard error in HAProxy's format | `say` |
+//! | output of `-v`, `-vv` and the usage | `help` |
+//! | messages on standard error in HAProxy's format | `stderr` |
 //! | reading, binding, limits, user, group, chroot | `start` |
 //! | binding to virtual IPs that are not present yet | `virtual_ips` |
-//! | `-x`: taking over sockets from a running process | `inherit` |
+//! | `-x`: taking over sockets from a running process | `socket_transfer` |
 //! | serving: signals, soft stop, reloads | `serve` |
-//! | per-proxy log messages on signals | `notices` |
-//! | the socket that `track_proxy` connects to | `watched` |
-//! | master and worker | `master`, `child`, `worker` |
-//! | reloads, worker replacement, upgrades | `reload`, `replacement`, `upgrade` |
-//! | fresh certificates and maps for a restarted worker | `renewal` |
-//! | the worker's irreversible restrictions | `confinement` |
-//! | the journal | `history` |
-//! | writing issued certificates | `certificate_writer` |
+//! | per-proxy log messages on signals | `signal_logs` |
+//! | the socket that `track_proxy` connects to | `tracking_socket` |
+//! | the master: restarts, reloads, worker replacement, upgrades | `master`, `worker_handle` |
+//! | the master CLI (`-S`) | `master_cli` |
 //! | `program` sections | `programs` |
-//! | the master's runtime API and its address | `orders`, `entrance` |
-//! | messages from master to worker | `passing`, `record` |
+//! | the worker's startup, and its irreversible restrictions | `worker`, `confinement` |
+//! | messages from master to worker | `messages`, `record` |
+//! | writing issued certificates, and other privileged requests | `certificate_writer` |
+//! | the journal | `journal` |
 
 mod certificate_writer;
 mod confinement;
@@ -78,10 +76,10 @@ pub(crate) fn can_run(args: &[String]) -> Result<(), String> {
     };
     let options = Options { quiet: true, verbose: false, ..*options };
     let loaded = read_and_report(&options)?;
-    // The master would keep such a file for each later worker, though the one before goes on.
+    // Reject the file even if the old worker could keep serving: the master would use it for every later worker.
     let limit_error = || start::max_connections(&options, &loaded.config).err();
     match confinement::Confinement::of(&loaded.config).start_error().or_else(limit_error) {
-        Some(start_error) => Err(format!("cannot start a new worker: {start_error}")),
+        Some(error) => Err(format!("cannot start a new worker: {error}")),
         None if loaded.verdict == Verdict::Good => Ok(()),
         None => Err("there is nothing to listen on".to_owned()),
     }
@@ -90,7 +88,7 @@ pub(crate) fn can_run(args: &[String]) -> Result<(), String> {
 /// Reads the configuration and prints its messages.
 ///
 /// # Errors
-/// The first one that it has.
+/// The first error in the configuration.
 fn read_and_report(options: &Options) -> Result<ManuallyDrop<start::LoadedConfig>, String> {
     crate::called::hide();
     stderr::init(options.quiet && !options.verbose, false);

@@ -15,21 +15,20 @@ use crate::process::upgrade::{Handover, inherit_process};
 /// A program that crosses a live upgrade: its name, pid and pidfd.
 pub(super) type InheritedProgram = (String, u32, RawFd);
 
-/// What runs.
+/// The running programs.
 #[derive(Debug, Default)]
 pub(super) struct Programs(Vec<Running>);
 
-/// One of them.
 #[derive(Debug)]
 struct Running {
     name: String,
     child: Child,
     since: Instant,
-    /// So many reloads have told it to stop.
+    /// The number of reloads that have signalled the program to stop.
     outlived: u32,
 }
 
-/// A program's state for clients of the runtime API.
+/// A program as the master CLI shows it.
 #[derive(Clone, Debug)]
 pub(super) struct ProgramEntry {
     pub(super) name: String,
@@ -39,7 +38,7 @@ pub(super) struct ProgramEntry {
 }
 
 impl Programs {
-    /// Starts one more.
+    /// Starts a program. `events` reports its exit with `token`.
     pub(super) fn start(
         &mut self,
         program: &Program,
@@ -82,8 +81,8 @@ impl Programs {
         self.0.iter().map(|it| (it.name.clone(), it.child.id(), handover.keep(&it.child))).collect()
     }
 
-    /// On reload: tells the programs of earlier configurations to stop. One that stays hears of each reload in this way, as
-    /// the Data Plane API does.
+    /// Signals the programs of earlier configurations to stop. A program that keeps running, such as the Data Plane
+    /// API, learns of each reload this way.
     pub(super) fn signal_reload(&mut self, signal: i32) {
         for running in &mut self.0 {
             running.outlived += 1;
@@ -91,23 +90,20 @@ impl Programs {
         }
     }
 
-    /// Sends a signal to all.
+    /// Sends a signal to every program.
     pub(super) fn signal(&self, signal: i32) {
         self.0.iter().for_each(|running| send_signal(running, signal));
     }
 
-    /// How many there are.
     pub(super) fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// None is left.
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Removes programs that have ended. Returns the exit status if a program failed that should be
-    /// running.
+    /// Reaps programs that have exited. Returns the exit status if a program of the current configuration has failed.
     pub(super) fn reap(&mut self, events: &EventLoop) -> Option<u8> {
         let mut failed = None;
         self.0.retain_mut(|running| {
@@ -124,7 +120,7 @@ impl Programs {
                 describe_exit(status)
             );
             match exit_code(status) {
-                // SIGINT and SIGTERM: somebody has stopped it on purpose.
+                // 130 and 143 are SIGINT and SIGTERM: the program was stopped on purpose.
                 0 | 130 | 143 => log::warn!("{text}"),
                 _ if running.outlived > 0 => log::warn!("{text}"),
                 code => {
@@ -137,7 +133,7 @@ impl Programs {
         failed
     }
 
-    /// For `show proc`.
+    /// The entries for `show proc`.
     pub(super) fn entries(&self) -> Vec<ProgramEntry> {
         let entry = |it: &Running| {
             let (name, pid) = (it.name.clone(), it.child.id());
@@ -160,7 +156,7 @@ fn spawn(program: &Program) -> Result<Child, String> {
         .name(name)
         .args(arguments)
         .group(Group::Inherit)
-        // An agent or a server may get as many connections as we have.
+        // An agent or a server may get as many connections as the proxy has.
         .keeps_limits()
         .stdin(Stdio::Inherit)
         .stdout(Stdio::Inherit)
@@ -180,7 +176,7 @@ pub(super) fn exit_code(status: ExitStatus) -> u8 {
     u8::try_from(code).unwrap_or(u8::MAX)
 }
 
-/// `code 143 (Terminated)`
+/// An exit status in HAProxy's words: `code 143 (Terminated)`.
 pub(super) fn describe_exit(status: ExitStatus) -> String {
     let cause = match status.signal() {
         None => "Exit",
@@ -196,7 +192,7 @@ pub(super) fn describe_exit(status: ExitStatus) -> String {
     format!("code {} ({cause})", exit_code(status))
 }
 
-/// Its environment, each as `NAME=VALUE`. Only the master talks to systemd.
+/// The program's environment, as `NAME=VALUE`. Only the master may notify systemd.
 fn variables(program: &Program) -> impl Iterator<Item = OsString> {
     let inherited = std::env::vars_os().filter(|(name, _)| name != "NOTIFY_SOCKET");
     let all = program.environment.all(inherited).into_iter();

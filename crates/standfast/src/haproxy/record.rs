@@ -13,7 +13,7 @@ use status::daemon::ConfigurationFile;
 
 use super::journal::is_configuration;
 
-/// Questions and their answers.
+/// The result of every lookup that the parser made.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Record {
     files: BTreeMap<PathBuf, Result<Content, RecordedError>>,
@@ -26,7 +26,8 @@ pub(super) struct Record {
     real_paths: BTreeMap<PathBuf, PathBuf>,
 }
 
-/// What a file holds. It is passed in one piece: a plain `Vec<u8>` goes byte by byte, and maps may have hundreds of megabytes.
+/// A file's content. It is serialized in one piece: a plain `Vec<u8>` goes byte by byte, and maps may have hundreds of
+/// megabytes.
 #[derive(Clone, Debug, PartialEq)]
 struct Content(Vec<u8>);
 
@@ -38,7 +39,7 @@ impl Serialize for Content {
 
 impl<'de> Deserialize<'de> for Content {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        // The program before hands its record on as JSON, where it is a list of numbers.
+        // The previous binary hands its record over as JSON, where content is a list of numbers.
         match deserializer.is_human_readable() {
             true => Vec::deserialize(deserializer).map(Self),
             false => <&[u8]>::deserialize(deserializer).map(|bytes| Self(bytes.to_vec())),
@@ -86,8 +87,8 @@ impl Record {
         self.files.values().flatten().map(|it| it.0.len()).sum()
     }
 
-    /// The files of the configuration itself, in the order of their names. `given`: the files and folders
-    /// on the command line.
+    /// The configuration files themselves, sorted by name. `config_paths` are the files and directories on the command
+    /// line.
     pub(super) fn configuration(&self, config_paths: &[PathBuf]) -> Vec<ConfigurationFile> {
         let mut all = Vec::new();
         for (file, text) in &self.files {
@@ -102,7 +103,7 @@ impl Record {
         all
     }
 
-    /// A copy for [`Self::refresh`], without the contents that this replaces.
+    /// A copy for [`Self::refresh`], without the file contents that a refresh replaces.
     pub(super) fn without_auxiliary_files(&self, config_paths: &[PathBuf]) -> Self {
         let files = self.files.iter().map(|(file, text)| {
             let is_kept = is_configuration(file, config_paths);
@@ -120,8 +121,8 @@ impl Record {
         }
     }
 
-    /// Reads certificates, maps and other files that the configuration names again. `given`: the files and folders on
-    /// the command line.
+    /// Rereads the certificates, maps and other files that the configuration names. `config_paths` are the files and
+    /// directories on the command line.
     pub(super) fn refresh(&mut self, config_paths: &[PathBuf]) {
         for (path, entries) in &mut self.folders {
             if !config_paths.contains(path) {
@@ -138,12 +139,12 @@ impl Record {
         }
     }
 
-    /// Whether files and folders hold the same in both.
+    /// Whether both records have the same file contents and directory entries.
     pub(super) fn has_same_files(&self, other: &Self) -> bool {
         self.files == other.files && self.folders == other.folders
     }
 
-    /// A file has another content now, by whichever path it is read.
+    /// Replaces the content of a file, under every path that resolves to it.
     pub(super) fn rewrite(&mut self, file: &Path, text: &[u8]) {
         let real = self.real_path(file);
         let same = self.real_paths.iter().filter(|(_, it)| **it == real);
@@ -189,11 +190,11 @@ impl Environment for Record {
     }
 }
 
-/// A refreshed record, and the disk for what its folders and lists did not name before.
+/// A refreshed record that falls back to the disk for files that are new in its directories and lists.
 #[derive(Debug)]
 pub(super) struct Refreshed<'a> {
     pub(super) record: &'a Record,
-    /// The files and folders on the command line.
+    /// The files and directories on the command line.
     pub(super) config_paths: &'a [PathBuf],
 }
 
@@ -237,7 +238,7 @@ impl Environment for Refreshed<'_> {
     }
 }
 
-/// Asks the running system, or another world, and records the answers.
+/// Passes lookups to the running system or another environment, and records the results.
 #[derive(Debug)]
 pub(super) struct Recorder<E = System> {
     environment: E,
@@ -251,12 +252,11 @@ impl Default for Recorder {
 }
 
 impl<E> Recorder<E> {
-    /// Asks this one.
+    /// Records the lookups in `environment`.
     pub(super) fn new(environment: E) -> Self {
         Self { environment, record: RefCell::default() }
     }
 
-    /// What was asked.
     pub(super) fn into_record(self) -> Record {
         self.record.into_inner()
     }
@@ -312,7 +312,8 @@ impl<E: Environment> Environment for Recorder<E> {
         let result = self.environment.addresses(host);
         let mut record = self.record.borrow_mut();
         let recorded = record.hosts.entry(host.into()).or_default();
-        // The worker gets one answer for all lines with this name: a failure must not replace what earlier ones have got.
+        // The worker gets one result for all lines with this host name, so a failed lookup must not replace an earlier
+        // success.
         if !result.is_empty() {
             *recorded = result;
         }
@@ -368,7 +369,7 @@ mod tests {
         assert_eq!(query(&record), results);
     }
 
-    /// Other versions of the program read and write it so.
+    /// Other releases read and write this encoding.
     #[test]
     fn file_content_is_encoded_as_a_list_of_bytes() {
         let bytes: Vec<u8> = (0..=255).collect();

@@ -24,34 +24,35 @@ const SIGNALS: Token = Token(1);
 const MASTER: Token = Token(2);
 /// Interval for checking whether the last connection has ended.
 const POLL_INTERVAL: u64 = 20_000_000;
-/// So long sessions that are cut may take to conclude.
+/// How long aborted sessions may take to finish, in nanoseconds.
 const ABORT_TIMEOUT: u64 = 1_000_000_000;
-/// Descriptors that a reload needs beside one for each new listener.
+/// Descriptors that a reload needs in addition to one for each new listener.
 const SPARE_DESCRIPTORS: usize = 16;
-/// Threads that a reload may start: for the runtime API, tasks in Lua, a target of logs.
+/// Threads that a reload may start: for the runtime API, Lua tasks and a log target.
 const SPARE_THREADS: usize = 3;
 /// The worker's message when it serves a new configuration.
 pub(super) const SERVING: &[u8] = b"serving";
-/// The worker's message when it cannot, and keeps the previous one.
+/// The worker's message when it cannot load a configuration, and keeps the previous one.
 pub(super) const REFUSED: &[u8] = b"refused";
-/// The worker's message when it has not tried, because a thread stands still for [`STANDSTILL`].
+/// The worker's message when it has not tried to reload, because a thread has been stalled for [`STALL_TIMEOUT`].
 pub(super) const HANGING: &[u8] = b"hanging";
-/// The worker's message when it accepts nobody any more, whoever has told it so.
+/// The worker's message when it stops accepting connections, whichever process has signalled it.
 pub(super) const STOPPING: &[u8] = b"stopping";
 const STALL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A running proxy and its sources of orders.
+/// A running proxy, with the signals and the master that control it.
 pub(super) struct ServingProcess {
     proxy: Proxy,
-    /// For the next configuration of a master. Without one there are none here, so that `shutdown frontend` closes them.
+    /// Kept for the master's next configuration. Without a master this is empty, so that `shutdown frontend` closes the
+    /// sockets.
     listeners: Listeners,
     events: EventLoop,
     signals: Signals,
     master: Option<(Channel, Inbox)>,
-    /// Who writes the journal, if no master does.
+    /// The channel to the process that writes the journal, if there is no master.
     journal: Option<Channel>,
     phase: Phase,
-    /// It has outlived a reload: in HAProxy it would be a former worker.
+    /// This process has been through a reload, so in HAProxy it would be a former worker.
     is_reloaded: bool,
 }
 
@@ -59,20 +60,20 @@ pub(super) struct ServingProcess {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Serving,
-    /// Those who depend on us prepare; then this signal is obeyed.
+    /// Trackers get time to move their virtual IPs away; then the signal takes effect.
     Releasing {
         until: u64,
         then: Signal,
     },
-    /// `grace`: the graceful stop begins then.
+    /// `grace`: the soft stop starts at `until`.
     Grace {
         until: u64,
     },
-    /// Connections are finishing; at `hard` they are closed.
+    /// Connections are finishing; at `hard_stop_at` they are closed.
     Draining {
         hard_stop_at: Option<u64>,
     },
-    /// `hard-stop-after` has cut sessions: they answer their clients and write their log lines.
+    /// `hard-stop-after` has aborted the sessions, which are sending their last responses and log lines.
     Aborting {
         until: u64,
     },
@@ -90,7 +91,7 @@ impl ServingProcess {
     /// Drops privileges and starts serving.
     ///
     /// # Errors
-    /// Why it cannot.
+    /// A limit, a privilege change or the start of the proxy fails.
     pub(super) fn start(
         options: &Options,
         mut config: Config,
@@ -105,11 +106,11 @@ impl ServingProcess {
             .map_err(|error| error.to_string())?;
         proxy::listen::keep_namespaces(&config)
             .map_err(|error| format!("[haproxy.main()] {error}"))?;
-        // Before the root changes: a quota of processors is read from /proc and /sys.
+        // Before the `chroot`, because the CPU quota is read from /proc and /sys.
         config.global.threads = Some(config.global.wanted_threads());
         let option = options.memory.map(|megabytes| megabytes.saturating_mul(1 << 20));
         let memory_limits = Some(Arc::new(sys::memory_limits::Limits::read(option)));
-        let maxconn = start::apply_limits_and_drop_privileges(options, &config)?;
+        let maxconn = start::confine(options, &config)?;
         let running = run::Options {
             maxconn,
             memory: options.memory,
@@ -128,7 +129,7 @@ impl ServingProcess {
         Ok(Self { proxy, listeners, events, signals, master, journal, phase, is_reloaded: false })
     }
 
-    /// Starts listening to a master, from whom `listeners` have come, and reports that we serve.
+    /// Starts receiving messages from the master that sent `listeners`, and reports that this process serves.
     ///
     /// # Errors
     /// Out of memory.
@@ -145,17 +146,17 @@ impl ServingProcess {
         Ok(())
     }
 
-    /// Lets others depend on this proxy.
+    /// Accepts `track_proxy` connections on this socket.
     pub(super) fn accept_trackers(&self, listener: UnixListener) {
         if let Err(error) = self.proxy.be_watched(listener) {
             log::error!("track_proxy cannot monitor this proxy: {error}");
         }
     }
 
-    /// Tells the master what happens, for the journal.
+    /// Forwards events to the master, for the journal.
     pub(super) fn forward_events(&self, master: Channel) {
         let forward = move |event, lost| {
-            // Without a master this process ends.
+            // If the master is gone, this process exits anyway.
             let _ = certificate_writer::send_event(&master, &journal::encode_event(&event, lost));
         };
         if let Err(error) = self.proxy.keep_events(Box::new(forward)) {
@@ -163,7 +164,7 @@ impl ServingProcess {
         }
     }
 
-    /// Tells another process what happens, and what stops us, for the journal.
+    /// Forwards events and stop signals to the certificate writer, for the journal.
     pub(super) fn forward_to_journal_writer(&mut self, writer: Channel) {
         match writer.try_clone() {
             Ok(events) => self.forward_events(events),
@@ -172,21 +173,20 @@ impl ServingProcess {
         self.journal = Some(writer);
     }
 
-    /// Tells the master what is known of the servers: if this process dies, the next one goes on with it.
+    /// Forwards server states to the master, so that the next worker resumes with them if this one dies.
     ///
     /// # Errors
     /// Out of threads.
     pub(super) fn forward_states(&self, master: Channel) -> std::io::Result<()> {
         let forward = move |text: &str| {
-            // Without a master this process ends.
+            // If the master is gone, this process exits anyway.
             let _ = sys::memfd::sealed("haproxy-states", text.as_bytes())
                 .and_then(|file| send(&master, STATES, &[file.as_fd()]));
         };
         self.proxy.keep_states(forward)
     }
 
-    /// Serves until stopped; returns the exit status.
-    /// `watched`: the socket that goes with the process.
+    /// Serves until stopped, then removes `tracking_socket`; returns the exit status.
     pub(super) fn run(mut self, tracking_socket: Option<TrackingSocket>) -> u8 {
         // Reading a configuration takes much more memory than running it.
         sys::memory::give_back();
@@ -229,7 +229,7 @@ impl ServingProcess {
                 }
             }
             if ready.contains(&MASTER) && !self.handle_master_messages() {
-                // Without a master there would be no way to stop or reload us.
+                // Without a master there would be no way to stop or reload this worker.
                 return Exit::Status(1);
             }
             if let Some(exit) = self.advance() {
@@ -238,8 +238,9 @@ impl ServingProcess {
         }
     }
 
-    /// Scripts send SIGUSR1 to the worker from before a reload, which in HAProxy is stopping already and has a successor.
-    /// Who wants to stop the proxy tells the master. An unknown sender may be the master too.
+    /// After a reload, scripts send SIGUSR1 to what they take for the old worker, which in HAProxy is already stopping
+    /// and has been replaced. To stop the proxy, a script signals the master. An unknown sender (pid 0) may be the
+    /// master too.
     fn is_meant_for_former_worker(&self, received: ReceivedSignal) -> bool {
         received.signal == Signal::DumpData
             && self.is_reloaded
@@ -266,7 +267,7 @@ impl ServingProcess {
                 self.phase = Phase::Releasing { until, then: signal };
             }
             Signal::Terminate | Signal::Interrupt => match &mut self.phase {
-                // `killall` and a terminal signal the master too, which passes it on.
+                // `killall` and a terminal also signal the master, which forwards the signal a second time.
                 Phase::Releasing { then, .. } => *then = signal,
                 _ => return Some(Exit::Signal(signal)),
             },
@@ -293,24 +294,23 @@ impl ServingProcess {
     fn start_draining(&mut self) {
         let generation = self.proxy.world();
         signal_logs::stopped(&generation);
-        // While any process has them open, clients would queue there.
+        // While any process has the listening sockets open, clients would queue on them.
         self.listeners = Listeners::default();
         self.send_to_master(STOPPING);
         self.proxy.soft_stop();
-        let hard_stop_at = generation.config.global.hard_stop_after;
-        self.phase = Phase::Draining {
-            hard_stop_at: hard_stop_at.map(|after| self.events.now() + nanos(after)),
-        };
+        let after = generation.config.global.hard_stop_after;
+        let hard_stop_at = after.map(|after| self.events.now() + nanos(after));
+        self.phase = Phase::Draining { hard_stop_at };
     }
 
-    /// Frees the earlier configurations that nobody uses any more.
+    /// Frees earlier generations that are no longer in use.
     fn free_old_generations(&self) {
         if self.proxy.retire() {
             sys::memory::give_back();
         }
     }
 
-    /// Goes on with a stop; how the process ends, once all connections have ended.
+    /// Advances a stop. Returns how to exit once all connections have ended.
     fn advance(&mut self) -> Option<Exit> {
         let now = self.events.now();
         match self.phase {
@@ -335,7 +335,7 @@ impl ServingProcess {
                 None
             }
             Phase::Draining { hard_stop_at } => {
-                if hard_stop_at.is_some_and(|hard_stop_at| hard_stop_at <= now) {
+                if hard_stop_at.is_some_and(|at| at <= now) {
                     signal_logs::hard_stopped(&self.proxy.world());
                     self.proxy.hard_stop();
                     self.phase = Phase::Aborting { until: now + ABORT_TIMEOUT };
@@ -348,7 +348,7 @@ impl ServingProcess {
         }
     }
 
-    /// SIGTTOU and SIGTTIN: another process wants to bind our addresses.
+    /// SIGTTOU and SIGTTIN: pauses or resumes the listeners, for another process that wants to bind their addresses.
     fn pause(&self, pause: bool) {
         self.proxy.pause(pause);
         signal_logs::paused(&self.proxy.world(), pause);
@@ -367,7 +367,7 @@ impl ServingProcess {
                 Ok(MasterMessage::TrackingSocket(listener)) => self.accept_trackers(listener),
                 Ok(MasterMessage::Refusal(reason)) => self.proxy.remember_refusal(Some(reason)),
                 Ok(MasterMessage::OutOfDescriptors) => {
-                    self.report(Some(super::messages::OUT_OF_DESCRIPTORS.to_owned()))
+                    self.report(Some(super::messages::OUT_OF_DESCRIPTORS.to_owned()));
                 }
                 Ok(MasterMessage::Closed) => return false,
                 Err(error) => {
@@ -383,7 +383,7 @@ impl ServingProcess {
         if self.proxy.hangs(STALL_TIMEOUT) {
             return self.send_to_master(HANGING);
         }
-        // Otherwise there would be three copies of each map for a while.
+        // Free old generations first, or there would be three copies of each map for a while.
         if matches!(self.phase, Phase::Serving) {
             self.free_old_generations();
         }
@@ -391,14 +391,14 @@ impl ServingProcess {
         self.report(refusal);
     }
 
-    /// Tells the master what came of a reload.
+    /// Reports the result of a reload to the master.
     fn report(&self, refusal: Option<String>) {
         if let Some(error) = &refusal {
             log::error!("{error}; the running configuration stays active");
         }
         let message = if refusal.is_none() { SERVING } else { REFUSED };
         self.proxy.remember_refusal(refusal);
-        // The next worker must not get those of the configuration before.
+        // The next worker must not get the server states of the previous configuration.
         self.proxy.tell_states();
         self.send_to_master(message);
         sys::memory::give_back();
@@ -414,7 +414,8 @@ impl ServingProcess {
         if matches!(self.phase, Phase::Draining { .. } | Phase::Aborting { .. }) {
             return Err("the worker is stopping".to_owned());
         }
-        // New listeners and the runtime API begin when nothing can be refused any more, and would stay deaf.
+        // Check resources first: new listeners and the runtime API start after the reload can no longer be refused, and
+        // would never accept a client.
         let spare = (0..SPARE_DESCRIPTORS + sent.iter().count())
             .map(|_| self.signals.as_fd().try_clone_to_owned());
         spare.collect::<Result<Vec<_>, _>>().map_err(|_| super::messages::OUT_OF_DESCRIPTORS)?;
@@ -436,7 +437,7 @@ impl ServingProcess {
         };
         let listeners = generation.listeners(self.listeners.clone(), sent);
         let listeners = listeners.map_err(|error| error.to_string())?;
-        // `-C`: a deployment may have put another one in its place. In a `chroot` names of files start there.
+        // `-C`: a deployment may have replaced the directory. In a `chroot`, file names start at the new root instead.
         if let Some(directory) = &generation.options.directory
             && config.global.chroot.is_none()
             && let Err(error) = std::env::set_current_dir(directory)
@@ -451,15 +452,15 @@ impl ServingProcess {
     }
 }
 
-/// The signals that have come. The system hands them out by their numbers, so SIGTTIN before the SIGTTOU that it was to
-/// end: nobody would be accepted any more.
+/// The pending signals, with SIGTTIN last. The kernel delivers signals in numerical order, so SIGTTIN would precede the
+/// SIGTTOU that it is meant to undo, and the listeners would stay paused.
 pub(super) fn pending_signals(signals: &mut Signals) -> Vec<ReceivedSignal> {
     let mut all: Vec<_> = std::iter::from_fn(|| signals.read().ok().flatten()).collect();
     all.sort_by_key(|it| it.signal == Signal::Resume);
     all
 }
 
-/// Has so many more threads for a moment.
+/// Checks that `count` more threads can run at the same time.
 fn probe_threads(count: usize) -> std::io::Result<()> {
     let Some(rest) = count.checked_sub(1) else { return Ok(()) };
     std::thread::Builder::new().spawn(move || probe_threads(rest))?.join().unwrap_or(Ok(()))

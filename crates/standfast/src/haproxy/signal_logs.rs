@@ -6,14 +6,14 @@ use proxy::log::level;
 use proxy::state::{Counters, ProxyState, World};
 use sample::inputs::ProcessView as _;
 
-/// They take no new connections, or take them again.
+/// Logs that the frontends were paused or resumed.
 pub(super) fn paused(generation: &World, paused: bool) {
     for front in generation.proxies.iter().filter(|it| it.config.kind.is_frontend()) {
         generation.log_pause(front, paused);
     }
 }
 
-/// The soft stop has begun.
+/// Logs the start of the soft stop.
 pub(super) fn stopped(generation: &World) {
     for proxy in &generation.proxies {
         let text = format!(
@@ -26,7 +26,7 @@ pub(super) fn stopped(generation: &World) {
     }
 }
 
-/// `hard-stop-after` is over.
+/// Logs that `hard-stop-after` has expired.
 pub(super) fn hard_stopped(generation: &World) {
     let text = "soft-stop running for too long, performing a hard-stop.";
     log::warn!("{text}");
@@ -41,7 +41,7 @@ pub(super) fn hard_stopped(generation: &World) {
     }
 }
 
-/// How the servers are, and how busy everybody is.
+/// SIGHUP: logs the state and load of each server and proxy.
 pub(super) fn dump_servers(generation: &World) {
     log::warn!("SIGHUP received, dumping servers states.");
     for proxy in &generation.proxies {
@@ -84,7 +84,7 @@ pub(super) fn dump_servers(generation: &World) {
     }
 }
 
-/// What the memory is used for: for whoever started us alone, as they are many lines.
+/// Prints the memory usage. It has many lines, so it goes only to standard error.
 pub(super) fn dump_memory(generation: &World) {
     super::stderr::print(&proxy::api::usage(generation));
 }
@@ -99,7 +99,7 @@ fn total(counters: &Counters) -> u64 {
     counters.sessions_total.load(Relaxed)
 }
 
-/// For whoever started us, and for the readers of the proxy's log.
+/// Logs to standard error and to the proxy's log.
 fn log_to_both(generation: &World, proxy: &ProxyState, level: u8, text: &str) {
     log::warn!("{text}");
     log_to_proxy(generation, proxy, level, text);

@@ -24,8 +24,8 @@ const MAX_METADATA_BYTES: usize = 2 * 256 + 4;
 /// Limit to detect invalid numbers.
 const MAX_SOCKETS: usize = 1 << 20;
 
-/// The listening sockets of the process behind this runtime API. On failure everything is bound
-/// anew, with a warning.
+/// Gets the listening sockets of the process behind this runtime API. On failure, it logs a warning and returns none,
+/// so that all addresses are bound again.
 pub(super) fn sockets(path: &Path) -> Listeners {
     request_sockets(path).unwrap_or_else(|error| {
         log::warn!("Failed to get the sockets from the old process at {}: {error}", path.display());
@@ -33,8 +33,8 @@ pub(super) fn sockets(path: &Path) -> Listeners {
     })
 }
 
-/// Adds the sockets of `abns@` that a process has. Unlike ports they cannot be bound a second time, and unlike files
-/// they cannot be replaced.
+/// Adds the `abns@` sockets of a process. Unlike ports, they cannot be bound twice, and unlike socket files, they
+/// cannot be replaced.
 pub(super) fn abstract_sockets(pid: u32, listeners: &mut Listeners) {
     let sockets = sys::process::listening_sockets(pid).unwrap_or_else(|error| {
         log::warn!("cannot take over the abns@ sockets of process {pid} (as with -x): {error}");

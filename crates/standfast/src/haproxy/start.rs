@@ -31,7 +31,7 @@ use crate::cli::haproxy::Options;
 const BIND_ATTEMPTS: u32 = 100;
 const BIND_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Why connections would fail, or packets not be marked.
+/// The message for a missing capability, without which connections fail or packets are not marked.
 pub(super) const NO_PRIVILEGE: &str =
     "`usesrc` and `set-mark` need CAP_NET_ADMIN or CAP_NET_RAW, and this process has neither";
 
@@ -45,12 +45,12 @@ pub(super) struct LoadedConfig {
 /// A pid file that names this process.
 pub(super) struct PidFile {
     file: File,
-    /// The process that it named until now.
+    /// The pid that the file held before.
     previous: Option<u32>,
 }
 
 impl PidFile {
-    /// The start has failed, and the process before goes on: the next reload or stop must find it.
+    /// Restores the old pid after a failed start: that process keeps running, and the next reload or stop must find it.
     fn restore(self) {
         let Some(pid) = self.previous else { return };
         let text = format!("{pid}\n");
@@ -61,24 +61,25 @@ impl PidFile {
     }
 }
 
-/// Processes of `-sf` and `-st` that have let go of their addresses for us. They take them again when this is dropped.
+/// Processes of `-sf` and `-st` that were paused to free their addresses. Dropping this resumes them.
 #[derive(Default)]
 pub(super) struct PausedProcesses {
     pids: Vec<u32>,
-    /// Our sockets on their ports.
+    /// This process's sockets on their ports.
     sockets: Vec<TcpStream>,
 }
 
 impl PausedProcesses {
-    /// Notes the sockets that we have bound ourselves.
+    /// Records the sockets that this process has bound and not inherited.
     fn record_sockets(&mut self, bound: &Listeners, inherited: &Listeners) {
         let new = bound.iter().zip(bound.not_in(inherited));
         let new = new.filter(|(it, is_new)| *is_new && matches!(it.endpoint, Endpoint::Ip(_)));
         self.sockets.extend(new.flat_map(|(it, _)| it.socket.try_clone()).map(TcpStream::from));
     }
 
-    /// We serve or have served, and they were told to stop: their numbers may belong to others by now.
-    pub(super) fn release(&mut self) {
+    /// Cancels resuming, because this process has served and the old ones were signalled to stop. Their pids may have
+    /// been reused by now.
+    pub(super) fn cancel_resume(&mut self) {
         self.pids.clear();
         self.sockets.clear();
     }
@@ -86,7 +87,7 @@ impl PausedProcesses {
 
 impl Drop for PausedProcesses {
     fn drop(&mut self) {
-        // To close them is not enough: a child that has just been started may still have copies.
+        // Closing the sockets is not enough: a child that was just started may still have copies.
         for socket in &self.sockets {
             let _ = socket.shutdown(Shutdown::Read);
         }
@@ -94,7 +95,7 @@ impl Drop for PausedProcesses {
     }
 }
 
-/// `-q` or `quiet`: nothing is said about a valid configuration.
+/// `-q` or `quiet`: nothing is printed for a valid configuration.
 pub(super) fn is_quiet(options: &Options, config: &Config) -> bool {
     (options.quiet || config.global.quiet) && !options.verbose
 }
@@ -102,14 +103,14 @@ pub(super) fn is_quiet(options: &Options, config: &Config) -> bool {
 /// Reads the configuration and prints its messages.
 ///
 /// # Errors
-/// The first one that it has.
+/// The first error in the configuration.
 pub(super) fn read_config(
     options: &Options,
     environment: &dyn Environment,
 ) -> Result<LoadedConfig, String> {
     let sizes = options.files.iter().filter_map(|file| std::fs::metadata(file).ok());
     let loaded = load(options, environment, sizes.map(|file| file.len() as usize).sum());
-    // Only `-c` writes to its caller, unless a unit runs it.
+    // Only `-c` prints the unredacted messages, because they go to its caller, unless a systemd unit runs it.
     let lines = match options.only_checks && !sys::logging::is_journal(io::stderr()) {
         true => loaded.lines(std::process::id()),
         false => loaded.public_lines(std::process::id()),
@@ -142,10 +143,10 @@ pub(super) fn read_config(
     })
 }
 
-/// Reads in the worker what the master has read.
+/// In the worker: parses the configuration that the master has recorded.
 ///
 /// # Errors
-/// A script in Lua fails this time.
+/// A Lua script that worked in the master fails here.
 pub(super) fn load_from_record(options: &Options, record: &Record) -> Result<Config, String> {
     let mut loaded = load(options, record, record.size());
     loaded.config.take().ok_or_else(|| {
@@ -154,7 +155,7 @@ pub(super) fn load_from_record(options: &Options, record: &Record) -> Result<Con
     })
 }
 
-/// The first error among the messages on a configuration.
+/// The first error among a configuration's messages.
 pub(super) fn first_alert(lines: &str) -> String {
     let alert = |line: &str| Some(line.strip_prefix("[ALERT]")?.split_once(") : ")?.1.to_owned());
     lines.lines().find_map(alert).unwrap_or_default()
@@ -185,7 +186,7 @@ pub(super) fn load(
     haproxy_cfg::load(&options.files, &load_options, environment)
 }
 
-/// `-C`: names of files start there. `false`: it cannot be entered, which the log says.
+/// Changes to the directory of `-C`, where relative file names start. Logs a failure and returns `false`.
 pub(super) fn enter_directory(options: &Options) -> bool {
     let Some(directory) = &options.directory else { return true };
     let entered = std::env::set_current_dir(directory);
@@ -195,11 +196,11 @@ pub(super) fn enter_directory(options: &Options) -> bool {
     entered.is_ok()
 }
 
-/// Runs until the end; returns the exit status.
+/// Runs the proxy until it stops; returns the exit status.
 pub(super) fn run(mut options: Options) -> u8 {
     sys::signals::put_off(&[Signal::Reload, Signal::DumpStats]);
-    // `-sf $(cat PIDFILE)` in a container that is started again. Before there are threads or children: one of them may get
-    // a number that is free now.
+    // Drop stale pids, as from `-sf $(cat PIDFILE)` in a restarted container. Do so before starting threads or
+    // children, which could reuse one of these pids.
     for old in [&mut options.finish, &mut options.terminate] {
         old.retain(|pid| !sys::init::is_own(*pid) && sys::process::exists(*pid));
     }
@@ -210,11 +211,11 @@ pub(super) fn run(mut options: Options) -> u8 {
         return 1;
     };
     if predecessor.is_some() {
-        // Its worker serves.
+        // The previous binary's worker is serving, so show the process name at once.
         crate::called::show();
-        // Their numbers may belong to other processes now.
+        // The pids of `-sf` and `-st` may have been reused by now.
         (options.finish, options.terminate) = (Vec::new(), Vec::new());
-        // Its workers need a master, also if the file no longer says `master-worker`.
+        // The inherited workers need a master, even if the file no longer has `master-worker`.
         options.master = true;
     } else {
         crate::called::hide();
@@ -243,7 +244,7 @@ pub(super) fn run(mut options: Options) -> u8 {
         );
         return 1;
     }
-    // Before the pid file and the unix sockets of a process that serves are replaced.
+    // Check the limits before replacing the pid file and the Unix sockets of a serving process.
     if predecessor.is_none()
         && config.global.strict_limits
         && let Err(error) = max_connections(&options, &config)
@@ -278,9 +279,10 @@ pub(super) fn run(mut options: Options) -> u8 {
     };
     let inherited =
         || options.sockets_from.as_deref().map(socket_transfer::sockets).unwrap_or_default();
-    // Dropped after our sockets, beside which they could not listen again.
+    // Declared first, so that it is dropped after the listeners: the old processes cannot listen again while those are
+    // open.
     let mut paused = PausedProcesses::default();
-    // It closes those that are not needed: clients would wait there in vain.
+    // `bind` closes the inherited sockets that are not needed, because clients would queue on them forever.
     let bound = bound.or_else(|| bind(&options, &config, inherited(), &mut paused));
     let Some(listeners) = bound else { return 1 };
     if options.master {
@@ -297,7 +299,7 @@ pub(super) fn run(mut options: Options) -> u8 {
         tracking_socket.as_ref(),
     ) {
         Ok(serving) => {
-            paused.release();
+            paused.cancel_resume();
             serving.run(tracking_socket)
         }
         Err(error) => {
@@ -307,19 +309,19 @@ pub(super) fn run(mut options: Options) -> u8 {
     }
 }
 
-/// Adds the masters of workers, unless they are among the `others`. `-st $(pgrep -n haproxy)` names a worker alone, and
-/// after a reload its master would not end with it, but share the ports with us.
+/// Adds the master of each worker in `pids`, unless it is in `others`. `-st $(pgrep -n haproxy)` names only a worker,
+/// and after a reload its master would not exit with it, but share the ports with this process.
 fn add_masters(pids: &mut Vec<u32>, others: &[u32]) {
     let masters: Vec<_> = pids.iter().copied().filter_map(worker_handle::master_of).collect();
     for master in masters {
         if !pids.contains(&master) && !others.contains(&master) {
-            // It is told first, or it would start another worker.
+            // Signal the master first, or it would start another worker.
             pids.insert(0, master);
         }
     }
 }
 
-/// Runs as a single process.
+/// Starts serving without a master.
 fn start_single_process(
     options: &Options,
     config: Config,
@@ -328,22 +330,20 @@ fn start_single_process(
     starting: Option<Starting>,
     tracking_socket: Option<&TrackingSocket>,
 ) -> Result<ServingProcess, String> {
-    // In the foreground somebody else sees what happens.
+    // In the foreground, the caller sees the events, so no journal is written.
     let has_journal = options.background && journal::is_writable();
     let is_root = sys::users::own_ids().0 == 0;
-    // As `user` we may not stop a master, or a proxy of another user.
+    // After switching to `user`, this process may not signal a master or another user's proxy.
     let stops_old_processes =
         is_root && config.global.uid.is_some() && old_processes(options).next().is_some();
     let needs_dedicated_sockets =
         config.global.uid.is_some() && WritablePaths::new(&config).has_listeners();
-    let writer_client = (has_journal
-        || stops_old_processes
-        || needs_dedicated_sockets
-        || !config.managed.is_empty())
-    .then(|| WriterClient::start(&config, options, has_journal))
-    .transpose();
+    let needs_writer =
+        has_journal || stops_old_processes || needs_dedicated_sockets || !config.managed.is_empty();
+    let writer_client =
+        needs_writer.then(|| WriterClient::start(&config, options, has_journal)).transpose();
     let writer_client = match writer_client {
-        // The proxy can serve without it.
+        // Without managed certificates, the proxy can serve without the certificate writer.
         Err(error) if config.managed.is_empty() => {
             let consequence = if has_journal {
                 "running without a journal"
@@ -359,9 +359,10 @@ fn start_single_process(
     if let Some(channel) = events.as_ref().and_then(|it| it.try_clone().ok()) {
         certificate_writer::delegate_sockets(channel);
     }
-    // Write it before dropping the permission to do so.
+    // Write the pid file before dropping the permission to do so.
     let pid_file = match write_pid(options) {
-        // HAProxy writes none in the foreground, so entry points of containers name places that cannot be written.
+        // HAProxy writes no pid file in the foreground, so container entry points often name paths that cannot be
+        // written.
         Err(error) if !options.background => {
             log::warn!("[haproxy.main()] {error}");
             None
@@ -407,13 +408,13 @@ fn bind(
         result = bind(&inherited);
     }
     if result.is_err() && old().next().is_some() {
-        // They may have bound an address without sharing it.
+        // The old processes may have bound an address without `SO_REUSEPORT`.
         paused.pids.extend(old());
         signal_all(old(), Signal::Pause);
         for _ in 0..BIND_ATTEMPTS {
             result = bind(&inherited);
             if let Ok(bound) = &result {
-                // A master waits for its worker instead, and must be able to close each socket later.
+                // A master waits for its worker to exit instead, and must be able to close each socket later.
                 if !options.master {
                     paused.record_sockets(bound, &inherited);
                 }
@@ -435,7 +436,7 @@ fn bind(
 /// own there. On a full disk it is empty, as HAProxy's.
 ///
 /// # Errors
-/// It cannot be created.
+/// The file cannot be created.
 pub(super) fn write_pid(options: &Options) -> Result<Option<PidFile>, String> {
     let Some(path) = &options.pid_file else { return Ok(None) };
     let previous = read_pid(path);
@@ -447,8 +448,8 @@ pub(super) fn write_pid(options: &Options) -> Result<Option<PidFile>, String> {
     Ok(Some(PidFile { file, previous }))
 }
 
-/// Writes the pid file again if somebody has removed it, the disk was full, or its process is gone. One that names another
-/// living process may be that of our successor.
+/// Rewrites the pid file if it was removed, the disk was full, or the process that it names is gone. A file that names
+/// another running process is kept, because that may be the proxy that replaces this one.
 pub(super) fn restore_missing_pid(options: &Options) {
     if options.pid_file.as_deref().and_then(read_pid).and_then(sys::process::name_of).is_none()
         && let Err(error) = write_pid(options)
@@ -467,8 +468,8 @@ pub(super) fn old_processes(options: &Options) -> impl Iterator<Item = (u32, Sig
     finish.chain(options.terminate.iter().map(|pid| (*pid, Signal::Terminate)))
 }
 
-/// Tells them to stop, because we serve. `writer_client`: the way to a child that is still root, for those that run as
-/// another user than we do by now.
+/// Signals the old processes to stop, now that this one serves. `writer_client` leads to a child that is still root,
+/// for processes that this one may no longer signal.
 pub(super) fn stop_old_processes(options: &Options, writer_client: Option<&Channel>) {
     for (pid, signal) in old_processes(options) {
         let sent = match (sys::process::signal(pid, signal), writer_client) {
@@ -491,11 +492,11 @@ fn warn_if_unsent(sent: io::Result<()>, pid: u32, signal: Signal) {
     }
 }
 
-/// Raises the soft limit of descriptors to the hard one; external checks get the old one. Listeners come before
-/// `maxconn` is known, a reload may bring more of them and of checks, and connections to servers wait beyond `maxconn`.
+/// Raises the soft descriptor limit to the hard one; external checks get the old limit. Listeners are bound before
+/// `maxconn` is known, a reload may add listeners and checks, and idle server connections come on top of `maxconn`.
 pub(super) fn raise_descriptor_limit() {
     sys::limits::remember();
-    // `connections` tells if there are too few.
+    // `max_connections` reports a limit that is too low.
     let _ = sys::limits::raise_descriptors(u64::MAX);
 }
 
@@ -507,14 +508,13 @@ pub(super) fn max_connections(options: &Options, config: &Config) -> Result<u32,
     let global = &config.global;
     let configured_max = options.maxconn.or(global.maxconn);
     let reserved = proxy::run::descriptors(config);
-    let wanted =
-        configured_max.map(|configured_max| outages::descriptors(configured_max) + reserved);
+    let wanted = configured_max.map(|max| outages::descriptors(max) + reserved);
     let max = global.descriptors.or(global.most_descriptors).unwrap_or(u64::MAX);
     let is_automatic = wanted.is_none();
     let wanted = global.descriptors.max(wanted).unwrap_or(max);
     let limit = sys::limits::raise_descriptors(wanted).map_err(|error| error.to_string())?;
     let limit = if is_automatic { limit.min(max) } else { limit };
-    // Checks are seldom all under way at once: they do not get everything.
+    // Checks rarely all run at once, so at most half of the descriptors are reserved.
     let by_descriptors = outages::connections(limit - reserved.min(limit / 2));
     let by_memory = options.memory.map(|memory| outages::connections_within(memory, config));
     let max = configured_max.unwrap_or(by_descriptors.min(by_memory.unwrap_or(by_descriptors)));
@@ -532,15 +532,12 @@ pub(super) fn max_connections(options: &Options, config: &Config) -> Result<u32,
     Ok(max)
 }
 
-/// Raises the file descriptor limit, then drops root, the view of the file system and privileges.
+/// Raises the file descriptor limit, then enters the `chroot` and drops root and other privileges.
 /// Returns the maximum number of connections.
 ///
 /// # Errors
 /// A configured setting cannot be applied.
-pub(super) fn apply_limits_and_drop_privileges(
-    options: &Options,
-    config: &Config,
-) -> Result<u32, String> {
+pub(super) fn confine(options: &Options, config: &Config) -> Result<u32, String> {
     let max = max_connections(options, config)?;
     let global = &config.global;
     if let Some(root) = &global.chroot {
@@ -565,7 +562,8 @@ pub(super) fn apply_limits_and_drop_privileges(
     Ok(max)
 }
 
-/// Becomes the user of the file, who may do what the file needs and HAProxy does only as root.
+/// Switches to the configured user. Keeps the capabilities that the configuration needs, for which HAProxy has to stay
+/// root.
 fn become_user(config: &Config) -> io::Result<()> {
     let global = &config.global;
     let change = || sys::users::become_ids(global.uid, global.gid);

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use log::{Level, LevelFilter, Log, Metadata, Record};
 
-/// What the names of the project's crates begin with.
+/// The prefix of this project's crate names.
 const CRATE_PREFIX: &str = "standfast";
-/// A message waits so long for room in a pipe.
+/// How long a message waits for space in a pipe.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Log level error is shown as alert, info as notice. Details are shown with `-d`.
@@ -17,7 +17,7 @@ struct StderrLogger;
 
 static LOGGER: StderrLogger = StderrLogger;
 static BANNER_PRINTED: AtomicBool = AtomicBool::new(false);
-/// The last message was lost: the next ones do not wait until one gets through.
+/// The last message was lost, so the next ones do not wait until a write succeeds.
 static STALLED: AtomicBool = AtomicBool::new(false);
 /// Messages wait for their reader without a limit.
 static BLOCKING: AtomicBool = AtomicBool::new(false);
@@ -39,13 +39,13 @@ pub(super) fn init(quiet: bool, debug: bool) {
     let _ = log::set_logger(&LOGGER);
 }
 
-/// For a process that serves nobody: it loses no message, however slow a pager's user is.
+/// Makes writes block, for a process that serves no clients. It then loses no message, however slowly a pager is read.
 pub(super) fn wait_for_reader() {
     BLOCKING.store(true, Ordering::Relaxed);
 }
 
-/// Writes to standard error. A reader that has stopped loses the text, and does not stop checks, the
-/// runtime API or the master.
+/// Writes to standard error. If the reader has stalled, the text is dropped, so that checks, the runtime API and the
+/// master keep running.
 pub(super) fn print(text: &str) {
     let timeout = match (BLOCKING.load(Ordering::Relaxed), STALLED.load(Ordering::Relaxed)) {
         (true, _) => Duration::MAX,
@@ -62,7 +62,7 @@ pub(super) fn take_recorded() -> String {
     RECORDED.lock().unwrap_or_else(PoisonError::into_inner).take().unwrap_or_default()
 }
 
-/// Records messages again, from now on.
+/// Discards the recorded messages and starts recording again.
 pub(super) fn restart_recording() {
     *RECORDED.lock().unwrap_or_else(PoisonError::into_inner) = Some(String::new());
 }

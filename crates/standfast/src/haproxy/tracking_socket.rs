@@ -13,7 +13,8 @@ use sys::channel::Channel;
 
 use super::messages::TRACKING_SOCKET;
 
-/// The socket. Its file goes with it, if we may still remove it; the next proxy removes it otherwise.
+/// The listening socket. Dropping it removes its file if that is still permitted; otherwise the next proxy removes the
+/// file.
 #[derive(Debug)]
 pub(super) struct TrackingSocket {
     pub(super) listener: UnixListener,
@@ -21,25 +22,24 @@ pub(super) struct TrackingSocket {
 }
 
 impl TrackingSocket {
-    /// Listens. `None`: nobody can track this proxy, which the log says.
+    /// Creates and publishes the socket. `None` means that this proxy cannot be tracked, which is logged.
     pub(super) fn listen() -> Option<Self> {
         let listening = Self::listen_in(Path::new(DIRECTORY));
-        // An ordinary user's proxy has no place there, and needs none.
+        // An ordinary user's proxy cannot write to that directory, and does not need to.
         listening.inspect_err(|error| log::debug!("track_proxy: {DIRECTORY}: {error}")).ok()
     }
 
-    /// One that nobody finds until it takes the place of another.
+    /// Creates a socket under a hidden name. Trackers do not find it until it is published.
     pub(super) fn unpublished() -> Option<Self> {
         Self::unpublished_in(Path::new(DIRECTORY)).ok()
     }
 
-    /// Whether a socket has this process's name: after an upgrade that of the program before.
+    /// Whether a socket is published for this pid. After an upgrade it is that of the previous binary.
     pub(super) fn is_published() -> bool {
         Path::new(DIRECTORY).join(socket_name(std::process::id())).exists()
     }
 
-    /// Makes a new one if there is none or its file was deleted, and passes it to the worker at the other end of this
-    /// channel.
+    /// Creates a new socket if there is none or its file was deleted, and sends it to the worker.
     pub(super) fn restore(current: &mut Option<Self>, worker: &Channel) -> io::Result<()> {
         if let Some(socket) = current.as_ref()
             && socket.path.try_exists()?
@@ -54,17 +54,17 @@ impl TrackingSocket {
         Ok(())
     }
 
-    /// Shows this hidden one in the place of another.
+    /// Publishes this socket instead of `old`.
     pub(super) fn publish_over(mut self, old: Option<Self>) -> io::Result<Self> {
         self.publish()?;
         if let Some(mut old) = old {
-            // The file is no longer its to remove.
+            // The file now belongs to the new socket, so dropping the old one must not remove it.
             old.path.clear();
         }
         Ok(self)
     }
 
-    /// Takes the name under which it is found, also from another socket.
+    /// Renames the socket to the name that trackers search for, replacing any socket of that name.
     pub(super) fn publish(&mut self) -> io::Result<()> {
         let path = self.path.with_file_name(socket_name(std::process::id()));
         if path != self.path {
@@ -75,7 +75,7 @@ impl TrackingSocket {
     }
 
     fn listen_in(directory: &Path) -> io::Result<Self> {
-        // It appears under its name only when it listens.
+        // The socket must be listening before it appears under its public name.
         let mut socket = Self::unpublished_in(directory)?;
         socket.publish()?;
         Ok(socket)
@@ -102,7 +102,7 @@ impl Drop for TrackingSocket {
 fn remove_stale(directory: &Path) -> io::Result<()> {
     for entry in fs::read_dir(directory)?.flatten() {
         if entry.file_name().to_str().is_some_and(is_socket_name)
-            // One that hangs must not hold us up.
+            // Connect without blocking, because the other proxy may be hung.
             && sys::channel::connect(&entry.path())
                 .is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
         {
@@ -123,12 +123,12 @@ mod tests {
     #[test]
     fn socket_of_a_dead_proxy_is_removed() {
         let directory =
-            std::env::temp_dir().join(format!("standfast-watched-{}", std::process::id()));
+            std::env::temp_dir().join(format!("standfast-tracking-{}", std::process::id()));
         fs::create_dir_all(&directory).unwrap();
         let (dead, alive) = (directory.join(socket_name(1)), directory.join(socket_name(2)));
         drop(UnixListener::bind(&dead).unwrap());
         let other = UnixListener::bind(&alive).unwrap();
-        // It hangs, and has no room for more clients.
+        // Imitate a hung proxy whose backlog is full.
         listen(&other, Backlog::new(0).unwrap()).unwrap();
         let _client = UnixStream::connect(&alive).unwrap();
         let socket = TrackingSocket::listen_in(&directory).unwrap();

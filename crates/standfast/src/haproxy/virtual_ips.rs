@@ -25,13 +25,13 @@ pub(crate) struct VirtualIps {
 }
 
 impl VirtualIps {
-    /// Those of the file on the command line, or of this machine's service.
+    /// The virtual IPs of `--keepalived-conf`, or else those of this machine's failover service.
     pub(super) fn new(options: &Options) -> Self {
         let service = Self::from_service();
         Self { path: options.keepalived_conf.clone().unwrap_or(service.path), ..service }
     }
 
-    /// Those of the file that this machine's service reads.
+    /// The virtual IPs in the file that this machine's failover service reads.
     pub(crate) fn from_service() -> Self {
         Self { path: services::failover(), all: OnceCell::new(), logged: RefCell::default() }
     }
@@ -81,13 +81,13 @@ fn model(path: &Path) -> Result<Model, ReadError> {
     Ok(keepalived_conf::lower::consume(tree, &crate::names::MachineNames::default()).model)
 }
 
-/// The webhooks of this machine, which the same file has.
+/// The webhooks in this machine's keepalived.conf.
 pub(super) fn webhooks(options: &Options) -> Option<WebhookConfig> {
     let model = sys::panics::contained(|| model(&VirtualIps::new(options).path)).ok()?.ok()?;
     WebhookConfig::of(&model.global.webhooks)
 }
 
-/// Where the daemon of that file says which ones it has put in force since.
+/// Where the failover daemon publishes the webhooks that it has activated since the file was read.
 pub(super) fn published_webhooks(options: &Options) -> Published {
     Published::of(&VirtualIps::new(options).path)
 }

@@ -15,18 +15,18 @@ use crate::process::child::{inherit_channel, parent_channel};
 
 /// The hidden argument after `role` that starts a worker. Both follow the master's arguments.
 pub(crate) const WORKER_WORD: &str = "haproxy";
-/// That of its end of the channel by which it has files written.
+/// The descriptor of the worker's request channel.
 pub(super) const REQUESTS_FD: i32 = 4;
 
-/// That of the socket on which others watch it; it may be missing.
+/// The descriptor of the tracking socket; it may be missing.
 pub(super) const TRACKING_FD: i32 = 5;
 
-/// That of a file with what the worker before knew of its servers; it may be missing.
+/// The descriptor of a file with the previous worker's server states; it may be missing.
 pub(super) const STATES_FD: i32 = 6;
-/// Maximum size of that.
+/// The maximum size of that file.
 const MAX_STATES_BYTES: u64 = 1 << 28;
 
-/// Serves; returns the exit status.
+/// Runs the worker; returns the exit status.
 pub(crate) fn run() -> u8 {
     crate::called::hide();
     start::raise_descriptor_limit();
@@ -60,7 +60,7 @@ fn start_serving() -> Result<ServingProcess, String> {
     let (generation, listeners) = loop {
         match inbox.read(&channel).map_err(failed)? {
             MasterMessage::Generation(generation, listeners) => break (generation, listeners),
-            // Clients, and what came of reloads, are for somebody who serves.
+            // These messages only apply to a worker that is serving.
             MasterMessage::Client(_)
             | MasterMessage::TrackingSocket(_)
             | MasterMessage::Refusal(_) => continue,
@@ -84,12 +84,13 @@ fn start_serving() -> Result<ServingProcess, String> {
         serving.accept_trackers(tracking_socket.into());
     }
     serving.forward_events(event_channel);
-    // The last thread. A worker that lacks it may lack those of the checks too, and must not take another one's place.
+    // This starts the last thread. A worker that cannot start it may lack the check threads too, and must not replace
+    // another worker.
     serving
         .forward_states(state_channel)
         .map_err(|error| format!("cannot start a thread: {error}"))?;
     if options.background {
-        // A process that reads our standard error to its end must not wait for us.
+        // A process that reads the proxy's standard error to its end must not wait for the worker.
         dev_null.replace_stdio().map_err(failed)?;
     }
     crate::called::show();

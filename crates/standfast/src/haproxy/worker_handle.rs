@@ -14,17 +14,18 @@ use crate::process::ROLE_WORD;
 use crate::process::child::{ChildHandle, inherit_channel};
 use crate::process::upgrade::Handover;
 
-/// The worker has said something.
+/// The worker has sent a message.
 pub(super) const MESSAGE: Token = Token(2);
-/// A worker has ended.
+/// A worker has exited.
 pub(super) const EXIT: Token = Token(3);
-/// The worker wants a file written, or tells of an event.
+/// The worker has sent a request or an event.
 pub(super) const REQUEST: Token = Token(5);
 
-/// Time for a worker to answer a reload, beside [`READINGS`] times as long as we took to read the files.
+/// A worker must respond to a reload within this many nanoseconds, plus [`READ_DURATION_FACTOR`] times as long as the
+/// master took to read the files.
 const HANG_TIMEOUT: u64 = 10_000_000_000;
 const READ_DURATION_FACTOR: u64 = 4;
-/// Meanwhile we look at the clock so often.
+/// The interval at which a [`HangTimer`] advances, in nanoseconds.
 const TICK: u64 = 500_000_000;
 
 /// A worker that crosses a live upgrade: its pid, its pidfd, and the descriptors of its control and request channels.
@@ -32,15 +33,15 @@ pub(super) type InheritedWorker = (u32, RawFd, RawFd, RawFd);
 
 pub(super) struct Worker {
     pub(super) child: ChildHandle,
-    /// By this one it has certificates written, and tells the journal and the states of its servers.
+    /// The channel on which the worker requests certificate writes and sends journal events and server states.
     pub(super) requests: Channel,
-    /// It has not yet said what came of the last configuration.
+    /// The worker has not yet reported the result of loading the last configuration.
     pub(super) is_loading: bool,
-    /// How long we have waited for that. `None`: without a limit.
+    /// Limits the wait for that result. `None`: there is no limit.
     pub(super) hang_timer: Option<HangTimer>,
-    /// It has not yet heard that its file is written.
-    pub(super) owes_confirmation: bool,
-    /// It has outlived a reload: in HAProxy it would be a former worker.
+    /// A file was written for the worker, which has not yet received the confirmation.
+    pub(super) awaits_confirmation: bool,
+    /// The worker has been through a reload, so in HAProxy it would be a former worker.
     pub(super) is_reloaded: bool,
 }
 
@@ -53,15 +54,16 @@ impl Worker {
     ) -> io::Result<Self> {
         let channels = Channel::pair()?;
         let (requests, their_requests) = Channel::pair()?;
-        // Checks and monitoring find it by our command line, as they find HAProxy's. It does not read these words.
+        // Checks and monitoring find the worker by the master's command line, as with HAProxy. The worker ignores these
+        // arguments.
         let mut command = Command::itself()
             .name(crate::called::path())
             .args(std::env::args_os().skip(1))
             .args([ROLE_WORD, WORKER_WORD])
-            // In the background the worker closes it itself.
+            // In daemon mode the worker closes these itself.
             .stdout(Stdio::Inherit)
             .stderr(Stdio::Inherit)
-            // We may pass one on at once: SIGTTOU would stop the process, and SIGTTIN not wake it.
+            // The master may forward a signal at once: SIGTTOU would stop the process, and SIGTTIN would not wake it.
             .blocking(&Signal::HAPROXY)
             .env_remove("NOTIFY_SOCKET")
             .descriptor(their_requests.into(), worker::REQUESTS_FD);
@@ -80,12 +82,12 @@ impl Worker {
             requests,
             is_loading: true,
             hang_timer,
-            owes_confirmation: false,
+            awaits_confirmation: false,
             is_reloaded: false,
         })
     }
 
-    /// Takes over a worker of the previous binary. `awaited` is set if the worker has yet to respond to its last reload.
+    /// Takes over a worker of the previous binary. `hang_timer` is set if it has yet to respond to its last reload.
     pub(super) fn inherit(
         (pid, pidfd, channel, requests): InheritedWorker,
         hang_timer: Option<HangTimer>,
@@ -95,7 +97,7 @@ impl Worker {
             requests: inherit_channel(requests)?,
             is_loading: hang_timer.is_some(),
             hang_timer,
-            owes_confirmation: false,
+            awaits_confirmation: false,
             is_reloaded: true,
         })
     }
@@ -106,7 +108,7 @@ impl Worker {
         (pid, pidfd, channel, handover.keep(&self.requests))
     }
 
-    /// Sends it a signal. It has to see that SIGUSR1 is ours, also when `killall` has just sent one.
+    /// Signals the worker. It must see that SIGUSR1 comes from the master, even if `killall` has just sent one too.
     pub(super) fn signal(&self, signal: Signal) -> io::Result<()> {
         match signal {
             Signal::DumpData => self.child.process.signal_first_thread(signal.number()),
@@ -114,15 +116,15 @@ impl Worker {
         }
     }
 
-    /// The wait for an answer that it owes, if that has a limit.
+    /// The timer for a pending response, if the wait is limited.
     pub(super) fn running_hang_timer(&self) -> Option<HangTimer> {
         self.hang_timer.filter(|_| self.is_loading)
     }
 
-    /// Says that its file is written, but not during a reload: that has read the file before, and would put the old
-    /// certificate in the place of the new one.
+    /// Confirms a written file, but not during a reload: the reload read the file earlier, and would replace the new
+    /// certificate with the old one.
     pub(super) fn confirm_write(&mut self) {
-        if !self.is_loading && std::mem::take(&mut self.owes_confirmation) {
+        if !self.is_loading && std::mem::take(&mut self.awaits_confirmation) {
             super::certificate_writer::confirm(&self.requests);
         }
     }
@@ -138,7 +140,8 @@ impl Worker {
     }
 }
 
-/// How long we have waited for a worker. Time in which we did not run either, as in a paused machine, does not count.
+/// Measures the wait for a worker's response. Time in which the master did not run either, as in a paused machine, does
+/// not count.
 #[derive(Clone, Copy)]
 pub(super) struct HangTimer {
     elapsed: u64,
@@ -160,17 +163,17 @@ impl HangTimer {
         self.last_tick + TICK
     }
 
-    /// `reading`: how long we took to read the files.
+    /// `read_duration` is how long the master took to read the files.
     pub(super) fn has_expired(self, read_duration: u64) -> bool {
         self.elapsed >= HANG_TIMEOUT + READ_DURATION_FACTOR * read_duration
     }
 }
 
-/// The master of any process, if that is a worker.
+/// The pid of the master, if the process `pid` is a worker.
 pub(super) fn master_of(pid: u32) -> Option<u32> {
     let command_line = |pid: u32| std::fs::read(format!("/proc/{pid}/cmdline")).ok();
     let parent = sys::process::parent_of(pid)?;
-    // The whole line counts: a worker whose master has died has some other parent.
+    // Compare the whole command line: a worker whose master has died has an unrelated parent.
     let mut expected = command_line(parent)?;
     expected.extend(format!("{ROLE_WORD}\0{WORKER_WORD}\0").bytes());
     (command_line(pid)? == expected).then_some(parent)
@@ -183,10 +186,10 @@ mod tests {
     #[test]
     fn hang_timeout_counts_only_time_in_which_the_master_runs() {
         let ticks = |pause, read_duration| {
-            let mut wait = HangTimer::start(0);
+            let mut timer = HangTimer::start(0);
             (1..100).find(|number| {
-                wait.tick(pause + number * TICK);
-                wait.has_expired(read_duration)
+                timer.tick(pause + number * TICK);
+                timer.has_expired(read_duration)
             })
         };
         assert_eq!(ticks(0, 0), Some(20));

@@ -30,32 +30,32 @@ use crate::haproxy::start::{self, LoadedConfig};
 use crate::haproxy::worker_handle::{HangTimer, InheritedWorker, Worker};
 use crate::process::upgrade::{self, Handover, HandoverMessage};
 
-/// What a master leaves to the program that it becomes. Fields are added, never renamed.
+/// What a master passes to the binary that it executes.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::haproxy) struct Predecessor {
-    /// The directory that it was started in: relative paths of the command line begin there.
+    /// The directory in which the master was started.
     directory: PathBuf,
     sockets: Vec<(SocketEndpoint, Option<String>, Option<String>, RawFd)>,
     /// The serving worker, then older ones.
     workers: Vec<InheritedWorker>,
-    /// Those of them that are killed unless they answer their last reload soon.
+    /// The pids of the workers that are killed unless they soon respond to their last reload.
     #[serde(rename = "silent")]
     unresponsive: Vec<u32>,
     pub(super) programs: Vec<InheritedProgram>,
-    /// What the worker knew of its servers, as a server state file of HAProxy. A change of the columns that we add to it
+    /// The worker's server states, as an HAProxy server state file. Changing the columns that Standfast adds to it
     /// needs a new version of [`Format::RoleState`].
     states: Option<RawFd>,
-    /// The worker has not loaded the new files, so its states have what a reload resets.
+    /// The worker has not loaded the new files, so its states include values that a reload resets.
     #[serde(default)]
     has_old_states: bool,
-    /// The record of the configuration in force.
+    /// The record of the active configuration.
     record: RawFd,
-    /// How many reloads there were, with this one: scripts wait until the number in `show proc` has grown.
+    /// The number of reloads, including this one. Scripts wait for the number in `show proc` to grow.
     pub(super) reloads: u32,
-    /// Why that one stays in force, once [`Self::prepare`] has found a reason.
+    /// Why the recorded configuration stays active, if [`Self::prepare`] could not use the files.
     #[serde(skip)]
     pub(super) refusal: Option<String>,
-    /// The directory that it was in, unless that is removed. The name of `-C` may not lead there any more.
+    /// The previous binary's working directory, unless it was removed. The path of `-C` may no longer lead there.
     #[serde(skip)]
     working_directory: Option<PathBuf>,
 }
@@ -71,16 +71,16 @@ impl HandoverMessage for Predecessor {
 }
 
 impl Predecessor {
-    /// What was left to this program, if another one has become it.
+    /// Takes the previous binary's message; `None` if this is a normal start.
     pub(in crate::haproxy) fn take() -> Result<Option<Self>, TooNew> {
         let working_directory = std::env::current_dir().ok();
         Ok(upgrade::take_handover()?.map(|message| Self { working_directory, ..message }))
     }
 
-    /// The configuration to go on with, and its sockets: that of the files, or else the one in force.
+    /// Loads the configuration from the files, or else the recorded one, and binds its sockets.
     ///
     /// # Errors
-    /// Why neither can be run.
+    /// Neither configuration can run.
     pub(in crate::haproxy) fn prepare(
         &mut self,
         options: &Options,
@@ -90,7 +90,7 @@ impl Predecessor {
         let from_files = match start::enter_directory(options) {
             true => prepare(options, Recorder::default(), &inherited),
             false => {
-                // Unix sockets, pid file and `chroot` of the configuration in force are there.
+                // The active configuration's Unix sockets, pid file and `chroot` are relative to that directory.
                 let _ = self.working_directory.as_ref().map(std::env::set_current_dir);
                 Err("cannot change to the -C directory".to_owned())
             }
@@ -106,7 +106,7 @@ impl Predecessor {
         })
     }
 
-    /// Its listening sockets.
+    /// Takes over the listening sockets.
     fn listeners(&mut self) -> Listeners {
         let mut listeners = Listeners::default();
         for (endpoint, interface, namespace, socket) in self.sockets.drain(..) {
@@ -120,7 +120,7 @@ impl Predecessor {
         listeners
     }
 
-    /// Its workers: the first still serves.
+    /// Takes over the workers. The first one is still serving.
     pub(super) fn workers(&self, now: u64) -> Vec<Worker> {
         let inherit = |&worker: &InheritedWorker| {
             let hang_timer = self.unresponsive.contains(&worker.0).then(|| HangTimer::start(now));
@@ -131,7 +131,7 @@ impl Predecessor {
         self.workers.iter().filter_map(inherit).collect()
     }
 
-    /// What its worker knew of servers last, if that applies to the configuration that [`Self::prepare`] has chosen.
+    /// The last server states, if they apply to the configuration that [`Self::prepare`] has chosen.
     pub(super) fn states(&self) -> Option<OwnedFd> {
         let states = sys::inherited::take(self.states?).ok();
         states.filter(|_| !self.has_old_states || self.refusal.is_some())
@@ -139,7 +139,7 @@ impl Predecessor {
 }
 
 impl Master {
-    /// Becomes another program. Returns only if that is impossible: why.
+    /// Executes the installed binary. Returns only on failure, with the reason.
     pub(super) fn exec_upgrade(&mut self, program: &Path, has_old_states: bool) -> String {
         let record = upgrade::seal("haproxy-record", Format::RoleState, &self.generation.record);
         let record = match record {
