@@ -26,31 +26,31 @@ use sys::event_loop::{EventLoop, Interest, Token};
 use sys::process::{Child, Command, Stdio};
 use sys::signals::{Signal, Signals};
 
-use super::history::History;
-use super::passing::send;
+use super::journal::ProxyJournal;
+use super::messages::send;
 use super::start;
-use super::worker::CHANNEL;
 use crate::cli::haproxy::Options;
-use crate::supervisor::ROLE_WORD;
+use crate::process::ROLE_WORD;
+use crate::process::child::{ChildHandle, parent_channel};
 
-/// The hidden word, after `role`, by which the program knows that it is one.
+/// The hidden argument after `role` that starts a certificate writer.
 pub(crate) const CERTIFICATE_WRITER_WORD: &str = "files";
-/// The name of the child. With `haproxy` in it or in its arguments, `-sf $(pgrep -n haproxy)` would find it in the place
+/// The child's process name. With `haproxy` in its name or arguments, `-sf $(pgrep -n haproxy)` would find it instead
 /// of the proxy.
 const NAME: &str = "standfast-files";
-/// The name under which events for the journal come; no file has it. They get no answer.
+/// The pseudo file name of a journal event. No response is sent.
 const JOURNAL: &str = "";
-/// The name under which the number of a process of `-sf` or `-st` comes that is to be stopped. It gets no answer.
-const PREDECESSOR: &str = ".";
-/// The message that brings a file with the states of servers. It gets no answer.
+/// The pseudo file name of a request to stop a process of `-sf` or `-st`, given by its pid. No response is sent.
+const STOP_OLD_PROCESS: &str = ".";
+/// The message that carries a file with server states. No response is sent.
 pub(super) const STATES: &[u8] = b"states";
-/// The start of a message that requests a dedicated socket. The response goes to the channel that it brings.
+/// The prefix of a request for a dedicated socket. The response goes to the channel that the request carries.
 const SOCKET: &[u8] = b"\0\0socket";
-/// How long a thread that serves clients waits for that, and then does not ask again, in nanoseconds.
+/// How long a serving thread waits for a dedicated socket, and how long requests pause after a timeout, in nanoseconds.
 const SOCKET_TIMEOUT: u64 = 2_000_000_000;
 /// Maximum number of messages that are read together.
-const MOST: usize = 256;
-/// How long the disk may take.
+const MAX_BATCH: usize = 256;
+/// The timeout for writing a file.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What the proxy may request.
@@ -62,20 +62,20 @@ pub(super) struct WritablePaths {
     listeners: BTreeSet<(Option<String>, SocketAddr)>,
 }
 
-/// What a proxy said.
-pub(super) enum WorkerMessage {
-    /// It wanted this written, and it is.
+/// A request of the serving process that the caller of [`WritablePaths::serve`] must complete.
+pub(super) enum WorkerRequest {
+    /// This file was written on request.
     Written { file: PathBuf, text: String },
     /// An event for the journal.
     Event(String),
-    /// What it knows of its servers.
+    /// The current server states.
     States(OwnedFd),
-    /// It serves, and may not tell this process of `-sf` or `-st` to stop.
-    Predecessor(u32),
+    /// The process serves, but lacks the permission to stop this process of `-sf` or `-st`.
+    StopOldProcess(u32),
 }
 
 impl WritablePaths {
-    /// That of a configuration. Its files are certificates and keys of accounts.
+    /// Allows the managed certificates, ACME account keys and UDP listeners of a configuration.
     pub(super) fn new(config: &Config) -> Self {
         let certificates = config.managed.iter().map(|it| &it.file);
         let accounts = config.authorities.iter().map(|it| &it.account_file);
@@ -90,7 +90,7 @@ impl WritablePaths {
         Self { files: certificates.chain(accounts).cloned().collect(), listeners }
     }
 
-    /// The same for a worker that was replaced: it writes no files.
+    /// The permissions of a former worker, which may not write files.
     pub(super) fn without_files(&self) -> Self {
         Self { files: BTreeSet::new(), listeners: self.listeners.clone() }
     }
@@ -100,7 +100,7 @@ impl WritablePaths {
         !self.listeners.is_empty()
     }
 
-    /// Sends a dedicated socket to `reply`. A refusal is the end of that channel.
+    /// Sends a dedicated socket to `reply`. A refusal closes that channel without a response.
     fn bind(&self, request: &[u8], reply: OwnedFd) -> io::Result<()> {
         let request: Request = postcard::from_bytes(request).map_err(io::Error::other)?;
         if !self.listeners.contains(&(request.0.clone(), request.1)) {
@@ -109,21 +109,22 @@ impl WritablePaths {
         Channel::from_fd(reply)?.send(SOCKET, &[dedicated::bind(&request)?.as_fd()])
     }
 
-    /// Those of another configuration too: the worker may refuse it, and go on with the one before.
+    /// Also allows what another configuration names. Nothing is removed, because the worker may refuse that
+    /// configuration and keep the previous one.
     pub(super) fn add(&mut self, config: &Config) {
         let mut other = Self::new(config);
         self.files.append(&mut other.files);
         self.listeners.append(&mut other.listeners);
     }
 
-    /// Does what is asked, and adds it to `all`. `false`: nobody asks any more. The caller must [`confirm`] a file
-    /// that is written.
-    pub(super) fn serve(&self, channel: &Channel, all: &mut Vec<WorkerMessage>) -> bool {
-        // Whoever is told much looks at other things in between.
-        for _ in 0..MOST {
+    /// Handles queued requests and appends them to `requests`. Returns `false` if the channel is closed. The caller
+    /// must [`confirm`] each written file.
+    pub(super) fn serve(&self, channel: &Channel, requests: &mut Vec<WorkerRequest>) -> bool {
+        // Limit the batch, so that a flood of requests does not starve the caller's event loop.
+        for _ in 0..MAX_BATCH {
             let bytes = match channel.receive() {
                 Ok(Incoming::Message { bytes, descriptors }) if bytes == STATES => {
-                    all.extend(descriptors.into_iter().map(WorkerMessage::States));
+                    requests.extend(descriptors.into_iter().map(WorkerRequest::States));
                     continue;
                 }
                 Ok(Incoming::Message { bytes, mut descriptors }) if bytes.starts_with(SOCKET) => {
@@ -134,15 +135,15 @@ impl WritablePaths {
                 Ok(Incoming::Closed) => return false,
                 Ok(Incoming::Empty) | Err(_) => return true,
             };
-            let asked: Result<(PathBuf, String), _> = postcard::from_bytes(&bytes);
-            let done = match asked {
+            let request: Result<(PathBuf, String), _> = postcard::from_bytes(&bytes);
+            let result = match request {
                 Err(error) => Err(error.to_string()),
                 Ok((file, text)) if file == Path::new(JOURNAL) => {
-                    all.push(WorkerMessage::Event(text));
+                    requests.push(WorkerRequest::Event(text));
                     continue;
                 }
-                Ok((file, pid)) if file == Path::new(PREDECESSOR) => {
-                    all.extend(pid.parse().map(WorkerMessage::Predecessor));
+                Ok((file, pid)) if file == Path::new(STOP_OLD_PROCESS) => {
+                    requests.extend(pid.parse().map(WorkerRequest::StopOldProcess));
                     continue;
                 }
                 Ok((file, _)) if !self.files.contains(&file) => Err(
@@ -152,55 +153,56 @@ impl WritablePaths {
                 ),
                 Ok((file, text)) => match sys::fsafe::replace_key(&file, text.as_bytes()) {
                     Ok(()) => {
-                        all.push(WorkerMessage::Written { file, text });
+                        requests.push(WorkerRequest::Written { file, text });
                         Ok(())
                     }
                     Err(error) => Err(error.to_string()),
                 },
             };
-            if done.is_err() {
-                answer(channel, &done);
+            if result.is_err() {
+                respond(channel, &result);
             }
         }
         true
     }
 }
 
-/// Says that the file is written.
+/// Confirms that the requested file is written.
 pub(super) fn confirm(channel: &Channel) {
-    answer(channel, &Ok(()));
+    respond(channel, &Ok(()));
 }
 
-fn answer(channel: &Channel, done: &Result<(), String>) {
-    // Who does not hear it asks again.
-    let _ = postcard::to_stdvec(done).map(|answer| channel.send(&answer, &[]));
+fn respond(channel: &Channel, result: &Result<(), String>) {
+    // If the response is lost, the client repeats its request.
+    let _ = postcard::to_stdvec(result).map(|response| channel.send(&response, &[]));
 }
 
 /// Sends an event for the journal; waits while the channel is full.
 ///
 /// # Errors
-/// The master has gone, or does not read.
-pub(super) fn tell(channel: &Channel, event: &str) -> io::Result<()> {
+/// The receiver has exited, or does not read.
+pub(super) fn send_event(channel: &Channel, event: &str) -> io::Result<()> {
     let bytes = postcard::to_stdvec(&(JOURNAL, event)).map_err(io::Error::other)?;
     send(channel, &bytes, &[])
 }
 
-/// Has the child, which is still root, stop a process of `-sf` or `-st`.
+/// Asks the certificate writer, which is still root, to stop a process of `-sf` or `-st`.
 ///
 /// # Errors
-/// The child has gone, or does not read.
-pub(super) fn relieve(channel: &Channel, pid: u32) -> io::Result<()> {
-    let bytes = postcard::to_stdvec(&(PREDECESSOR, pid.to_string())).map_err(io::Error::other)?;
+/// The certificate writer has exited, or does not read.
+pub(super) fn request_stop(channel: &Channel, pid: u32) -> io::Result<()> {
+    let bytes =
+        postcard::to_stdvec(&(STOP_OLD_PROCESS, pid.to_string())).map_err(io::Error::other)?;
     send(channel, &bytes, &[])
 }
 
-/// Has the other end of this channel bind the proxy's dedicated sockets.
+/// Delegates binding the proxy's dedicated sockets to the process at the other end of this channel.
 pub(super) fn delegate_sockets(channel: Channel) {
     let paused_until = AtomicU64::new(0);
     dedicated::delegate(Box::new(move |request| request_socket(&channel, request, &paused_until)));
 }
 
-/// `paused_until`: after a timeout, the other clients must not each wait as long.
+/// After a timeout, requests fail at once until `paused_until`, so that other clients do not each wait as long.
 fn request_socket(
     channel: &Channel,
     request: &Request,
@@ -230,7 +232,7 @@ fn request_socket(
     Err(io::ErrorKind::TimedOut.into())
 }
 
-/// The proxy's side.
+/// The serving process's connection to the master or the certificate writer.
 #[derive(Debug)]
 pub(super) struct WriterClient {
     channel: Mutex<Channel>,
@@ -239,37 +241,35 @@ pub(super) struct WriterClient {
 }
 
 impl WriterClient {
-    /// Asks the other end of this channel.
+    /// Sends requests to the process at the other end of this channel.
     pub(super) fn new(channel: Channel) -> Self {
         Self { channel: Mutex::new(channel), _child: None }
     }
 
-    /// Starts a child for the files of a configuration, while we have our privileges; `journal`: it writes that
-    /// too. Returns the way for events as well.
+    /// Starts a certificate writer for a configuration. Call this before dropping privileges. With `has_journal`, the
+    /// child writes the journal too. Also returns a channel for events.
     ///
     /// # Errors
-    /// It cannot be started.
+    /// The child cannot be started.
     pub(super) fn start(
         config: &Config,
         options: &Options,
-        journal: bool,
+        has_journal: bool,
     ) -> Result<(Self, Channel), String> {
         let failed = |error: io::Error| error.to_string();
-        let (ours, theirs) = Channel::pair().map_err(failed)?;
-        let child = Command::itself()
+        let command = Command::itself()
             .name(NAME)
             .args([ROLE_WORD, CERTIFICATE_WRITER_WORD])
             .stdout(Stdio::Null)
             .stderr(Stdio::Null)
             .blocking(&Signal::HAPROXY)
-            .env_remove("NOTIFY_SOCKET")
-            .descriptor(theirs.into(), CHANNEL)
-            .spawn()
-            .map_err(|error| error.to_string())?;
-        let task = postcard::to_stdvec(&(WritablePaths::new(config), options, journal));
-        send(&ours, &task.map_err(|error| error.to_string())?, &[]).map_err(failed)?;
-        let events = ours.try_clone().map_err(failed)?;
-        Ok((Self { channel: Mutex::new(ours), _child: Some(child) }, events))
+            .env_remove("NOTIFY_SOCKET");
+        let ChildHandle { process, channel, .. } =
+            Channel::pair().and_then(|pair| ChildHandle::spawn(command, pair)).map_err(failed)?;
+        let setup = postcard::to_stdvec(&(WritablePaths::new(config), options, has_journal));
+        send(&channel, &setup.map_err(|error| error.to_string())?, &[]).map_err(failed)?;
+        let events = channel.try_clone().map_err(failed)?;
+        Ok((Self { channel: Mutex::new(channel), _child: Some(process) }, events))
     }
 }
 
@@ -277,10 +277,10 @@ impl proxy::acme::Keeper for WriterClient {
     fn keep(&self, file: &Path, pem: &str) -> Result<(), String> {
         let failed = |error: io::Error| error.to_string();
         let channel = self.channel.lock().unwrap_or_else(PoisonError::into_inner);
-        // An answer that came too late.
+        // Discard late responses to earlier requests.
         while let Ok(Incoming::Message { .. }) = channel.receive() {}
-        let asked = postcard::to_stdvec(&(file, pem)).map_err(|error| error.to_string())?;
-        send(&channel, &asked, &[]).map_err(failed)?;
+        let request = postcard::to_stdvec(&(file, pem)).map_err(|error| error.to_string())?;
+        send(&channel, &request, &[]).map_err(failed)?;
         let mut events = EventLoop::new(Clock::Monotonic).map_err(failed)?;
         events.register(&*channel, Token(0), Interest::Readable).map_err(failed)?;
         let deadline =
@@ -288,8 +288,8 @@ impl proxy::acme::Keeper for WriterClient {
         loop {
             match channel.receive().map_err(failed)? {
                 Incoming::Message { bytes, .. } => {
-                    let done: Result<Result<(), String>, _> = postcard::from_bytes(&bytes);
-                    return done.map_err(|error| error.to_string())?;
+                    let result: Result<Result<(), String>, _> = postcard::from_bytes(&bytes);
+                    return result.map_err(|error| error.to_string())?;
                 }
                 Incoming::Closed => {
                     return Err("the certificate writer process has exited".to_owned());
@@ -303,17 +303,18 @@ impl proxy::acme::Keeper for WriterClient {
     }
 }
 
-/// The child: writes files, and perhaps the journal, until the proxy has ended; returns the exit status.
+/// Runs the certificate writer, which may also write the journal, until the proxy has exited; returns the exit status.
 pub(crate) fn run() -> u8 {
     sys::process::set_name(NAME);
     let serve = || -> io::Result<()> {
-        // `killall /usr/sbin/haproxy` and signals for a group find this process too. It ends with the proxy.
+        // `killall /usr/sbin/haproxy` and signals to the group reach this process too. It exits only when the proxy
+        // does.
         let _signals = Signals::block(&Signal::HAPROXY)?;
-        let channel = sys::inherited::take(CHANNEL).and_then(Channel::from_fd)?;
+        let channel = parent_channel()?;
         let mut events = EventLoop::new(Clock::Monotonic)?;
         events.register(&channel, Token(0), Interest::Readable)?;
-        // The first message says which files there are. None that comes later can.
-        let (writable_paths, options, journal): (WritablePaths, Options, bool) = loop {
+        // The first message lists the writable files. No later message can add any.
+        let (writable_paths, options, has_journal): (WritablePaths, Options, bool) = loop {
             events.wait(None, &mut Vec::new())?;
             match channel.receive()? {
                 Incoming::Message { bytes, .. } => {
@@ -323,26 +324,28 @@ pub(crate) fn run() -> u8 {
                 Incoming::Empty => {}
             }
         };
-        let mut predecessors: Vec<_> = start::predecessors(&options).collect();
-        let mut history = journal.then(|| History::start(&options, false));
+        let mut old_processes: Vec<_> = start::old_processes(&options).collect();
+        let mut journal = has_journal.then(|| ProxyJournal::start(&options, false));
         loop {
-            let mut heard = Vec::new();
-            let goes_on = writable_paths.serve(&channel, &mut heard);
-            for it in heard {
-                match (it, &mut history) {
-                    (WorkerMessage::Event(event), Some(history)) => history.hear(&event),
-                    (WorkerMessage::Written { .. }, _) => confirm(&channel),
-                    // Only those of the command line, and each of them once.
-                    (WorkerMessage::Predecessor(pid), _) => {
-                        for (pid, signal) in predecessors.extract_if(.., |it| it.0 == pid) {
+            let mut requests = Vec::new();
+            let is_open = writable_paths.serve(&channel, &mut requests);
+            for it in requests {
+                match (it, &mut journal) {
+                    (WorkerRequest::Event(event), Some(journal)) => {
+                        journal.record_worker_event(&event)
+                    }
+                    (WorkerRequest::Written { .. }, _) => confirm(&channel),
+                    // Signal only processes named on the command line, each at most once.
+                    (WorkerRequest::StopOldProcess(pid), _) => {
+                        for (pid, signal) in old_processes.extract_if(.., |it| it.0 == pid) {
                             let _ = sys::process::signal(pid, signal);
                         }
                     }
                     _ => {}
                 }
             }
-            if !goes_on {
-                history.iter_mut().for_each(History::ended);
+            if !is_open {
+                journal.iter_mut().for_each(ProxyJournal::proxy_exited);
                 return Ok(());
             }
             events.wait(None, &mut Vec::new())?;
@@ -361,13 +364,14 @@ mod tests {
 
     #[test]
     fn only_files_of_the_configuration_are_written_and_keep_their_mode() {
-        let folder = std::env::temp_dir().join(format!("standfast-keeper-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).unwrap();
-        let (file, link) = (folder.join("a.pem"), folder.join("link.pem"));
+        let directory =
+            std::env::temp_dir().join(format!("standfast-writer-{}", std::process::id()));
+        std::fs::create_dir_all(&directory).unwrap();
+        let (file, link) = (directory.join("a.pem"), directory.join("link.pem"));
         std::fs::write(&file, "-----BEGIN PRIVATE KEY-----").unwrap();
         std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o640)).unwrap();
         std::os::unix::fs::symlink(&file, &link).unwrap();
-        let new = folder.join("new.pem");
+        let new = directory.join("new.pem");
         let writable_paths =
             WritablePaths { files: [link.clone(), new.clone()].into(), ..WritablePaths::default() };
         let (ours, theirs) = Channel::pair().unwrap();
@@ -377,13 +381,13 @@ mod tests {
             let mut written = 0;
             loop {
                 events.wait(None, &mut Vec::new()).unwrap();
-                let mut done = Vec::new();
-                let goes_on = writable_paths.serve(&theirs, &mut done);
-                written += done.len();
-                for _ in done {
+                let mut result = Vec::new();
+                let is_open = writable_paths.serve(&theirs, &mut result);
+                written += result.len();
+                for _ in result {
                     confirm(&theirs);
                 }
-                if !goes_on {
+                if !is_open {
                     return written;
                 }
             }
@@ -391,15 +395,15 @@ mod tests {
         let writer_client = WriterClient::new(ours);
         assert_eq!(writer_client.keep(&link, "text"), Ok(()));
         assert_eq!(writer_client.keep(&new, "text"), Ok(()));
-        assert!(writer_client.keep(&folder.join("other"), "text").is_err());
-        tell(&writer_client.channel.lock().unwrap(), "an event").unwrap();
+        assert!(writer_client.keep(&directory.join("other"), "text").is_err());
+        send_event(&writer_client.channel.lock().unwrap(), "an event").unwrap();
         drop(writer_client);
         assert_eq!(serving.join().unwrap(), 3);
         let mode = |file: &Path| std::fs::metadata(file).unwrap().mode() & 0o777;
         assert_eq!((std::fs::read_to_string(&file).unwrap(), mode(&file)), ("text".into(), 0o640));
         assert_eq!(mode(&new), 0o600);
         assert!(link.is_symlink());
-        std::fs::remove_dir_all(&folder).unwrap();
+        std::fs::remove_dir_all(&directory).unwrap();
     }
 
     #[test]
@@ -417,9 +421,9 @@ mod tests {
             let socket = UdpSocket::from(descriptors.remove(0));
             io::Result::Ok((socket.local_addr()?, socket.peer_addr()?))
         };
-        let elsewhere = "127.0.0.2".parse().unwrap();
-        assert_eq!(bind((None, known, client, Some(elsewhere))).unwrap(), (known, client));
-        for (namespace, ip) in [(None, elsewhere), (Some("other".to_owned()), known.ip())] {
+        let other_ip = "127.0.0.2".parse().unwrap();
+        assert_eq!(bind((None, known, client, Some(other_ip))).unwrap(), (known, client));
+        for (namespace, ip) in [(None, other_ip), (Some("other".to_owned()), known.ip())] {
             let refused = bind((namespace, SocketAddr::new(ip, known.port()), client, None));
             assert_eq!(refused.unwrap_err().kind(), io::ErrorKind::PermissionDenied);
         }

@@ -1,15 +1,22 @@
 //! The master (`-W`): holds the listening sockets, starts and restarts the worker, and sends it new configurations. It
 //! serves no clients and keeps the privileges needed for binding.
 
+mod upgrade;
+
+pub(super) use upgrade::Predecessor;
+
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::PathBuf;
 use std::process::ExitStatus;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError, channel};
+use std::time::{Duration, Instant};
 
+use haproxy_cfg::Environment;
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::section::Program;
-use proxy::listen::Listeners;
+use proxy::listen::{self, Listeners};
 use status::proxy::RELEASE_WITHIN;
 use sys::channel::Incoming;
 use sys::clock::Clock;
@@ -17,127 +24,160 @@ use sys::daemon::Starting;
 use sys::event_loop::{EventLoop, Interest, Token};
 use sys::signals::{Signal, Signals};
 
-use super::certificate_writer::{WorkerMessage, WritablePaths};
-use super::child::{END, FILES, Worker};
+use super::certificate_writer::{WorkerRequest, WritablePaths};
 use super::confinement::Confinement;
-use super::history::History;
-use super::orders::{self, Shared};
-use super::passing::{self, Generation};
+use super::journal::ProxyJournal;
+use super::master_cli::{self, SharedCliState};
+use super::messages::{self, Generation};
 use super::programs::{self, Programs};
-use super::record::Record;
-use super::reload::{Upgrading, tell_of_failure};
-use super::renewal::Renewal;
-use super::replacement::Replacement;
+use super::record::{Record, Recorder, Refreshed};
 use super::serve::{self, HANGING, REFUSED, SERVING, STOPPING};
-use super::start::{self, Paused};
-use super::upgrade::Predecessor;
-use super::watched::WatchSocket;
+use super::start::{self, PausedProcesses};
+use super::tracking_socket::TrackingSocket;
+use super::virtual_ips::VirtualIps;
+use super::worker_handle::{EXIT, HangTimer, REQUEST, Worker};
 use crate::cli::haproxy::Options;
+use crate::process::SIGKILL;
+use crate::process::restart::{Policy, Restarts};
+use crate::process::upgrade::{UpgradeCheck, has_outdated_libraries};
 
 const SIGNALS: Token = Token(1);
 const PROGRAM: Token = Token(4);
-/// A worker that was told to stop requests something.
-pub(super) const DISMISSED: Token = Token(7);
-pub(super) const TRIED: Token = Token(6);
-pub(super) const SIGKILL: i32 = 9;
-/// A worker that ran for less than this is restarted after this time, others at once.
-const PAUSE: u64 = 1_000_000_000;
-/// After so many failed starts in a row we end: our sockets take clients whom nobody answers.
-const MOST_STARTS: u64 = 10;
-/// How often we look whether the socket for `track_proxy` is still there.
-const SOCKET_LOOK: u64 = 1_000_000_000;
-/// Time until a terminated worker is killed: it may wait for those who depend on it first.
+/// A former worker that is stopping has sent a request.
+const FORMER_REQUEST: Token = Token(7);
+const UPGRADE_CHECK: Token = Token(6);
+/// The interval for checking that the `track_proxy` socket still exists, in nanoseconds.
+const SOCKET_CHECK_INTERVAL: u64 = 1_000_000_000;
+/// The time from SIGTERM to SIGKILL, in nanoseconds. The worker may first wait for its trackers to release it.
 const KILL_TIMEOUT: u64 = 1_500_000_000 + RELEASE_WITHIN.as_nanos() as u64;
-/// What came of an upgrade whose worker has never served.
-const BEHIND: &str = "the new version failed to start: the old worker keeps serving";
+/// The result of an upgrade whose new worker never served.
+const UPGRADE_FAILED: &str = "the new version failed to start: the old worker keeps serving";
+/// How long the start of a worker waits for the refreshed files.
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
+/// The interval for polling the refresh thread after [`READ_TIMEOUT`], in nanoseconds.
+const REFRESH_POLL_INTERVAL: u64 = 100_000_000;
 
-/// What a configuration asks of the master itself.
-pub(super) struct Duties {
+/// The settings of a configuration that apply to the master itself.
+struct MasterSettings {
     programs: Vec<Program>,
-    outlives_programs: bool,
+    no_exit_on_failure: bool,
     max_reloads: Option<u32>,
 }
 
-impl Duties {
-    pub(super) fn of(config: &Config) -> Self {
+impl MasterSettings {
+    fn of(config: &Config) -> Self {
         Self {
             programs: config.programs.clone(),
-            outlives_programs: config.global.outlives_programs,
+            no_exit_on_failure: config.global.outlives_programs,
             max_reloads: config.global.max_reloads,
         }
     }
 }
 
-pub(super) struct Master {
-    pub(super) options: Options,
-    /// The directory that we were started in.
-    pub(super) directory: PathBuf,
-    pub(super) generation: Generation,
-    pub(super) listeners: Listeners,
-    /// The previous configuration, until the worker has answered a reload.
-    pub(super) before: Option<(Generation, Listeners)>,
-    /// Those of the new one wait for that answer, which may be a refusal.
-    pub(super) next_duties: Option<Duties>,
-    pub(super) events: EventLoop,
+/// A configuration, the record of what was read for it, and its sockets.
+type Prepared = (start::LoadedConfig, Record, Listeners);
+
+/// The stage of a reload that executes the installed binary.
+enum Upgrading {
+    /// The installed binary is checking whether it can run.
+    Checking(UpgradeCheck),
+    /// The binary at this path takes over once the worker has loaded the files.
+    Approved(PathBuf),
+}
+
+impl Upgrading {
+    /// When [`Master::advance_reload`] is due without an event.
+    fn poll_timeout(&self) -> Option<u64> {
+        match self {
+            Self::Checking(check) => check.poll_timeout(),
+            Self::Approved(_) => None,
+        }
+    }
+}
+
+/// A worker replacement whose new worker does not serve yet.
+struct Replacement {
+    /// The old worker, which serves meanwhile. It is the first of [`Master::former`] while it lives.
+    pid: u32,
+    /// `hard-reload`: old workers do not finish their last requests.
+    is_hard: bool,
+    /// The new worker's tracking socket. A tracker must be connected to both workers, or it takes the old one's exit
+    /// for a stop of the proxy.
+    tracking_socket: Option<TrackingSocket>,
+}
+
+/// Receives the active configuration with the current contents of the files that it names.
+type FileRefresh = Receiver<Record>;
+
+/// The state of the master process.
+struct Master {
+    options: Options,
+    /// The directory in which the master was started.
+    directory: PathBuf,
+    generation: Generation,
+    listeners: Listeners,
+    /// The previous configuration, kept until the worker has responded to a reload.
+    previous: Option<(Generation, Listeners)>,
+    /// The settings of the new configuration. They apply only once the worker has accepted it.
+    pending_settings: Option<MasterSettings>,
+    events: EventLoop,
     signals: Signals,
-    pub(super) worker: Option<Worker>,
-    /// Workers before this one: the first may serve until ours does, the others end their last
-    /// requests.
-    pub(super) former: Vec<Worker>,
-    pub(super) replacement: Option<Replacement>,
+    worker: Option<Worker>,
+    /// Earlier workers, newest first. The first may serve until the current worker does; the others are finishing their
+    /// last requests.
+    former: Vec<Worker>,
+    replacement: Option<Replacement>,
     /// `mworker-max-reloads`
-    pub(super) max_reloads: Option<u32>,
+    max_reloads: Option<u32>,
     /// When to start a worker, if none is running.
     start_at: u64,
-    /// Workers in a row that could not start with a configuration that had served, while no other held their place.
-    failed_starts: u64,
-    /// The signal that stops us, and when the worker is killed.
-    pub(super) ending: Option<(Signal, Option<u64>)>,
-    /// The foreground process that waits until we serve.
+    restarts: Restarts,
+    /// The signal that is stopping the master, and when to kill the worker.
+    stopping: Option<(Signal, Option<u64>)>,
+    /// The foreground process that waits until the proxy serves.
     starting: Option<Starting>,
     /// Whether a worker has served.
     has_served: bool,
-    /// The worker is that of the program before: ours could not serve.
-    pub(super) is_behind: bool,
-    /// The worker takes the place of one that died, does not serve yet, and may lack files that have changed.
-    pub(super) is_replaced: bool,
-    /// Those files are being read.
-    pub(super) renewal: Option<Renewal>,
-    /// Why the next worker gets the configuration before the last reload.
-    undone: Option<String>,
-    /// Why the last reload was refused. The worker tells it to those who ask, and so must its successor.
-    pub(super) refusal: Option<String>,
-    /// The state for clients of the master's runtime API.
-    pub(super) overview: Shared,
-    /// The sockets of that API.
-    pub(super) api: Listeners,
+    /// The worker belongs to the previous binary, because this binary's worker could not serve.
+    has_outdated_worker: bool,
+    /// The worker replaces one that died, does not serve yet, and may lack files that have changed.
+    needs_refresh: bool,
+    /// The result of the thread that is rereading the files.
+    refresh: Option<FileRefresh>,
+    /// Why the next worker gets the configuration from before the last reload.
+    rollback_reason: Option<String>,
+    /// Why the last reload was refused. The worker reports this to its clients, so each new worker needs it too.
+    refusal: Option<String>,
+    /// The state that the master CLI shows.
+    cli_state: SharedCliState,
+    /// The listening sockets of the master CLI.
+    cli_listeners: Listeners,
     /// The programs that run beside the worker.
-    pub(super) programs: Programs,
-    /// The installed program, until it takes over.
-    pub(super) upgrading: Option<Upgrading>,
-    /// A reload begins as soon as the one before has ended.
-    pub(super) is_reload_due: bool,
+    programs: Programs,
+    /// The upgrade in progress, until the installed binary takes over.
+    upgrading: Option<Upgrading>,
+    /// A reload starts as soon as the previous one has finished.
+    is_reload_due: bool,
     /// The files are being read for a `hard-reload`.
-    pub(super) is_hard: bool,
-    /// How long we took to read the files at the last reload.
-    pub(super) reading: u64,
-    /// The exit status of a failed program: everything stops.
-    failed: Option<u8>,
-    /// `no-exit-on-failure`: nothing stops for a program, or for workers that cannot start.
-    outlives_programs: bool,
-    /// Files that the worker may have written: certificates by ACME.
-    pub(super) writable_paths: WritablePaths,
-    /// Where others watch the worker. It stays when a worker dies.
-    pub(super) watched: Option<WatchSocket>,
-    /// There was such a socket at the start, so others may depend on it. An ordinary user's proxy has none.
-    is_watchable: bool,
-    /// What the worker knew of its servers last: the next one goes on with that.
-    pub(super) states: Option<OwnedFd>,
-    /// The journal.
-    pub(super) history: History,
+    is_hard: bool,
+    /// How long the master took to read the files at the last reload, in nanoseconds.
+    read_duration: u64,
+    /// The exit status of the failure that is stopping the master.
+    failure_code: Option<u8>,
+    /// `no-exit-on-failure`: the master keeps running when a program fails or workers cannot start.
+    no_exit_on_failure: bool,
+    /// The files that the master writes for the worker: ACME certificates and account keys.
+    writable_paths: WritablePaths,
+    /// The socket on which trackers monitor the worker. It outlives a worker that dies.
+    tracking_socket: Option<TrackingSocket>,
+    /// A tracking socket existed at startup, so trackers may depend on it. An ordinary user's proxy has none.
+    is_trackable: bool,
+    /// The server states that the worker last reported. The next worker resumes with them.
+    states: Option<OwnedFd>,
+    journal: ProxyJournal,
 }
 
-/// Runs until the end; returns the exit status.
+/// Runs the master until it stops; returns the exit status.
 pub(super) fn run(
     options: Options,
     record: Record,
@@ -145,25 +185,25 @@ pub(super) fn run(
     signals: Signals,
     starting: Option<Starting>,
     config: Config,
-    (directory, predecessor, paused): (PathBuf, Option<Predecessor>, &mut Paused),
+    (directory, predecessor, paused): (PathBuf, Option<Predecessor>, &mut PausedProcesses),
 ) -> u8 {
-    let overview = orders::overview();
-    orders::lock(&overview).reloads.0 = predecessor.as_ref().map_or(0, |it| it.reloads);
-    let (mut api, is_upgrade) = (Listeners::default(), predecessor.is_some());
-    let addresses = super::entrance::to_bind(&options.master_api, is_upgrade);
-    if let Err(error) = orders::listen(&addresses, &mut api, &overview) {
+    let cli_state = master_cli::new_state();
+    master_cli::lock(&cli_state).reloads.0 = predecessor.as_ref().map_or(0, |it| it.reloads);
+    let (mut cli_listeners, is_upgrade) = (Listeners::default(), predecessor.is_some());
+    let addresses = master_cli::addresses_to_bind(&options.master_api, is_upgrade);
+    if let Err(error) = master_cli::listen(&addresses, &mut cli_listeners, &cli_state) {
         log::error!("[haproxy.main()] {error}");
-        // The worker of the program before would end with us.
+        // During an upgrade, exiting would also end the previous binary's worker.
         if predecessor.is_none() {
             return 1;
         }
     }
-    let begin = || {
+    let create_event_loop = || {
         let events = EventLoop::new(Clock::Monotonic)?;
         events.register(&signals, SIGNALS, Interest::Readable)?;
         io::Result::Ok(events)
     };
-    let events = match begin() {
+    let events = match create_event_loop() {
         Ok(events) => events,
         Err(error) => {
             log::error!("[haproxy.main()] {error}");
@@ -171,64 +211,65 @@ pub(super) fn run(
         }
     };
     let mut programs = Programs::default();
-    let (mut former, mut states, mut undone) = (Vec::new(), None, None);
+    let (mut former, mut states, mut rollback_reason) = (Vec::new(), None, None);
     if let Some(predecessor) = predecessor {
         states = predecessor.states();
-        programs.adopt(predecessor.programs(), &events, PROGRAM);
+        programs.inherit(&predecessor.programs, &events, PROGRAM);
         former = predecessor.workers(events.now());
-        undone = predecessor.refusal;
+        rollback_reason = predecessor.refusal;
     }
     for worker in former.iter().rev() {
-        if let Ok(channel) = worker.channel.try_clone() {
-            orders::lock(&overview).put_in_charge(worker.child.id(), channel);
+        if let Ok(channel) = worker.child.channel.try_clone() {
+            master_cli::lock(&cli_state).set_current_worker(worker.child.pid(), channel);
         }
-        if let Err(error) = events.register(&worker.child, END, Interest::Readable) {
-            log::warn!("worker {}: {error}", worker.child.id());
+        if let Err(error) = events.register(&worker.child.process, EXIT, Interest::Readable) {
+            log::warn!("worker {}: {error}", worker.child.pid());
         }
     }
-    // The worker of the program before answers on a socket of its own, and goes on if ours cannot serve.
-    let watched = if is_upgrade { WatchSocket::hidden() } else { WatchSocket::listen() };
+    // The previous binary's worker has its own tracking socket, and keeps serving if the new worker cannot.
+    let tracking_socket =
+        if is_upgrade { TrackingSocket::unpublished() } else { TrackingSocket::listen() };
     let mut master = Master {
-        history: History::start(&options, is_upgrade),
+        journal: ProxyJournal::start(&options, is_upgrade),
         directory,
         former,
         replacement: None,
         max_reloads: None,
         generation: Generation::new(options.clone(), record, &listeners),
         start_at: events.now(),
-        failed_starts: 0,
+        restarts: Restarts::new(Policy::ProxyWorker),
         worker: None,
-        before: None,
-        next_duties: None,
-        ending: None,
+        previous: None,
+        pending_settings: None,
+        stopping: None,
         has_served: false,
-        is_behind: false,
-        is_replaced: false,
-        renewal: None,
-        undone,
+        has_outdated_worker: false,
+        needs_refresh: false,
+        refresh: None,
+        rollback_reason,
         refusal: None,
         options,
         listeners,
         events,
         signals,
         starting,
-        overview,
-        api,
+        cli_state,
+        cli_listeners,
         programs,
         upgrading: None,
         is_reload_due: false,
         is_hard: false,
-        reading: 0,
-        failed: None,
-        outlives_programs: false,
+        read_duration: 0,
+        failure_code: None,
+        no_exit_on_failure: false,
         writable_paths: WritablePaths::new(&config),
-        is_watchable: watched.is_some() || WatchSocket::is_shown(),
-        watched,
+        is_trackable: tracking_socket.is_some() || TrackingSocket::is_published(),
+        tracking_socket,
         states,
     };
     master.generation.confinement = Confinement::of(&config);
-    master.take_up(&Duties::of(&config), is_upgrade);
-    // Its maps and lists may take hundreds of megabytes.
+    master.apply_settings(&MasterSettings::of(&config), is_upgrade);
+    // The configuration's maps and lists may take hundreds of megabytes.
     drop(config);
     sys::memory::give_back();
     let status = master.run().unwrap_or_else(|error| {
@@ -236,10 +277,10 @@ pub(super) fn run(
         1
     });
     if master.has_served {
-        paused.forget();
+        paused.cancel_resume();
     } else if let Some(worker) = &mut master.worker {
-        // Its sockets have to be closed before paused processes can listen again.
-        let _ = worker.child.signal(SIGKILL).and_then(|()| worker.child.wait());
+        // The worker's sockets must be closed before the paused processes can listen again.
+        worker.child.kill_and_wait();
     }
     status
 }
@@ -250,441 +291,443 @@ impl Master {
         let mut ready = Vec::new();
         loop {
             let now = self.events.now();
-            if self.worker.is_none() && self.ending.is_none() && self.start_at <= now {
-                // If a worker could not start with the new files, the next one is offered them when it serves.
-                if self.is_replaced && self.before.is_none() && self.undone.is_none() {
-                    self.renew_before_start();
+            if self.worker.is_none() && self.stopping.is_none() && self.start_at <= now {
+                // If a worker could not start with the refreshed files, the next one receives them only once it serves.
+                if self.needs_refresh && self.previous.is_none() && self.rollback_reason.is_none() {
+                    self.refresh_before_start();
                 }
                 let now = self.events.now();
                 let started = self.start_worker(now);
                 match started.map_err(|error| format!("cannot start a worker: {error}")) {
-                    // Memory, processes or descriptors are used up, and may come back.
+                    // Memory, processes or descriptors are used up, and may become available again.
                     Err(error) if self.has_served => {
                         log::error!("[haproxy.main()] {error}");
-                        self.start_at = now + PAUSE;
-                        self.is_replaced |= self.before.is_none();
+                        let decision = self.restarts.spawn_failed(Duration::from_nanos(now));
+                        self.start_at = now + decision.delay.as_nanos() as u64;
+                        self.needs_refresh |= self.previous.is_none();
                     }
-                    // The worker of the program before would end with us.
+                    // Exiting would also end the previous binary's worker.
                     Err(error) if !self.former.is_empty() => {
                         log::error!("[haproxy.main()] {error}");
-                        self.return_to_former();
-                        self.stay_behind();
+                        self.reinstate_former();
+                        self.report_failed_upgrade();
                     }
                     started => started?,
                 }
             }
-            let deadline = match (&self.worker, self.ending) {
+            let deadline = match (&self.worker, self.stopping) {
                 (None, None) => Some(self.start_at),
-                (Some(_), None) => self.is_watchable.then_some(now + SOCKET_LOOK),
+                (Some(_), None) => self.is_trackable.then_some(now + SOCKET_CHECK_INTERVAL),
                 (_, Some((_, kill_at))) => kill_at,
             };
             let upgrade = self.upgrading.as_ref().and_then(Upgrading::poll_timeout);
-            let deadlines = [deadline, upgrade, self.silence_timeout(), self.renewal_timeout()];
+            let deadlines = [deadline, upgrade, self.hang_timeout(), self.refresh_timeout()];
             let deadline = deadlines.into_iter().flatten().min();
             let woken = self.events.wait(deadline, &mut ready).map_err(failed)?;
-            for received in serve::waiting(&mut self.signals) {
-                self.obey(received.signal);
+            for received in serve::pending_signals(&mut self.signals) {
+                self.handle_signal(received.signal);
             }
-            self.hear_worker()?;
-            if ready.contains(&FILES) {
-                self.keep_files();
+            self.handle_worker_messages()?;
+            if ready.contains(&REQUEST) {
+                self.handle_worker_requests();
             }
-            if ready.contains(&DISMISSED) {
-                self.serve_dismissed();
+            if ready.contains(&FORMER_REQUEST) {
+                self.handle_former_requests();
             }
-            self.worker.iter_mut().for_each(Worker::confirm_file);
-            // Only once: a process that waits for a dead disk takes long to die.
-            if let Some((_, kill_at)) = &mut self.ending
+            self.worker.iter_mut().for_each(Worker::confirm_write);
+            // Kill only once: a process that waits for a dead disk takes a long time to exit.
+            if let Some((_, kill_at)) = &mut self.stopping
                 && kill_at.take_if(|at| *at <= woken.now).is_some()
             {
                 self.programs.signal(SIGKILL);
                 for worker in self.worker.iter().chain(&self.former) {
-                    let _ = worker.child.signal(SIGKILL);
+                    let _ = worker.child.kill();
                 }
             }
             self.reap_programs();
             self.reap_former();
-            let ended = self.worker.take_if(|worker| worker.child.has_ended());
-            if let Some(mut worker) = ended {
-                orders::lock(&self.overview).forget(worker.child.id());
-                // The new configuration may be the cause.
-                self.is_replaced |= self.before.is_none();
-                if self.before.is_some() {
+            let exited = self.worker.take_if(|worker| worker.child.process.has_ended());
+            if let Some(mut worker) = exited {
+                master_cli::lock(&self.cli_state).remove_worker(worker.child.pid());
+                // No refresh after a death during a reload: the new configuration may be the cause.
+                self.needs_refresh |= self.previous.is_none();
+                if self.previous.is_some() {
                     let reason = "the worker died during the last reload";
-                    orders::confirm(&self.overview, Err(reason));
-                    self.undone = Some(reason.to_owned());
+                    master_cli::finish_reload(&self.cli_state, Err(reason));
+                    self.rollback_reason = Some(reason.to_owned());
                 } else if worker.is_loading && self.has_served && self.replacement.is_none() {
-                    self.failed_starts += 1;
+                    // The configuration has worked before, and no other worker is serving.
+                    self.restarts.load_failed();
                     crate::called::hide();
                 }
-                self.return_to_before();
-                let _ = self.events.deregister(&worker.channel);
-                let _ = self.events.deregister(&worker.child);
-                let _ = self.events.deregister(&worker.files);
-                let status = worker.child.wait().map_err(failed)?;
-                if let Some(code) = self.worker_ended(&worker, status) {
+                self.roll_back();
+                worker.deregister(&self.events);
+                let status = worker.child.process.wait().map_err(failed)?;
+                if let Some(code) = self.handle_worker_exit(&worker, status) {
                     self.programs.signal(Signal::Terminate.number());
                     return Ok(code);
                 }
             }
-            self.restore_watch_socket();
-            self.end_silence();
-            self.go_on_with_reload();
-            self.go_on_with_renewal();
-            let is_alone = self.programs.is_empty() && self.former.is_empty();
-            if let (None, true, Some((signal, _))) = (&self.worker, is_alone, self.ending) {
-                let code = self.failed.unwrap_or_else(|| exit_code(signal));
+            self.restore_tracking_socket();
+            self.handle_hung_workers();
+            self.advance_reload();
+            self.advance_refresh();
+            let has_no_children = self.programs.is_empty() && self.former.is_empty();
+            if let (None, true, Some((signal, _))) = (&self.worker, has_no_children, self.stopping)
+            {
+                let code = self.failure_code.unwrap_or_else(|| exit_code(signal));
                 log::warn!("All workers exited. Exiting... ({code})");
                 return Ok(code);
             }
         }
     }
 
-    /// Without its file, the next daemon would count the proxy as down.
-    fn restore_watch_socket(&mut self) {
-        // A worker of the program before may not know the message, and one that relieves another brings its own socket.
-        if self.is_behind || self.replacement.is_some() || self.ending.is_some() {
+    /// Recreates a deleted tracking socket. Without it, the next failover daemon would count the proxy as down.
+    fn restore_tracking_socket(&mut self) {
+        // The previous binary's worker may not know the message, and a replacement worker brings its own socket.
+        if self.has_outdated_worker || self.replacement.is_some() || self.stopping.is_some() {
             return;
         }
         if let Some(worker) = self.worker.as_ref().filter(|it| !it.is_loading)
-            && self.is_watchable
-            && let Err(error) = WatchSocket::restore(&mut self.watched, &worker.channel)
+            && self.is_trackable
+            && let Err(error) =
+                TrackingSocket::restore(&mut self.tracking_socket, &worker.child.channel)
         {
-            // With `User=` we may not make the folder. `standfast doctor` tells of the socket.
+            // With `User=`, the master may not be allowed to create the directory. `standfast doctor` reports the
+            // missing socket.
             log::debug!("track_proxy: cannot recreate the socket: {error}");
         }
     }
 
     fn start_worker(&mut self, now: u64) -> io::Result<()> {
-        let watched = self.replacement.as_ref().map_or(&self.watched, |it| &it.watched);
-        // They are up to a second old: a server that was enabled just before a reload would be in maintenance again.
+        let tracking_socket =
+            self.replacement.as_ref().map_or(&self.tracking_socket, |it| &it.tracking_socket);
+        // A replacement worker gets no saved states on a reload. They are up to a second old, so a server that was
+        // enabled just before the reload would be back in maintenance.
         let mut states = self
             .states
             .as_ref()
-            .filter(|_| self.replacement.is_none() || self.generation.is_renewal);
-        // They may be the cause. Only for the last try: a short lack of memory must not end a maintenance.
-        let is_last_try = self.failed_starts == MOST_STARTS - 1 && self.before.is_none();
-        if is_last_try && states.take().is_some() {
+            .filter(|_| self.replacement.is_none() || self.generation.is_refresh);
+        // The states may be why workers fail. Drop them only for the last attempt: a brief memory shortage must not
+        // take a server out of maintenance.
+        let is_last_attempt = self.restarts.is_last_attempt() && self.previous.is_none();
+        if is_last_attempt && states.take().is_some() {
             log::warn!("workers keep failing to start: retrying without the saved server states");
         }
-        let worker = Worker::start(watched.as_ref(), states, now)?;
-        worker.watch(&self.events)?;
-        let (child, ours) = (&worker.child, &worker.channel);
+        let worker = Worker::start(tracking_socket.as_ref(), states, now)?;
+        worker.register(&self.events)?;
+        let (child, channel) = (&worker.child, &worker.child.channel);
         if self.has_served {
-            // These have handed their tables to an earlier worker.
+            // The processes of `-sf` have already sent their stick tables to an earlier worker.
             self.generation.options.finish.clear();
         }
-        // As with `-sf`: it is to learn the tables of `peers` from the one that serves, before its own counts hold.
+        // As with `-sf`, the new worker must learn the `peers` tables from the serving one before its own counters are
+        // valid.
         let serving =
             self.former.first().filter(|_| self.replacement.is_some() || !self.has_served);
-        self.generation.options.finish.extend(serving.map(|it| it.child.id()));
-        if let Err(error) = self.generation.send(&self.listeners, &Listeners::default(), ours) {
-            log::warn!("worker {}: {error}", child.id());
-            // It would wait for ever. One that has closed its channel ends by itself, and says why.
+        self.generation.options.finish.extend(serving.map(|it| it.child.pid()));
+        if let Err(error) = self.generation.send(&self.listeners, &Listeners::default(), channel) {
+            log::warn!("worker {}: {error}", child.pid());
+            // The worker would wait forever for its configuration. One that has closed its channel exits by itself and
+            // logs why.
             if !matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset) {
-                let _ = child.signal(SIGKILL);
+                let _ = child.kill();
             }
         }
-        orders::lock(&self.overview).put_in_charge(child.id(), ours.try_clone()?);
-        if self.is_behind {
-            // This worker gets the program and the files that were held back.
+        master_cli::lock(&self.cli_state).set_current_worker(child.pid(), channel.try_clone()?);
+        if self.has_outdated_worker {
+            // The new worker runs the binary and the files that the failed upgrade held back.
             self.refusal = None;
         }
-        (self.worker, self.is_behind) = (Some(worker), false);
+        (self.worker, self.has_outdated_worker) = (Some(worker), false);
         Ok(())
     }
 
-    /// Returns the exit status if the master stops too.
-    fn worker_ended(&mut self, worker: &Worker, status: ExitStatus) -> Option<u8> {
-        let code = programs::code(status);
+    /// Handles the exit of the current worker. Returns the exit status if the master stops too.
+    fn handle_worker_exit(&mut self, worker: &Worker, status: ExitStatus) -> Option<u8> {
+        let code = programs::exit_code(status);
         let text = format!(
             "Current worker ({}) exited with {}",
-            worker.child.id(),
-            programs::said(status)
+            worker.child.pid(),
+            programs::describe_exit(status)
         );
         match code {
             0 => log::warn!("{text}"),
             _ => log::error!("{text}"),
         }
-        if self.ending.is_some() {
+        if self.stopping.is_some() {
             return None;
         }
         if self.cancel_replacement() {
-            if let Some(reason) = self.undone.take() {
-                orders::lock(&self.overview).reloads.1 += 1;
-                self.stays(reason);
+            if let Some(reason) = self.rollback_reason.take() {
+                master_cli::lock(&self.cli_state).reloads.1 += 1;
+                self.report_refusal(reason);
             }
             return None;
         }
-        if !self.has_served && self.return_to_former() {
-            self.stay_behind();
+        if !self.has_served && self.reinstate_former() {
+            self.report_failed_upgrade();
             return None;
         }
-        self.history.died(&programs::said(status));
+        self.journal.worker_died(&programs::describe_exit(status));
         if !self.has_served {
             return Some(1);
         }
-        // Scripts end the worker from before a reload, and expect that another one serves.
+        // After a reload, scripts terminate what they take for the old worker, and expect a new one to serve.
         let is_terminated = status.signal() == Some(Signal::Terminate.number());
         if code == 0 || (is_terminated && !worker.is_reloaded) {
-            // The worker was stopped by somebody else. After `-st`, another one would share the ports with our successor.
+            // Another process stopped the worker. After `-st`, a restarted worker would share the ports with the new
+            // proxy.
             log::warn!("All workers exited. Exiting... (0)");
             return Some(0);
         }
-        if self.failed_starts >= MOST_STARTS {
+        let now = self.events.now();
+        let decision = self.restarts.crashed(worker.child.uptime(now), Duration::from_nanos(now));
+        if decision.give_up {
             self.fail(1);
         }
-        let now = self.events.now();
-        self.start_at = if now - worker.since < PAUSE { now + PAUSE } else { now };
+        self.start_at = now + decision.delay.as_nanos() as u64;
         None
     }
 
-    /// An upgrade has failed, and the worker of the program before goes on: everybody is told.
-    fn stay_behind(&mut self) {
-        self.is_behind = true;
-        orders::confirm(&self.overview, Err(BEHIND));
-        orders::lock(&self.overview).reloads.1 += 1;
-        self.tell_refusal(format!("{BEHIND}; see the log for the cause"));
-        crate::systemd::status(BEHIND);
+    /// Reports that an upgrade has failed and the previous binary's worker keeps serving.
+    fn report_failed_upgrade(&mut self) {
+        self.has_outdated_worker = true;
+        master_cli::finish_reload(&self.cli_state, Err(UPGRADE_FAILED));
+        master_cli::lock(&self.cli_state).reloads.1 += 1;
+        self.record_refusal(format!("{UPGRADE_FAILED}; see the log for the cause"));
+        crate::systemd::status(UPGRADE_FAILED);
         crate::systemd::ready();
     }
 
-    /// Removes former workers that have ended their last requests.
+    /// Reaps former workers that have finished their last requests.
     fn reap_former(&mut self) {
-        for mut former in self.former.extract_if(.., |it| it.child.has_ended()) {
-            orders::lock(&self.overview).forget(former.child.id());
-            let _ = self.events.deregister(&former.child);
-            let _ = self.events.deregister(&former.files);
-            if let Ok(status) = former.child.wait() {
-                let (pid, said) = (former.child.id(), programs::said(status));
-                log::warn!("Former worker ({pid}) exited with {said}");
+        for mut former in self.former.extract_if(.., |it| it.child.process.has_ended()) {
+            master_cli::lock(&self.cli_state).remove_worker(former.child.pid());
+            former.deregister(&self.events);
+            if let Ok(status) = former.child.process.wait() {
+                let (pid, cause) = (former.child.pid(), programs::describe_exit(status));
+                log::warn!("Former worker ({pid}) exited with {cause}");
             }
         }
     }
 
-    /// A new worker cannot serve: the one before goes on, if there is one.
-    pub(super) fn return_to_former(&mut self) -> bool {
+    /// Makes the newest former worker current again, because the new one cannot serve. Returns whether there was one.
+    fn reinstate_former(&mut self) -> bool {
         if self.former.is_empty() {
             return false;
         }
         let former = self.former.remove(0);
-        log::error!("the previous worker ({}) keeps serving", former.child.id());
-        let _ = self.events.deregister(&former.child);
-        let _ = self.events.deregister(&former.files);
-        if let Err(error) = former.watch(&self.events) {
-            log::warn!("worker {}: {error}", former.child.id());
+        log::error!("the previous worker ({}) keeps serving", former.child.pid());
+        former.deregister(&self.events);
+        if let Err(error) = former.register(&self.events) {
+            log::warn!("worker {}: {error}", former.child.pid());
         }
         self.has_served = true;
-        if let Ok(channel) = former.channel.try_clone() {
-            orders::lock(&self.overview).put_in_charge(former.child.id(), channel);
+        if let Ok(channel) = former.child.channel.try_clone() {
+            master_cli::lock(&self.cli_state).set_current_worker(former.child.pid(), channel);
         }
         self.worker = Some(former);
         true
     }
 
-    /// Goes by these settings, and starts the programs.
-    fn take_up(&mut self, duties: &Duties, reload: bool) {
-        self.max_reloads = duties.max_reloads;
-        self.outlives_programs = duties.outlives_programs;
-        for program in duties.programs.iter().filter(|it| !(reload && it.only_once)) {
+    /// Applies the master's settings and starts the programs.
+    fn apply_settings(&mut self, settings: &MasterSettings, is_reload: bool) {
+        self.max_reloads = settings.max_reloads;
+        self.no_exit_on_failure = settings.no_exit_on_failure;
+        for program in settings.programs.iter().filter(|it| !(is_reload && it.only_once)) {
             let started = self.programs.start(program, &self.events, PROGRAM);
-            // A wrong path must not end a proxy that serves.
-            if started.inspect_err(|error| log::error!("{error}")).is_err() && !reload {
+            // A wrong program path must not stop a proxy that is serving.
+            if started.inspect_err(|error| log::error!("{error}")).is_err() && !is_reload {
                 self.fail(1);
             }
-            if self.ending.is_some() {
+            if self.stopping.is_some() {
                 break;
             }
         }
-        orders::lock(&self.overview).programs = self.programs.shown();
+        master_cli::lock(&self.cli_state).programs = self.programs.entries();
     }
 
     fn reap_programs(&mut self) {
         let before = self.programs.len();
         let failed = self.programs.reap(&self.events);
         if self.programs.len() < before {
-            orders::lock(&self.overview).programs = self.programs.shown();
+            master_cli::lock(&self.cli_state).programs = self.programs.entries();
         }
         if let Some(code) = failed {
             self.fail(code);
         }
     }
 
-    /// A program failed, or no worker starts: stop everything, unless the file says otherwise.
+    /// Stops everything after a program has failed or no worker can start, unless `no-exit-on-failure` is set.
     fn fail(&mut self, code: u8) {
-        if self.ending.is_none() && !self.outlives_programs {
+        if self.stopping.is_none() && !self.no_exit_on_failure {
             log::error!("exit-on-failure: killing every processes with SIGTERM");
-            self.failed = Some(code);
-            self.ending = Some((Signal::Terminate, Some(self.events.now() + KILL_TIMEOUT)));
-            self.pass_on(Signal::Terminate);
+            self.failure_code = Some(code);
+            self.stopping = Some((Signal::Terminate, Some(self.events.now() + KILL_TIMEOUT)));
+            self.forward_signal(Signal::Terminate);
         }
     }
 
-    /// Writes what an authority has made for the worker. Whoever takes its place finds that too.
-    pub(super) fn keep_files(&mut self) {
+    /// Handles the worker's requests. A certificate that is written also goes into the record, for the next worker.
+    fn handle_worker_requests(&mut self) {
         let Some(worker) = &mut self.worker else { return };
-        let mut heard = Vec::new();
-        if !self.writable_paths.serve(&worker.files, &mut heard) {
-            let _ = self.events.deregister(&worker.files);
+        let mut requests = Vec::new();
+        if !self.writable_paths.serve(&worker.requests, &mut requests) {
+            let _ = self.events.deregister(&worker.requests);
         }
-        let has_written = heard.iter().any(|it| matches!(it, WorkerMessage::Written { .. }));
-        for it in heard {
+        let has_written = requests.iter().any(|it| matches!(it, WorkerRequest::Written { .. }));
+        for it in requests {
             match it {
-                WorkerMessage::Event(event) => self.history.hear(&event),
-                WorkerMessage::States(file) => self.states = Some(file),
-                // The master tells them itself.
-                WorkerMessage::Predecessor(_) => {}
-                WorkerMessage::Written { file, text } => {
-                    worker.is_unanswered = true;
-                    worker.confirm_file();
-                    let before = self.before.as_mut().map(|(generation, _)| generation);
-                    for generation in before.into_iter().chain([&mut self.generation]) {
+                WorkerRequest::Event(event) => self.journal.record_worker_event(&event),
+                WorkerRequest::States(file) => self.states = Some(file),
+                // The master signals the old processes itself.
+                WorkerRequest::StopOldProcess(_) => {}
+                WorkerRequest::Written { file, text } => {
+                    worker.awaits_confirmation = true;
+                    worker.confirm_write();
+                    let previous = self.previous.as_mut().map(|(generation, _)| generation);
+                    for generation in previous.into_iter().chain([&mut self.generation]) {
                         generation.record.rewrite(&file, text.as_bytes());
                     }
                 }
             }
         }
-        // The thread may have read the certificate before.
-        if has_written && self.renewal.take().is_some() {
-            self.begin_renewal();
+        // The refresh thread may have read the certificate before it was written.
+        if has_written && self.refresh.take().is_some() {
+            self.start_refresh();
         }
     }
 
-    fn hear_worker(&mut self) -> Result<(), String> {
+    fn handle_worker_messages(&mut self) -> Result<(), String> {
         loop {
             let Some(worker) = &mut self.worker else { return Ok(()) };
-            match worker.channel.receive() {
-                Ok(Incoming::Message { bytes, .. }) if bytes == SERVING => {
+            let Ok(Some(message)) = worker.child.receive(&self.events) else { return Ok(()) };
+            match &message[..] {
+                SERVING => {
                     worker.is_loading = false;
-                    self.serving()?;
-                    orders::confirm(&self.overview, Ok(()));
+                    self.handle_serving()?;
+                    master_cli::finish_reload(&self.cli_state, Ok(()));
                 }
-                Ok(Incoming::Message { bytes, .. }) if bytes == REFUSED => {
+                REFUSED => {
                     worker.is_loading = false;
-                    orders::lock(&self.overview).reloads.1 += 1;
-                    self.return_to_before();
+                    master_cli::lock(&self.cli_state).reloads.1 += 1;
+                    self.roll_back();
                     let reason = self.refusal.insert("see the log for the cause".to_owned());
-                    self.history.refused(reason.clone());
-                    tell_of_failure();
-                    orders::confirm(&self.overview, Err("see the log for the cause"));
+                    self.journal.reload_refused(reason.clone());
+                    notify_reload_failed();
+                    master_cli::finish_reload(&self.cli_state, Err("see the log for the cause"));
                 }
-                Ok(Incoming::Message { bytes, .. }) if bytes == HANGING => {
+                HANGING => {
                     worker.is_loading = false;
                     self.replace_hung_worker("has a hung thread");
                 }
-                // Somebody else has told it. We would end with it anyway, and our sockets take clients until then.
-                Ok(Incoming::Message { bytes, .. })
-                    if bytes == STOPPING && self.ending.is_none() =>
-                {
-                    self.obey(Signal::DumpData);
-                }
-                Ok(Incoming::Message { .. }) => {}
-                // The pidfd reports its end; until then there are no messages.
-                Ok(Incoming::Closed) => {
-                    let _ = self.events.deregister(&worker.channel);
-                    return Ok(());
-                }
-                Ok(Incoming::Empty) | Err(_) => return Ok(()),
+                // Another process has signalled the worker. The master would exit with it anyway, and its sockets would
+                // queue clients until then.
+                STOPPING if self.stopping.is_none() => self.handle_signal(Signal::DumpData),
+                _ => {}
             }
         }
     }
 
-    /// The worker serves the latest configuration.
-    fn serving(&mut self) -> Result<(), String> {
-        self.failed_starts = 0;
+    /// Handles the worker's report that it serves the latest configuration.
+    fn handle_serving(&mut self) -> Result<(), String> {
+        self.restarts.started();
         crate::called::show();
-        let is_reloaded = self.before.take().is_some();
-        let undone = self.undone.take().filter(|_| !is_reloaded);
-        if is_reloaded && !self.generation.is_renewal {
+        let is_reloaded = self.previous.take().is_some();
+        let rollback_reason = self.rollback_reason.take().filter(|_| !is_reloaded);
+        if is_reloaded && !self.generation.is_refresh {
             self.refusal = None;
         }
         if is_reloaded {
-            // It has the latest files, and a thread would bring the configuration before.
-            (self.is_replaced, self.renewal) = (false, None);
+            // The worker has the latest files, and a pending refresh would bring back the previous configuration.
+            (self.needs_refresh, self.refresh) = (false, None);
         }
-        self.history.serves(is_reloaded);
-        if let Some(duties) = self.next_duties.take().filter(|_| self.ending.is_none()) {
-            self.programs.retire(Signal::DumpData.number());
-            self.take_up(&duties, true);
+        self.journal.worker_serving(is_reloaded);
+        if let Some(settings) = self.pending_settings.take().filter(|_| self.stopping.is_none()) {
+            self.programs.signal_reload(Signal::DumpData.number());
+            self.apply_settings(&settings, true);
         }
-        // Before the former worker hears that it is to stop.
-        if let Some(watched) =
-            self.watched.as_mut().filter(|_| !self.is_behind && self.replacement.is_none())
-            && let Err(error) = watched.show()
+        // Publish the socket before the former worker is signalled to stop.
+        if let Some(tracking_socket) = self
+            .tracking_socket
+            .as_mut()
+            .filter(|_| !self.has_outdated_worker && self.replacement.is_none())
+            && let Err(error) = tracking_socket.publish()
         {
             log::error!("track_proxy cannot monitor this proxy: {error}");
-            self.watched = None;
+            self.tracking_socket = None;
         }
         if !self.has_served {
-            match self.ending.is_none().then(|| start::write_pid(&self.options)).transpose() {
-                // The file has our number from the program before, or that of who has stopped us.
+            match self.stopping.is_none().then(|| start::write_pid(&self.options)).transpose() {
+                // During an upgrade the file already has this pid, or that of the process that stopped this one.
                 Err(error) if !self.former.is_empty() => log::warn!("{error}"),
                 written => drop(written?),
             }
             self.has_served = true;
-            start::relieve(&self.options, None);
+            start::stop_old_processes(&self.options, None);
             for former in &self.former {
-                self.dismiss(former);
+                self.stop_former(former);
             }
-        } else if self.ending.is_none() {
-            start::renew_pid(&self.options);
-            self.end_overdue();
+        } else if self.stopping.is_none() {
+            start::restore_missing_pid(&self.options);
+            self.stop_overdue();
         }
         self.complete_replacement();
-        if matches!(self.upgrading, Some(Upgrading::Decided(_))) {
-            // The reload ends when the next program's worker serves.
+        if matches!(self.upgrading, Some(Upgrading::Approved(_))) {
+            // The reload is complete only when the next binary's worker serves.
             return Ok(());
         }
         log::info!("Loading success.");
-        // In the place of what a refused reload has left there.
+        // Clear the status that a refused reload has left.
         crate::systemd::status("");
         crate::systemd::ready();
         if let Some(starting) = self.starting.take() {
             starting.ready().map_err(|error| error.to_string())?;
         }
-        if let Some(reason) = undone {
-            orders::lock(&self.overview).reloads.1 += 1;
+        if let Some(reason) = rollback_reason {
+            master_cli::lock(&self.cli_state).reloads.1 += 1;
             log::error!("{reason}; the previous configuration is active: reload again");
-            self.stays(reason);
+            self.report_refusal(reason);
         } else if let (Some(reason), Some(worker)) = (&self.refusal, &self.worker) {
-            passing::tell_refusal(reason, &worker.channel);
-            tell_of_failure();
+            messages::send_refusal(reason, &worker.child.channel);
+            notify_reload_failed();
         }
-        if std::mem::take(&mut self.is_replaced) {
-            self.begin_renewal();
+        if std::mem::take(&mut self.needs_refresh) {
+            self.start_refresh();
         }
         sys::memory::give_back();
         Ok(())
     }
 
-    fn obey(&mut self, signal: Signal) {
-        self.history.signal(signal);
+    fn handle_signal(&mut self, signal: Signal) {
+        self.journal.signal_received(signal);
         match signal {
             Signal::Terminate | Signal::Interrupt => {
                 log::warn!("Exiting Master process...");
                 crate::systemd::stopping();
-                self.ending = Some((signal, Some(self.events.now() + KILL_TIMEOUT)));
-                self.pass_on(signal);
+                self.stopping = Some((signal, Some(self.events.now() + KILL_TIMEOUT)));
+                self.forward_signal(signal);
             }
             Signal::DumpData => {
                 log::warn!("Exiting Master process...");
                 crate::systemd::stopping();
-                self.ending.get_or_insert((signal, None));
-                // While any process has them open, clients would queue there.
+                self.stopping.get_or_insert((signal, None));
+                // While any process has the listening sockets open, clients would queue on them.
                 self.listeners = Listeners::default();
-                if let Some((_, listeners)) = &mut self.before {
+                if let Some((_, listeners)) = &mut self.previous {
                     *listeners = Listeners::default();
                 }
-                self.pass_on(signal);
+                self.forward_signal(signal);
             }
             Signal::Reload | Signal::DumpStats => self.reload(),
             Signal::Memory | Signal::Alarm | Signal::Profile => {}
-            _ => self.pass_on(signal),
+            _ => self.forward_signal(signal),
         }
     }
 
-    fn pass_on(&self, signal: Signal) {
-        if self.ending.is_some() {
+    fn forward_signal(&self, signal: Signal) {
+        if self.stopping.is_some() {
             self.programs.signal(signal.number());
         }
         for worker in self.worker.iter().chain(&self.former) {
@@ -694,16 +737,523 @@ impl Master {
         }
     }
 
-    fn return_to_before(&mut self) {
-        self.next_duties = None;
-        if let Some((generation, listeners)) = self.before.take() {
+    /// Returns to the previous configuration after a reload has failed.
+    fn roll_back(&mut self) {
+        self.pending_settings = None;
+        if let Some((generation, listeners)) = self.previous.take() {
             self.listeners.restore_permissions(&listeners);
             (self.generation, self.listeners) = (generation, listeners);
         }
     }
 }
 
-/// As HAProxy: 0 after a regular stop, 130 after an interrupt.
+/// Reloads: the master rereads the files and sends the new configuration to the worker, or executes the installed binary
+/// if that or a library has changed.
+impl Master {
+    /// Schedules a reload. If the files are invalid, nothing changes.
+    fn reload(&mut self) {
+        if self.stopping.is_some() {
+            return;
+        }
+        log::info!("Reloading HAProxy");
+        crate::systemd::reloading();
+        if let Some(worker) = self.worker.as_ref().filter(|it| it.is_loading) {
+            let pid = worker.child.pid();
+            log::info!("the reload is waiting for worker {pid} to load the previous configuration");
+        }
+        self.is_reload_due = true;
+    }
+
+    /// Runs one reload at a time: the worker's response does not identify its reload, and after an upgrade the next
+    /// binary assumes that the newest worker is serving. Reloads that are requested meanwhile are merged into one.
+    fn advance_reload(&mut self) {
+        self.advance_upgrade();
+        let is_busy = self.is_loading() || self.upgrading.is_some() || self.stopping.is_some();
+        if is_busy || !std::mem::take(&mut self.is_reload_due) {
+            return;
+        }
+        // The previous binary's worker may not understand this master's messages, and has other sockets.
+        if self.has_outdated_worker || sys::process::is_outdated() || has_outdated_libraries() {
+            match UpgradeCheck::start(
+                &crate::called::name(),
+                &self.directory,
+                &[],
+                &self.events,
+                UPGRADE_CHECK,
+            ) {
+                Ok(check) => return self.upgrading = Some(Upgrading::Checking(check)),
+                Err(reason) => log_upgrade_error(&reason),
+            }
+        }
+        self.reload_files();
+    }
+
+    /// Executes the installed binary once its check has passed.
+    fn advance_upgrade(&mut self) {
+        let is_loading = self.is_loading();
+        let result = match &mut self.upgrading {
+            Some(Upgrading::Checking(check)) => check.poll_result(&self.events),
+            Some(Upgrading::Approved(program)) => (!is_loading).then(|| Ok(program.clone())),
+            None => None,
+        };
+        let Some(result) = result else { return };
+        let was_checking = matches!(self.upgrading.take(), Some(Upgrading::Checking(_)));
+        if self.stopping.is_some() {
+            return;
+        }
+        self.handle_worker_requests();
+        // Another reload is due and the check may have seen older files, so the check is repeated. The files are loaded
+        // without waiting for it, because reloads may keep arriving faster than checks finish.
+        if self.is_reload_due {
+            if was_checking && !self.is_loading() && !self.has_outdated_worker {
+                self.reload_files();
+            }
+            return;
+        }
+        match result {
+            Ok(program) if was_checking && self.send_last_configuration() => {
+                return self.upgrading = Some(Upgrading::Approved(program));
+            }
+            Ok(program) => log_upgrade_error(&self.exec_upgrade(&program, was_checking)),
+            Err(reason) => log_upgrade_error(&reason),
+        }
+        match self.is_loading() {
+            true => self.is_reload_due = true,
+            false => self.reload_files(),
+        }
+    }
+
+    /// Reloads the old worker before an upgrade, because only a worker that has both configurations knows which server
+    /// states survive the change. Returns `false` if that is impossible, for example because of a keyword that only the
+    /// new binary knows.
+    fn send_last_configuration(&mut self) -> bool {
+        let can_load = self.worker.is_some() && !self.is_loading() && !self.has_outdated_worker;
+        let Some(Ok(prepared)) = can_load.then(|| self.reread(Recorder::default())) else {
+            return false;
+        };
+        if self.needs_replacement(&prepared.0.config) {
+            // The next binary's worker is the replacement, and starts with the states in the configuration. An
+            // intermediate worker would have to pass on stick tables that it is still learning.
+            return false;
+        }
+        self.switch_generation(prepared, false).is_ok()
+    }
+
+    fn is_loading(&self) -> bool {
+        let is_worker_pending = self.replacement.is_some() && self.previous.is_some();
+        self.worker.as_ref().map_or(is_worker_pending, |it| it.is_loading)
+    }
+
+    /// Reloads without executing another binary.
+    fn reload_files(&mut self) {
+        // A client that requests a reload from now on may have changed a file that was already read, so it waits for
+        // the next one.
+        let waiting = {
+            let mut cli_state = master_cli::lock(&self.cli_state);
+            cli_state.start_reload();
+            self.is_hard = std::mem::take(&mut cli_state.is_hard);
+            std::mem::take(&mut cli_state.waiting)
+        };
+        let result = self.load_new_configuration();
+        self.is_hard = false;
+        if let Err(error) = &result {
+            log::error!("{error}; the running configuration stays active");
+        }
+        // Rebind the master CLI, in case a socket file was removed.
+        if let Err(error) =
+            master_cli::listen(&self.options.master_api, &mut self.cli_listeners, &self.cli_state)
+        {
+            log::warn!("-S: {error}");
+        }
+        // Release the memory used for parsing: the worker now needs as much, in addition to its old configuration.
+        sys::memory::give_back();
+        {
+            let mut cli_state = master_cli::lock(&self.cli_state);
+            let counts = &mut cli_state.reloads;
+            *counts = (counts.0 + 1, if result.is_ok() { 0 } else { counts.1 + 1 });
+            match &result {
+                Ok(()) => cli_state.unconfirmed.extend(waiting),
+                Err(error) => cli_state.respond(waiting, Err(error)),
+            }
+        }
+        if let Err(error) = result {
+            self.report_refusal(error);
+        }
+    }
+
+    /// Reports a refused reload to the journal, the worker (for its clients) and the service manager.
+    fn report_refusal(&mut self, reason: String) {
+        self.record_refusal(reason);
+        notify_reload_failed();
+    }
+
+    /// Reports a refused reload to the journal and the worker.
+    fn record_refusal(&mut self, reason: String) {
+        if let Some(worker) = &self.worker {
+            messages::send_refusal(&reason, &worker.child.channel);
+        }
+        self.refusal = Some(reason.clone());
+        self.journal.reload_refused(reason);
+    }
+
+    fn load_new_configuration(&mut self) -> Result<(), String> {
+        let prepared = self.reread(Recorder::default())?;
+        let confinement = self.generation.confinement.next(&prepared.0.config);
+        if let Some(error) = confinement.start_error() {
+            let text = format!("cannot start a new worker: {error}");
+            if confinement != self.generation.confinement {
+                prepared.2.restore_permissions(&self.listeners);
+                return Err(text);
+            }
+            // The active configuration has the same problem, and the reload may bring new certificates.
+            log::warn!("{text}");
+        }
+        let loaded = self.switch_generation(prepared, false)?;
+        self.pending_settings = Some(MasterSettings::of(&loaded.config));
+        Ok(())
+    }
+
+    fn reread(&mut self, recorder: Recorder<impl Environment>) -> Result<Prepared, String> {
+        if let Some(directory) = &self.options.directory {
+            // `-C`: a deployment may have replaced the directory.
+            std::env::set_current_dir(self.directory.join(directory)).map_err(|error| {
+                format!("Could not change to directory {} : {error}", directory.display())
+            })?;
+        }
+        let started_at = self.events.now();
+        let prepared = prepare(&self.options, recorder, &self.listeners);
+        self.read_duration = self.events.now() - started_at;
+        prepared
+    }
+
+    /// Makes this configuration the current one, and sends it to the worker.
+    fn switch_generation(
+        &mut self,
+        prepared: Prepared,
+        is_refresh: bool,
+    ) -> Result<start::LoadedConfig, String> {
+        let (loaded, record, listeners) = prepared;
+        let mut generation = Generation::new(self.options.clone(), record, &listeners);
+        generation.is_refresh = is_refresh;
+        generation.confinement = self.generation.confinement.next(&loaded.config);
+        self.writable_paths.add(&loaded.config);
+        self.start_replacement(&loaded.config);
+        if let Some(worker) = &mut self.worker {
+            let now = self.events.now();
+            // A worker whose channel stays full is hung, and is replaced like any other that does not respond.
+            if let Err(error) = generation.send(&listeners, &self.listeners, &worker.child.channel)
+                && error.kind() != io::ErrorKind::TimedOut
+            {
+                return Err(format!("the worker does not respond: {error}"));
+            }
+            (worker.is_loading, worker.hang_timer) = (true, Some(HangTimer::start(now)));
+            worker.is_reloaded |= !is_refresh;
+        }
+        let last = std::mem::replace(&mut self.generation, generation);
+        let bound = std::mem::replace(&mut self.listeners, listeners);
+        // Compare the files only now: it takes time, and the worker need not wait for it.
+        let before = last.record.configuration(&self.options.files);
+        self.previous.get_or_insert((last, bound));
+        self.journal.reload_sent(&self.options, &before, &self.generation.record);
+        Ok(loaded)
+    }
+}
+
+/// Worker replacement: a reload that starts a new worker, as HAProxy always does. The old worker serves until the new one
+/// is ready.
+///
+/// This is needed when scripts open files or run commands while loading (the running worker has dropped privileges and
+/// is in its `chroot`), when the worker hangs, when its [`Confinement`] changes, or when the configuration requests it.
+impl Master {
+    /// Whether this configuration requests a new worker, or the running worker could not load it as the master did.
+    fn needs_replacement(&self, config: &Config) -> bool {
+        self.is_hard || config.global.renews_worker || self.replacement_reason(config).is_some()
+    }
+
+    /// Why the running worker cannot take this configuration.
+    fn replacement_reason(&self, config: &Config) -> Option<&'static str> {
+        let confinement = self.generation.confinement.next(config);
+        if confinement != self.generation.confinement {
+            return Some("privileges, chroot, threads or namespaces changed");
+        }
+        let uses_system = config.global.scripts.as_ref().is_some_and(|it| it.have_used_system());
+        (uses_system && confinement.hides_files())
+            .then_some("a Lua script opens files or runs commands while loading")
+    }
+
+    /// Demotes the running worker, if this configuration needs a new one.
+    fn start_replacement(&mut self, config: &Config) {
+        if self.needs_replacement(config) && self.worker.is_some() {
+            if let Some(reason) =
+                self.replacement_reason(config).filter(|_| !config.global.renews_worker)
+            {
+                log::info!("{reason}: starting a new worker");
+            }
+            self.demote_worker();
+        }
+    }
+
+    /// Starts a new worker for the configuration that the running one cannot load.
+    fn replace_hung_worker(&mut self, symptom: &str) {
+        let Some(worker) = self.worker.as_ref().filter(|_| self.stopping.is_none()) else { return };
+        log::error!("worker {} {symptom}: starting a new worker", worker.child.pid());
+        self.demote_worker();
+    }
+
+    /// When [`Self::handle_hung_workers`] is due.
+    fn hang_timeout(&self) -> Option<u64> {
+        let timers = self.worker.iter().chain(&self.former).filter_map(Worker::running_hang_timer);
+        timers.map(HangTimer::poll_timeout).min()
+    }
+
+    /// Kills or replaces workers that have not responded to a reload in time.
+    fn handle_hung_workers(&mut self) {
+        let now = self.events.now();
+        for timer in
+            self.worker.iter_mut().chain(&mut self.former).filter_map(|it| it.hang_timer.as_mut())
+        {
+            timer.tick(now);
+        }
+        let is_hung = |it: &Worker| {
+            it.running_hang_timer().is_some_and(|timer| timer.has_expired(self.read_duration))
+        };
+        if let Some(index) = self.former.iter().position(is_hung) {
+            let former = &mut self.former[index];
+            former.hang_timer = None;
+            // A hung worker handles no signals either, and its other threads may keep accepting clients.
+            if matches!(former.child.channel.receive(), Ok(Incoming::Empty)) {
+                kill(former);
+            }
+        } else if self.awaited_worker().is_some_and(is_hung) {
+            match (&self.replacement, &mut self.worker) {
+                (Some(_), Some(new)) => kill(new),
+                _ => self.replace_hung_worker("does not respond"),
+            }
+        }
+    }
+
+    /// The worker whose response to a reload is limited in time. A new worker has no limit unless the next reload waits
+    /// for it.
+    fn awaited_worker(&self) -> Option<&Worker> {
+        let is_urgent = self.replacement.is_none() || self.is_reload_due;
+        self.worker
+            .as_ref()
+            .filter(|_| self.previous.is_some() && self.stopping.is_none() && is_urgent)
+    }
+
+    /// Makes the current worker the first former one. It keeps serving until a new worker does.
+    fn demote_worker(&mut self) {
+        let Some(mut worker) = self.worker.take() else { return };
+        worker.hang_timer = None;
+        let _ = self.events.deregister(&worker.child.channel);
+        let _ = self.events.deregister(&worker.requests);
+        let (pid, is_hard) = (worker.child.pid(), self.is_hard);
+        self.replacement =
+            Some(Replacement { pid, is_hard, tracking_socket: TrackingSocket::unpublished() });
+        self.former.insert(0, worker);
+    }
+
+    /// Stops the old worker gracefully, now that the new one serves.
+    fn complete_replacement(&mut self) {
+        let Some(Replacement { pid, is_hard, tracking_socket }) = self.replacement.take() else {
+            return;
+        };
+        // The new worker does not listen on the old tracking socket. If it has none, it gets one as soon as that can be
+        // created.
+        let old = self.tracking_socket.take();
+        match tracking_socket.map(|new| new.publish_over(old)).transpose() {
+            Ok(published) => self.tracking_socket = published,
+            Err(error) => log::error!("track_proxy cannot monitor this proxy: {error}"),
+        }
+        // If the master is stopping, it has already signalled the old worker.
+        let old = self.former.first().filter(|it| it.child.pid() == pid && self.stopping.is_none());
+        if let Some(old) = old {
+            self.stop_former(old);
+            self.former[0].hang_timer = Some(HangTimer::start(self.events.now()));
+        }
+        for old in self.former.iter().filter(|_| is_hard) {
+            log::warn!("hard-reload: closing the connections of worker {}", old.child.pid());
+            let _ = old.child.process.signal(Signal::Terminate.number());
+        }
+    }
+
+    /// Stops a former worker: after its last client, or at once if it has exceeded `mworker-max-reloads`.
+    fn stop_former(&self, old: &Worker) {
+        let mut signal = Signal::DumpData;
+        if self.is_overdue(old) {
+            let pid = old.child.pid();
+            log::warn!("worker {pid} exceeded mworker-max-reloads: closing its connections");
+            signal = Signal::Terminate;
+        }
+        // Registering fails if an earlier call has already done it.
+        let _ = self.events.register(&old.requests, FORMER_REQUEST, Interest::Readable);
+        let _ = old.signal(signal);
+    }
+
+    /// Binds the sockets with which former workers serve their last UDP and QUIC clients.
+    fn handle_former_requests(&self) {
+        let (writable_paths, replaced) =
+            (self.writable_paths.without_files(), self.replacement.as_ref().map(|it| it.pid));
+        for former in self.former.iter().filter(|it| Some(it.child.pid()) != replaced) {
+            if !writable_paths.serve(&former.requests, &mut Vec::new()) {
+                let _ = self.events.deregister(&former.requests);
+            }
+        }
+    }
+
+    /// Stops former workers that have outlived too many reloads. [`Self::complete_replacement`] stops the one being
+    /// replaced.
+    fn stop_overdue(&self) {
+        let replaced = self.replacement.as_ref().map(|it| it.pid);
+        let others = self.former.iter().filter(|it| Some(it.child.pid()) != replaced);
+        others.filter(|it| self.is_overdue(it)).for_each(|it| self.stop_former(it));
+    }
+
+    fn is_overdue(&self, old: &Worker) -> bool {
+        let outlived = master_cli::lock(&self.cli_state).outlived(old.child.pid());
+        self.max_reloads.is_some_and(|max| outlived > max)
+    }
+
+    /// Handles a new worker that exited before it served. Returns whether the old one is current again.
+    fn cancel_replacement(&mut self) -> bool {
+        let Some(replacement) = self.replacement.take() else { return false };
+        match self.former.first().filter(|it| it.child.pid() == replacement.pid) {
+            // The old worker may still apply the abandoned configuration, so the next worker replaces it.
+            Some(old) if old.is_loading => self.replacement = Some(replacement),
+            Some(_) => return self.reinstate_former(),
+            None => {}
+        }
+        false
+    }
+}
+
+/// File refresh for a worker that replaces a dead one. Since the last reload, certificates, maps and lists may have been
+/// updated on disk and through the old worker's runtime API. A thread reads them, because the disk or file server may hang.
+impl Master {
+    /// Refreshes the files before a worker starts: the waiting clients must not meet an outdated certificate or CRL.
+    fn refresh_before_start(&mut self) {
+        self.start_refresh();
+        match self.receive_refresh(READ_TIMEOUT) {
+            Some(record) if record.has_same_files(&self.generation.record) => {
+                self.needs_refresh = false;
+            }
+            Some(record) => self.send_refreshed_files(&record),
+            None => {
+                log::warn!("timed out reading the files: the new worker will receive them later");
+            }
+        }
+    }
+
+    /// Starts a thread that rereads the files, unless one is still running.
+    fn start_refresh(&mut self) {
+        self.refresh =
+            self.refresh.take().filter(|it| matches!(it.try_recv(), Err(TryRecvError::Empty)));
+        if self.refresh.is_some() {
+            return;
+        }
+        let active = self.previous.as_ref().map_or(&self.generation, |it| &it.0);
+        let config_paths = self.options.files.clone();
+        let mut record = active.record.without_auxiliary_files(&config_paths);
+        let directory = self.options.directory.as_ref().map(|it| self.directory.join(it));
+        let (done, refresh) = channel();
+        let reader = std::thread::Builder::new().name("files".to_owned()).spawn(move || {
+            let started_at = Instant::now();
+            if let Some(directory) = directory {
+                // `-C`: a deployment may have replaced the directory.
+                let _ = std::env::set_current_dir(directory);
+            }
+            record.refresh(&config_paths);
+            // If a read hung, the files that were read before it may be hours old.
+            if started_at.elapsed() > READ_TIMEOUT {
+                record.refresh(&config_paths);
+            }
+            let _ = done.send(record);
+        });
+        match reader {
+            Ok(_) => self.refresh = Some(refresh),
+            Err(error) => log::error!("cannot start a thread to read files: {error}"),
+        }
+    }
+
+    /// When [`Self::advance_refresh`] is due.
+    fn refresh_timeout(&self) -> Option<u64> {
+        self.refresh.as_ref().map(|_| self.events.now() + REFRESH_POLL_INTERVAL)
+    }
+
+    /// Sends files that arrived late to the worker, unless it is loading a configuration.
+    fn advance_refresh(&mut self) {
+        let is_serving = self.worker.as_ref().is_some_and(|it| !it.is_loading);
+        if !is_serving || self.upgrading.is_some() || self.stopping.is_some() {
+            return;
+        }
+        let Some(record) = self.receive_refresh(Duration::ZERO) else { return };
+        if !record.has_same_files(&self.generation.record) {
+            self.send_refreshed_files(&record);
+        }
+        drop(record);
+        sys::memory::give_back();
+    }
+
+    /// The refresh thread's result, if it arrives within `timeout`.
+    fn receive_refresh(&mut self, timeout: Duration) -> Option<Record> {
+        let result = self.refresh.as_ref()?.recv_timeout(timeout);
+        if !matches!(result, Err(RecvTimeoutError::Timeout)) {
+            self.refresh = None;
+        }
+        result.ok()
+    }
+
+    fn send_refreshed_files(&mut self, record: &Record) {
+        log::info!("files have changed since the last reload: sending them to the new worker");
+        let config_paths = self.options.files.clone();
+        let recorder = Recorder::new(Refreshed { record, config_paths: &config_paths });
+        if let Err(error) = self.reread(recorder).and_then(|it| self.switch_generation(it, true)) {
+            log::error!("{error}; the worker keeps the files from the last reload");
+        }
+    }
+}
+
+/// Reads the configuration through `recorder`, and binds the addresses that are not in `bound` yet.
+///
+/// # Errors
+/// The reason for refusing the reload.
+fn prepare(
+    options: &Options,
+    recorder: Recorder<impl Environment>,
+    bound: &Listeners,
+) -> Result<Prepared, String> {
+    let loaded = sys::panics::contained(|| start::read_config(options, &recorder))
+        .unwrap_or_else(Err)
+        .map_err(|error| format!("Loading failure! {error}"))?;
+    // A file without listeners is more likely truncated than intended.
+    if !loaded.config.listens() && bound.iter().next().is_some() {
+        return Err("Loading failure! There is nothing to listen on".to_owned());
+    }
+    let virtual_ips = VirtualIps::new(options);
+    let expected = |address| virtual_ips.is_virtual_ip(address);
+    let listeners = listen::bind_again(&loaded.config, bound, &expected).map_err(|errors| {
+        errors.iter().map(|it| virtual_ips.explain(it)).collect::<Vec<_>>().join("; ")
+    })?;
+    Ok((loaded, recorder.into_record(), listeners))
+}
+
+/// Notifies the service manager that a reload was refused.
+fn notify_reload_failed() {
+    crate::systemd::status("the last reload failed: the previous configuration is still in use");
+    crate::systemd::ready();
+}
+
+fn log_upgrade_error(reason: &str) {
+    log::error!("{reason}; version {} keeps running", env!("CARGO_PKG_VERSION"));
+}
+
+fn kill(worker: &mut Worker) {
+    log::error!("worker {} is hung: killing it", worker.child.pid());
+    worker.hang_timer = None;
+    let _ = worker.child.kill();
+}
+
+/// The master's exit status, as in HAProxy: 0 after a regular stop, 130 after an interrupt.
 fn exit_code(signal: Signal) -> u8 {
     match signal {
         Signal::DumpData | Signal::Terminate => 0,

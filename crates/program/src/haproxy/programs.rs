@@ -1,7 +1,7 @@
 //! `program` sections: processes that the master starts alongside the worker, restarts on reload and stops.
 
 use std::ffi::{OsStr, OsString};
-use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, RawFd};
+use std::os::fd::RawFd;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 use std::time::Instant;
@@ -10,23 +10,27 @@ use haproxy_cfg::model::section::Program;
 use sys::event_loop::{EventLoop, Interest, Token};
 use sys::process::{Child, Command, Credentials, Group, Stdio, in_path};
 
-/// What runs.
+use crate::process::upgrade::{Handover, inherit_process};
+
+/// A program that crosses a live upgrade: its name, pid and pidfd.
+pub(super) type InheritedProgram = (String, u32, RawFd);
+
+/// The running programs.
 #[derive(Debug, Default)]
 pub(super) struct Programs(Vec<Running>);
 
-/// One of them.
 #[derive(Debug)]
 struct Running {
     name: String,
     child: Child,
     since: Instant,
-    /// So many reloads have told it to stop.
+    /// The number of reloads that have signalled the program to stop.
     outlived: u32,
 }
 
-/// A program's state for clients of the runtime API.
+/// A program as the master CLI shows it.
 #[derive(Clone, Debug)]
-pub(super) struct Shown {
+pub(super) struct ProgramEntry {
     pub(super) name: String,
     pub(super) pid: u32,
     pub(super) since: Instant,
@@ -34,7 +38,7 @@ pub(super) struct Shown {
 }
 
 impl Programs {
-    /// Starts one more.
+    /// Starts a program. `events` reports its exit with `token`.
     pub(super) fn start(
         &mut self,
         program: &Program,
@@ -51,57 +55,55 @@ impl Programs {
         Ok(())
     }
 
-    /// Programs of the master before, which are stopping.
-    pub(super) fn adopt(
+    /// Takes over the programs of the previous binary, which has already signalled them to stop.
+    pub(super) fn inherit(
         &mut self,
-        all: impl Iterator<Item = (String, Child)>,
+        programs: &[InheritedProgram],
         events: &EventLoop,
         token: Token,
     ) {
-        for (name, child) in all {
-            if events.register(&child, token, Interest::Readable).is_ok() {
-                self.0.push(Running { name, child, since: Instant::now(), outlived: 1 });
+        for (name, pid, pidfd) in programs {
+            if let Ok(child) = inherit_process(*pid, *pidfd)
+                && events.register(&child, token, Interest::Readable).is_ok()
+            {
+                self.0.push(Running {
+                    name: name.clone(),
+                    child,
+                    since: Instant::now(),
+                    outlived: 1,
+                });
             }
         }
     }
 
-    /// What [`Self::adopt`] needs: name, pid, descriptor.
-    pub(super) fn inheritance(&self) -> Vec<(String, u32, RawFd)> {
-        let of = |it: &Running| (it.name.clone(), it.child.id(), it.child.as_fd().as_raw_fd());
-        self.0.iter().map(of).collect()
+    /// Passes the programs on to the next binary.
+    pub(super) fn hand_over<'a>(&'a self, handover: &mut Handover<'a>) -> Vec<InheritedProgram> {
+        self.0.iter().map(|it| (it.name.clone(), it.child.id(), handover.keep(&it.child))).collect()
     }
 
-    /// The descriptors of the processes.
-    pub(super) fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
-        self.0.iter().map(|running| running.child.as_fd())
-    }
-
-    /// On reload: tells the programs of earlier configurations to stop. One that stays hears of each reload in this way, as
-    /// the Data Plane API does.
-    pub(super) fn retire(&mut self, signal: i32) {
+    /// Signals the programs of earlier configurations to stop. A program that keeps running, such as the Data Plane
+    /// API, learns of each reload this way.
+    pub(super) fn signal_reload(&mut self, signal: i32) {
         for running in &mut self.0 {
             running.outlived += 1;
-            tell(running, signal);
+            send_signal(running, signal);
         }
     }
 
-    /// Sends a signal to all.
+    /// Sends a signal to every program.
     pub(super) fn signal(&self, signal: i32) {
-        self.0.iter().for_each(|running| tell(running, signal));
+        self.0.iter().for_each(|running| send_signal(running, signal));
     }
 
-    /// How many there are.
     pub(super) fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// None is left.
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Removes programs that have ended. Returns the exit status if a program failed that should be
-    /// running.
+    /// Reaps programs that have exited. Returns the exit status if a program of the current configuration has failed.
     pub(super) fn reap(&mut self, events: &EventLoop) -> Option<u8> {
         let mut failed = None;
         self.0.retain_mut(|running| {
@@ -112,10 +114,13 @@ impl Programs {
             let Ok(status) = running.child.wait() else { return false };
             let (kind, pid) =
                 (if running.outlived > 0 { "Former" } else { "Current" }, running.child.id());
-            let text =
-                format!("{kind} program '{}' ({pid}) exited with {}", running.name, said(status));
-            match code(status) {
-                // SIGINT and SIGTERM: somebody has stopped it on purpose.
+            let text = format!(
+                "{kind} program '{}' ({pid}) exited with {}",
+                running.name,
+                describe_exit(status)
+            );
+            match exit_code(status) {
+                // 130 and 143 are SIGINT and SIGTERM: the program was stopped on purpose.
                 0 | 130 | 143 => log::warn!("{text}"),
                 _ if running.outlived > 0 => log::warn!("{text}"),
                 code => {
@@ -128,17 +133,17 @@ impl Programs {
         failed
     }
 
-    /// For `show proc`.
-    pub(super) fn shown(&self) -> Vec<Shown> {
-        let show = |it: &Running| {
+    /// The entries for `show proc`.
+    pub(super) fn entries(&self) -> Vec<ProgramEntry> {
+        let entry = |it: &Running| {
             let (name, pid) = (it.name.clone(), it.child.id());
-            Shown { name, pid, since: it.since, outlived: it.outlived }
+            ProgramEntry { name, pid, since: it.since, outlived: it.outlived }
         };
-        self.0.iter().map(show).collect()
+        self.0.iter().map(entry).collect()
     }
 }
 
-fn tell(running: &Running, signal: i32) {
+fn send_signal(running: &Running, signal: i32) {
     if let Err(error) = running.child.signal(signal) {
         log::warn!("cannot send signal {signal} to program '{}': {error}", running.name);
     }
@@ -151,7 +156,7 @@ fn spawn(program: &Program) -> Result<Child, String> {
         .name(name)
         .args(arguments)
         .group(Group::Inherit)
-        // An agent or a server may get as many connections as we have.
+        // An agent or a server may get as many connections as the proxy has.
         .keeps_limits()
         .stdin(Stdio::Inherit)
         .stdout(Stdio::Inherit)
@@ -166,13 +171,13 @@ fn spawn(program: &Program) -> Result<Child, String> {
 }
 
 /// As in a shell: 128 plus the signal number if there is no exit status.
-pub(super) fn code(status: ExitStatus) -> u8 {
+pub(super) fn exit_code(status: ExitStatus) -> u8 {
     let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default());
     u8::try_from(code).unwrap_or(u8::MAX)
 }
 
-/// `code 143 (Terminated)`
-pub(super) fn said(status: ExitStatus) -> String {
+/// An exit status in HAProxy's words: `code 143 (Terminated)`.
+pub(super) fn describe_exit(status: ExitStatus) -> String {
     let cause = match status.signal() {
         None => "Exit",
         Some(1) => "Hangup",
@@ -184,10 +189,10 @@ pub(super) fn said(status: ExitStatus) -> String {
         Some(15) => "Terminated",
         Some(_) => "Signal",
     };
-    format!("code {} ({cause})", code(status))
+    format!("code {} ({cause})", exit_code(status))
 }
 
-/// Its environment, each as `NAME=VALUE`. Only the master talks to systemd.
+/// The program's environment, as `NAME=VALUE`. Only the master may notify systemd.
 fn variables(program: &Program) -> impl Iterator<Item = OsString> {
     let inherited = std::env::vars_os().filter(|(name, _)| name != "NOTIFY_SOCKET");
     let all = program.environment.all(inherited).into_iter();

@@ -15,7 +15,7 @@
 //! | the properties of each role | `kind` |
 //! | the roles' listening sockets | `sockets` |
 //! | scheduled reloads | `schedule` |
-//! | restart backoff | `respawn` |
+//! | restart backoff | [`crate::process::restart`] |
 //! | reloads | `reload`, `settings` |
 //! | looking up users, scripts and keys | `queries` |
 //! | requests and commands from the API | `orders` |
@@ -28,9 +28,7 @@ pub(crate) mod kind;
 pub(crate) mod orders;
 mod process;
 pub(crate) mod queries;
-pub(crate) use process::ROLE_WORD;
 mod reload;
-mod respawn;
 mod role;
 mod roles;
 mod schedule;
@@ -150,7 +148,7 @@ pub(crate) struct Supervisor {
 pub(crate) fn run(mut options: Options) -> u8 {
     sys::signals::put_off(&[Signal::Reload, Signal::DumpData, Signal::DumpStats, Signal::DumpJson]);
     sys::limits::remember();
-    let predecessor = match Predecessor::take() {
+    let predecessor = match crate::process::upgrade::take_handover::<Predecessor>() {
         Ok(predecessor) => predecessor,
         Err(error) => {
             start_logging(&options, "Keepalived");
@@ -159,8 +157,6 @@ pub(crate) fn run(mut options: Options) -> u8 {
         }
     };
     if let Some(predecessor) = &predecessor {
-        // Without it only relative paths go astray, and the error will name them.
-        let _ = std::env::set_current_dir(&predecessor.directory);
         options.detail = predecessor.detail;
         options.config_id.clone_from(&predecessor.config_id);
     }

@@ -37,7 +37,7 @@ Usage : haproxy [-f <cfgfile|cfgdir>]* [ -vdVD ] [ -n <maxconn> ] [ -p <pidfile>
 /// HAProxy's features that scripts ask for and that are missing here.
 const ABSENT: [&str; 7] = ["51DEGREES", "DEVICEATLAS", "LUA", "OT", "QUIC", "WURFL", "ZLIB"];
 
-/// `-v`, and with `long` `-vv`.
+/// The output of `-v`, or with `long` that of `-vv`.
 pub(super) fn version(long: bool) -> String {
     let mut text = format!(
         "HAProxy version {0}-standfast{1} 2026/12/17 - Standfast {1}, replacing HAProxy\n\
@@ -45,7 +45,7 @@ pub(super) fn version(long: bool) -> String {
          Running on: {2}\n",
         haproxy_cfg::VERSION,
         env!("CARGO_PKG_VERSION"),
-        system(),
+        uname(),
     );
     if long {
         let mut features = String::new();
@@ -90,14 +90,14 @@ pub(super) fn version(long: bool) -> String {
     text
 }
 
-/// `-dK`.
+/// The output of `-dK`.
 pub(super) fn keywords() -> String {
     let mut text = "# List of registered configuration keywords:\n".to_owned();
-    for (place, mut names) in haproxy_cfg::keywords() {
+    for (section, mut names) in haproxy_cfg::keywords() {
         names.sort_unstable();
-        text.push_str(&format!("{place}\n"));
-        for (name, acted_on) in names {
-            let remark = if acted_on { "" } else { "  (no effect here)" };
+        text.push_str(&format!("{section}\n"));
+        for (name, has_effect) in names {
+            let remark = if has_effect { "" } else { "  (no effect here)" };
             text.push_str(&format!("\t{name}{remark}\n"));
         }
     }
@@ -105,7 +105,7 @@ pub(super) fn keywords() -> String {
 }
 
 /// The output of `uname -srvm`.
-fn system() -> String {
+fn uname() -> String {
     let read =
         |name| std::fs::read_to_string(format!("/proc/sys/kernel/{name}")).unwrap_or_default();
     format!(

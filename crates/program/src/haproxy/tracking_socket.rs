@@ -11,61 +11,61 @@ use std::path::{Path, PathBuf};
 use status::proxy::{DIRECTORY, is_socket_name, socket_name};
 use sys::channel::Channel;
 
-use super::passing::WATCH_SOCKET;
+use super::messages::TRACKING_SOCKET;
 
-/// The socket. Its file goes with it, if we may still remove it; the next proxy removes it otherwise.
+/// The listening socket. Dropping it removes its file if that is still permitted; otherwise the next proxy removes the
+/// file.
 #[derive(Debug)]
-pub(super) struct WatchSocket {
+pub(super) struct TrackingSocket {
     pub(super) listener: UnixListener,
     path: PathBuf,
 }
 
-impl WatchSocket {
-    /// Listens. `None`: nobody can track this proxy, which the log says.
+impl TrackingSocket {
+    /// Creates and publishes the socket. `None` means that this proxy cannot be tracked, which is logged.
     pub(super) fn listen() -> Option<Self> {
         let listening = Self::listen_in(Path::new(DIRECTORY));
-        // An ordinary user's proxy has no place there, and needs none.
+        // An ordinary user's proxy cannot write to that directory, and does not need to.
         listening.inspect_err(|error| log::debug!("track_proxy: {DIRECTORY}: {error}")).ok()
     }
 
-    /// One that nobody finds until it takes the place of another.
-    pub(super) fn hidden() -> Option<Self> {
-        Self::hidden_in(Path::new(DIRECTORY)).ok()
+    /// Creates a socket under a hidden name. Trackers do not find it until it is published.
+    pub(super) fn unpublished() -> Option<Self> {
+        Self::unpublished_in(Path::new(DIRECTORY)).ok()
     }
 
-    /// Whether a socket has this process's name: after an upgrade that of the program before.
-    pub(super) fn is_shown() -> bool {
+    /// Whether a socket is published for this pid. After an upgrade it is that of the previous binary.
+    pub(super) fn is_published() -> bool {
         Path::new(DIRECTORY).join(socket_name(std::process::id())).exists()
     }
 
-    /// Makes a new one if there is none or its file was deleted, and passes it to the worker at the other end of this
-    /// channel.
+    /// Creates a new socket if there is none or its file was deleted, and sends it to the worker.
     pub(super) fn restore(current: &mut Option<Self>, worker: &Channel) -> io::Result<()> {
         if let Some(socket) = current.as_ref()
             && socket.path.try_exists()?
         {
             return Ok(());
         }
-        let new = Self::hidden_in(Path::new(DIRECTORY))?;
-        worker.send(WATCH_SOCKET, &[new.listener.as_fd()])?;
+        let new = Self::unpublished_in(Path::new(DIRECTORY))?;
+        worker.send(TRACKING_SOCKET, &[new.listener.as_fd()])?;
         let old = current.take();
-        let shown = current.insert(new.succeed(old)?);
-        log::warn!("{} was missing and has been recreated", shown.path.display());
+        let published = current.insert(new.publish_over(old)?);
+        log::warn!("{} was missing and has been recreated", published.path.display());
         Ok(())
     }
 
-    /// Shows this hidden one in the place of another.
-    pub(super) fn succeed(mut self, old: Option<Self>) -> io::Result<Self> {
-        self.show()?;
+    /// Publishes this socket instead of `old`.
+    pub(super) fn publish_over(mut self, old: Option<Self>) -> io::Result<Self> {
+        self.publish()?;
         if let Some(mut old) = old {
-            // The file is no longer its to remove.
+            // The file now belongs to the new socket, so dropping the old one must not remove it.
             old.path.clear();
         }
         Ok(self)
     }
 
-    /// Takes the name under which it is found, also from another socket.
-    pub(super) fn show(&mut self) -> io::Result<()> {
+    /// Renames the socket to the name that trackers search for, replacing any socket of that name.
+    pub(super) fn publish(&mut self) -> io::Result<()> {
         let path = self.path.with_file_name(socket_name(std::process::id()));
         if path != self.path {
             fs::rename(&self.path, &path)?;
@@ -75,15 +75,15 @@ impl WatchSocket {
     }
 
     fn listen_in(directory: &Path) -> io::Result<Self> {
-        // It appears under its name only when it listens.
-        let mut socket = Self::hidden_in(directory)?;
-        socket.show()?;
+        // The socket must be listening before it appears under its public name.
+        let mut socket = Self::unpublished_in(directory)?;
+        socket.publish()?;
         Ok(socket)
     }
 
-    fn hidden_in(directory: &Path) -> io::Result<Self> {
+    fn unpublished_in(directory: &Path) -> io::Result<Self> {
         sys::fsafe::make_public_directory(directory)?;
-        remove_old(directory)?;
+        remove_stale(directory)?;
         let path = directory.join(format!(".{}", socket_name(std::process::id())));
         let _ = fs::remove_file(&path);
         let listener = UnixListener::bind(&path)?;
@@ -92,17 +92,17 @@ impl WatchSocket {
     }
 }
 
-impl Drop for WatchSocket {
+impl Drop for TrackingSocket {
     fn drop(&mut self) {
         let _ = fs::remove_file(&self.path);
     }
 }
 
 /// Removes the sockets of proxies that could not do so themselves.
-fn remove_old(directory: &Path) -> io::Result<()> {
+fn remove_stale(directory: &Path) -> io::Result<()> {
     for entry in fs::read_dir(directory)?.flatten() {
         if entry.file_name().to_str().is_some_and(is_socket_name)
-            // One that hangs must not hold us up.
+            // Connect without blocking, because the other proxy may be hung.
             && sys::channel::connect(&entry.path())
                 .is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
         {
@@ -121,21 +121,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_dead_proxy_left_is_removed() {
-        let folder = std::env::temp_dir().join(format!("standfast-watched-{}", std::process::id()));
-        fs::create_dir_all(&folder).unwrap();
-        let (dead, alive) = (folder.join(socket_name(1)), folder.join(socket_name(2)));
+    fn socket_of_a_dead_proxy_is_removed() {
+        let directory =
+            std::env::temp_dir().join(format!("standfast-tracking-{}", std::process::id()));
+        fs::create_dir_all(&directory).unwrap();
+        let (dead, alive) = (directory.join(socket_name(1)), directory.join(socket_name(2)));
         drop(UnixListener::bind(&dead).unwrap());
         let other = UnixListener::bind(&alive).unwrap();
-        // It hangs, and has no room for more clients.
+        // Imitate a hung proxy whose backlog is full.
         listen(&other, Backlog::new(0).unwrap()).unwrap();
         let _client = UnixStream::connect(&alive).unwrap();
-        let socket = WatchSocket::listen_in(&folder).unwrap();
+        let socket = TrackingSocket::listen_in(&directory).unwrap();
         assert!(!dead.exists() && alive.exists());
         let own = socket.path.clone();
         assert!(UnixStream::connect(&own).is_ok());
         drop(socket);
         assert!(!own.exists());
-        fs::remove_dir_all(&folder).unwrap();
+        fs::remove_dir_all(&directory).unwrap();
     }
 }

@@ -1,40 +1,41 @@
-//! The master's runtime API (`-S`): `show proc`, `reload`, and `@1 …`, which is forwarded to the
-//! worker.
+//! The master CLI (`-S`): `show proc`, `reload`, and `@1 …`, which is forwarded to the worker.
 //!
-//! Clients are rare and slow (people who type), so each has a thread. Requests to the worker use a
-//! socket pair of which the worker receives one end, as if a client had connected.
+//! Clients are rare and slow (often a person typing), so each has a thread. A forwarded command uses a socket pair of
+//! which the worker receives one end, as if a client had connected.
 
 use std::io::{self, BufRead as _, BufReader, Read, Write};
-use std::net::TcpListener;
+use std::net::{IpAddr, TcpListener};
 use std::ops::ControlFlow;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Sender};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use haproxy_cfg::System;
-use haproxy_cfg::model::bind::{Endpoint, Level};
+use findings::files::ReadError;
+use haproxy_cfg::model::bind::{Bind, Endpoint, Level};
 use haproxy_cfg::model::{Config, Global};
+use haproxy_cfg::{Environment, HaproxyLevel, Options, System};
 use proxy::listen::{self, Listeners};
 use sys::channel::Channel;
 use sys::clock::Clock;
 use sys::event_loop::{EventLoop, Interest, Token};
 use sys::signals::Signal;
 
-use super::programs::Shown;
-use super::{entrance, say};
+use super::programs::ProgramEntry;
+use super::stderr;
 
 /// Message with one end of a socket pair: a client of the worker's runtime API.
 pub(super) const CLIENT: &[u8] = b"a";
-/// So many clients are answered at a time, more wait.
-const CLIENTS: usize = 16;
+/// The maximum number of concurrent clients. Further ones wait.
+const MAX_CLIENTS: usize = 16;
 /// Timeout for clients and the worker.
 const IO_TIMEOUT: Duration = Duration::from_secs(60);
-/// The longest line, which may have thousands of commands, and the longest payload.
-const LINE: u64 = 4 << 20;
-const LONGEST_PAYLOAD: usize = 64 << 20;
+/// Limits for a line, which may hold thousands of commands, and for a payload.
+const MAX_LINE_BYTES: u64 = 4 << 20;
+const MAX_PAYLOAD_BYTES: usize = 64 << 20;
 
 const HELP: &str = "\
 The following commands are valid at this level:
@@ -57,72 +58,72 @@ The following commands are valid at this level:
   quit                                    : close this connection
 ";
 
-/// The master's state for clients.
+/// The part of the master's state that CLI clients see.
 #[derive(Debug)]
-pub(super) struct Overview {
+pub(super) struct CliState {
     started: Instant,
-    /// Numbers of reloads: of all, and of those that were refused since the last good one.
+    /// The number of all reloads, and of those refused since the last successful one.
     pub(super) reloads: (u32, u32),
-    /// Clients that have ordered a reload: each waits to hear what came of it.
+    /// Clients that have requested a reload that has not started yet.
     pub(super) waiting: Vec<Requester>,
-    /// One of them has said `hard-reload`.
+    /// One of the waiting clients has requested `hard-reload`.
     pub(super) is_hard: bool,
     /// The messages of the start or the last reload.
-    said: String,
-    /// Those whose reload the master has passed on: the worker may still refuse it.
+    startup_logs: String,
+    /// Clients whose reload the master has sent to the worker, which may still refuse it.
     pub(super) unconfirmed: Vec<Requester>,
     /// The worker, if there is one.
-    pub(super) worker: Option<Present>,
-    /// Workers before it that have not ended yet, the latest first, each with the number of the reload that replaced it.
-    former: Vec<(Present, u32)>,
-    /// The programs that run beside it.
-    pub(super) programs: Vec<Shown>,
+    pub(super) worker: Option<WorkerEntry>,
+    /// Former workers that have not exited yet, newest first, each with the number of the reload that replaced it.
+    former: Vec<(WorkerEntry, u32)>,
+    /// The programs that run beside the worker.
+    pub(super) programs: Vec<ProgramEntry>,
     clients: AtomicUsize,
 }
 
-impl Overview {
-    /// A worker takes the place of the one that is there, which becomes an old one.
-    pub(super) fn put_in_charge(&mut self, pid: u32, channel: Channel) {
+impl CliState {
+    /// Sets the current worker. The previous one becomes a former worker.
+    pub(super) fn set_current_worker(&mut self, pid: u32, channel: Channel) {
         let known = self.former.extract_if(.., |(it, _)| it.pid == pid).next();
         let since = known.map_or_else(Instant::now, |(it, _)| it.since);
-        if let Some(before) = self.worker.replace(Present { pid, since, channel }) {
-            self.former.insert(0, (before, self.reloads.0));
+        if let Some(previous) = self.worker.replace(WorkerEntry { pid, since, channel }) {
+            self.former.insert(0, (previous, self.reloads.0));
         }
     }
 
-    /// A reload begins: its messages take the place of those before.
-    pub(super) fn begin_reload(&mut self) {
-        self.said.clear();
-        say::record_anew();
+    /// Discards the startup logs, and records those of the reload that is starting.
+    pub(super) fn start_reload(&mut self) {
+        self.startup_logs.clear();
+        stderr::restart_recording();
     }
 
-    /// The start or a reload is over: tells clients what came of it, as HAProxy does since 2.7.
-    pub(super) fn answer(&mut self, clients: Vec<Requester>, result: Result<(), &str>) {
-        self.said.push_str(&say::so_far());
+    /// Sends clients the result of the start or a reload, as HAProxy does since 2.7.
+    pub(super) fn respond(&mut self, clients: Vec<Requester>, result: Result<(), &str>) {
+        self.startup_logs.push_str(&stderr::take_recorded());
         let text = match result {
             Ok(()) => "Success=1\n--\n\n".to_owned(),
-            Err(error) => format!("Success=0\n--\n{error}\n{}\n", self.said),
+            Err(error) => format!("Success=0\n--\n{error}\n{}\n", self.startup_logs),
         };
         for client in clients {
-            // It may have stopped waiting.
+            // The client may have stopped waiting.
             let _ = client.send(text.clone());
         }
     }
 
-    /// This worker has ended.
-    pub(super) fn forget(&mut self, pid: u32) {
+    /// Removes a worker that has exited.
+    pub(super) fn remove_worker(&mut self, pid: u32) {
         self.worker.take_if(|it| it.pid == pid);
         self.former.retain(|(it, _)| it.pid != pid);
     }
 
-    /// How many reloads an old worker has outlived, with the one that replaced it; 0 for any other.
+    /// How many reloads a former worker has outlived, including the one that replaced it; 0 for any other pid.
     pub(super) fn outlived(&self, pid: u32) -> u32 {
         let found = self.former.iter().find(|(it, _)| it.pid == pid);
         found.map_or(0, |(_, replaced_by)| self.reloads.0 - replaced_by + 1)
     }
 
-    /// The worker that `@1` or `@!PID` means, given without the `@`.
-    fn find(&self, target: &str) -> Option<&Present> {
+    /// The worker that `@1` or `@!PID` selects. `target` is without the `@`.
+    fn find(&self, target: &str) -> Option<&WorkerEntry> {
         let Some(pid) = target.strip_prefix('!') else {
             return self.worker.as_ref().filter(|_| target == "1");
         };
@@ -131,38 +132,38 @@ impl Overview {
     }
 }
 
-/// A client that has ordered a reload.
+/// A client that has requested a reload.
 type Requester = Sender<String>;
 
-/// The worker has said what came of a reload.
-pub(super) fn confirm(shared: &Shared, result: Result<(), &str>) {
-    let mut overview = lock(shared);
-    let clients = std::mem::take(&mut overview.unconfirmed);
-    overview.answer(clients, result);
+/// Sends the result of a reload to the clients that wait for the worker's response.
+pub(super) fn finish_reload(shared: &SharedCliState, result: Result<(), &str>) {
+    let mut state = lock(shared);
+    let clients = std::mem::take(&mut state.unconfirmed);
+    state.respond(clients, result);
 }
 
-/// The worker.
+/// A worker as the master CLI knows it.
 #[derive(Debug)]
-pub(super) struct Present {
+pub(super) struct WorkerEntry {
     pub(super) pid: u32,
     pub(super) since: Instant,
     pub(super) channel: Channel,
 }
 
 /// Shared by the master and all clients.
-pub(super) type Shared = Arc<Mutex<Overview>>;
+pub(super) type SharedCliState = Arc<Mutex<CliState>>;
 
 /// The initial state.
-pub(super) fn overview() -> Shared {
+pub(super) fn new_state() -> SharedCliState {
     let clients = AtomicUsize::new(0);
     let started = Instant::now();
     let (worker, programs, waiting, unconfirmed) = (None, Vec::new(), Vec::new(), Vec::new());
-    Arc::new(Mutex::new(Overview {
+    Arc::new(Mutex::new(CliState {
         started,
         reloads: (0, 0),
         waiting,
         is_hard: false,
-        said: String::new(),
+        startup_logs: String::new(),
         unconfirmed,
         worker,
         former: Vec::new(),
@@ -172,20 +173,83 @@ pub(super) fn overview() -> Shared {
 }
 
 /// Locks the state; it is consistent even after a panic.
-pub(super) fn lock(shared: &Shared) -> MutexGuard<'_, Overview> {
+pub(super) fn lock(shared: &SharedCliState) -> MutexGuard<'_, CliState> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Listens on the addresses of `-S`, with the sockets of `listeners` as far as they can still be reached.
+/// The pseudo file name under which the argument of `-S` is parsed.
+const BIND_FILE: &str = "-S";
+
+/// An environment with one more file, [`BIND_FILE`], that has this text.
+struct WithBindFile<'a>(String, &'a dyn Environment);
+
+impl Environment for WithBindFile<'_> {
+    fn read(&self, path: &Path) -> Result<Vec<u8>, ReadError> {
+        if path == Path::new(BIND_FILE) { Ok(self.0.clone().into()) } else { self.1.read(path) }
+    }
+    fn folder(&self, path: &Path) -> Option<Vec<PathBuf>> {
+        if path == Path::new(BIND_FILE) { None } else { self.1.folder(path) }
+    }
+    fn variable(&self, name: &str) -> Option<String> {
+        self.1.variable(name)
+    }
+    fn user(&self, name: &str) -> Option<u32> {
+        self.1.user(name)
+    }
+    fn group(&self, name: &str) -> Option<u32> {
+        self.1.group(name)
+    }
+    fn addresses(&self, host: &str) -> Vec<IpAddr> {
+        self.1.addresses(host)
+    }
+    fn host_name(&self) -> String {
+        self.1.host_name()
+    }
+}
+
+/// Parses an argument of `-S`: the arguments of `stats socket`, separated by commas, as in
+/// `/run/haproxy-master.sock,mode,600,level,operator`. The defaults are level `admin` and mode 600.
+///
+/// # Errors
+/// The argument is invalid.
+fn parse_bind(text: &str, system: &dyn Environment) -> Result<Bind, String> {
+    let words: Vec<_> =
+        text.split(',').map(|word| format!("'{}'", word.replace('\'', "'\\''"))).collect();
+    let (address, options) = words.split_first().ok_or("-S: no address")?;
+    let line =
+        format!("global\n stats socket {address} level admin mode 600 {}\n", options.join(" "));
+    let loaded =
+        haproxy_cfg::load(&[BIND_FILE.into()], &Options::default(), &WithBindFile(line, system));
+    let invalid = loaded.findings.iter().find(|it| it.class == HaproxyLevel::Alert);
+    if let Some(invalid) = invalid {
+        return Err(format!("'-S {text}' : {}", invalid.message));
+    }
+    let bind = loaded.config.and_then(|mut config| config.global.api.pop());
+    bind.ok_or_else(|| {
+        format!("'-S {text}' : expected an address, optionally followed by bind options")
+    })
+}
+
+/// The addresses of `-S` to bind at startup. In an upgrade, the `exec` has closed this master's sockets, so a socket
+/// file that is still bound belongs to a newer proxy (`-sf`) and must not be taken from it.
+pub(super) fn addresses_to_bind(addresses: &[String], is_upgrade: bool) -> Vec<String> {
+    let is_bound =
+        |it: &Endpoint| matches!(it, Endpoint::Unix(path) if proxy::listen::is_bound(path));
+    let is_taken =
+        |text: &str| parse_bind(text, &System).is_ok_and(|it| it.endpoints.iter().any(is_bound));
+    addresses.iter().filter(|it| !(is_upgrade && is_taken(it))).cloned().collect()
+}
+
+/// Listens on the addresses of `-S`, reusing the sockets in `listeners` that are still reachable.
 ///
 /// # Errors
 /// An address is invalid or cannot be bound.
 pub(super) fn listen(
     addresses: &[String],
     listeners: &mut Listeners,
-    shared: &Shared,
+    shared: &SharedCliState,
 ) -> Result<(), String> {
-    let binds = addresses.iter().map(|it| entrance::read(it, &System));
+    let binds = addresses.iter().map(|it| parse_bind(it, &System));
     let binds = binds.collect::<Result<Vec<_>, _>>()?;
     let level_at = |endpoint: &Endpoint| {
         let bind = binds.iter().find(|bind| bind.endpoints.contains(endpoint));
@@ -204,8 +268,10 @@ pub(super) fn listen(
             .spawn(move || accept(socket, level, &shared))
             .map_err(|error| error.to_string())?;
     }
-    for (listener, _) in listeners.iter().zip(listeners.not_in(&bound)).filter(|(_, left)| *left) {
-        // This ends its thread.
+    for (listener, _) in
+        listeners.iter().zip(listeners.not_in(&bound)).filter(|(_, is_unused)| *is_unused)
+    {
+        // This ends the socket's accept thread.
         let _ = sys::accept::stop_listening(listener);
     }
     *listeners = bound;
@@ -213,7 +279,7 @@ pub(super) fn listen(
 }
 
 /// Serves clients as long as the socket listens.
-fn accept(socket: OwnedFd, level: Level, shared: &Shared) {
+fn accept(socket: OwnedFd, level: Level, shared: &SharedCliState) {
     let tcp = TcpListener::from(socket);
     let _ = tcp.set_nonblocking(false);
     if tcp.local_addr().is_ok() {
@@ -226,7 +292,7 @@ fn accept(socket: OwnedFd, level: Level, shared: &Shared) {
 fn serve(
     clients: impl Iterator<Item = io::Result<impl Client + 'static>>,
     level: Level,
-    shared: &Shared,
+    shared: &SharedCliState,
 ) {
     for accepted in clients {
         let client = match accepted {
@@ -238,19 +304,21 @@ fn serve(
                 continue;
             }
         };
-        // It waits for its turn, and those behind it wait to be accepted: an order must not be lost.
-        while lock(shared).clients.load(Ordering::Relaxed) >= CLIENTS {
+        // This client waits for a slot, and later ones wait in the backlog: a command must not be lost.
+        while lock(shared).clients.load(Ordering::Relaxed) >= MAX_CLIENTS {
             std::thread::sleep(Duration::from_millis(10));
         }
         lock(shared).clients.fetch_add(1, Ordering::Relaxed);
         let theirs = Arc::clone(shared);
         let thread = std::thread::Builder::new().name("master-client".to_owned());
-        let talk = move || {
+        let run_session = move || {
             // The client may have disconnected.
-            let _ = client.quiet_after(IO_TIMEOUT).and_then(|()| talk(&client, level, &theirs));
+            let _ = client
+                .set_timeouts(IO_TIMEOUT)
+                .and_then(|()| serve_session(&client, level, &theirs));
             lock(&theirs).clients.fetch_sub(1, Ordering::Relaxed);
         };
-        if thread.spawn(talk).is_err() {
+        if thread.spawn(run_session).is_err() {
             lock(shared).clients.fetch_sub(1, Ordering::Relaxed);
         }
     }
@@ -260,7 +328,7 @@ fn serve(
 trait Client: Send + AsFd {
     fn reader(&self) -> Box<dyn Read + '_>;
     fn writer(&self) -> Box<dyn Write + '_>;
-    fn quiet_after(&self, time: Duration) -> io::Result<()>;
+    fn set_timeouts(&self, time: Duration) -> io::Result<()>;
 }
 
 macro_rules! client {
@@ -272,7 +340,7 @@ macro_rules! client {
             fn writer(&self) -> Box<dyn Write + '_> {
                 Box::new(self)
             }
-            fn quiet_after(&self, time: Duration) -> io::Result<()> {
+            fn set_timeouts(&self, time: Duration) -> io::Result<()> {
                 self.set_read_timeout(Some(time))?;
                 self.set_write_timeout(Some(time))
             }
@@ -282,19 +350,19 @@ macro_rules! client {
 client!(std::net::TcpStream);
 client!(UnixStream);
 
-/// What a client has chosen so far.
+/// The settings that a client has made.
 struct Session {
     level: Level,
     /// `experimental-mode on`, for the worker.
     experimental: bool,
-    /// `set severity-output`, likewise.
+    /// `set severity-output`, for the worker.
     severity: Option<String>,
     prompt: bool,
     /// The process that gets commands without `@`; empty: the master.
     target: String,
 }
 
-fn talk(client: &dyn Client, level: Level, shared: &Shared) -> io::Result<()> {
+fn serve_session(client: &dyn Client, level: Level, shared: &SharedCliState) -> io::Result<()> {
     let (mut reader, mut writer) = (BufReader::new(client.reader()), client.writer());
     let mut session = Session::new(level);
     loop {
@@ -305,31 +373,32 @@ fn talk(client: &dyn Client, level: Level, shared: &Shared) -> io::Result<()> {
                 None => write!(writer, "master> ")?,
             }
         }
-        let line = line(&mut reader, LINE, true)?.filter(|line| !proxy::api::is_http(line));
+        let line =
+            read_line(&mut reader, MAX_LINE_BYTES, true)?.filter(|line| !proxy::api::is_http(line));
         let Some(line) = line else { return Ok(()) };
         let (commands, payload) = match proxy::api::with_payload(&line) {
-            Some((commands, end)) => (commands, Some(payload(&mut reader, end)?)),
+            Some((commands, end)) => (commands, Some(read_payload(&mut reader, end)?)),
             None => (&*line, None),
         };
-        let mut commands = commands_of(commands).into_iter().peekable();
+        let mut commands = split_commands(commands).into_iter().peekable();
         while let Some(command) = commands.next() {
             let payload = if commands.peek().is_none() { payload.as_deref() } else { None };
-            if obey(command, payload, &mut session, shared, client)?.is_break() {
+            if run_command(command, payload, &mut session, shared, client)?.is_break() {
                 return Ok(());
             }
         }
     }
 }
 
-/// The commands of a line. `@@1 a; b` is one, `@1 a; b`: the worker gets the rest of the line.
-fn commands_of(line: &str) -> Vec<&str> {
+/// Splits a line into commands. `@@1 a; b` becomes the single command `@1 a; b`: the worker gets the rest of the line.
+fn split_commands(line: &str) -> Vec<&str> {
     let (mut commands, mut at) = (Vec::new(), 0);
     for part in proxy::api::split(line, [';']) {
         if part.trim_start().starts_with("@@") {
             commands.extend(line[at..].trim_start().strip_prefix('@'));
             break;
         }
-        // A blank at its end may be escaped.
+        // Do not trim the end: a trailing space may be escaped.
         commands.push(part.trim_start());
         at += part.len() + 1;
     }
@@ -337,13 +406,17 @@ fn commands_of(line: &str) -> Vec<&str> {
     commands
 }
 
-/// The next line without its end. Where the client ends within a line of commands, those before the last `;` count.
-/// `None`: the client has ended, or the line is too long.
-fn line(reader: &mut impl io::BufRead, most: u64, is_order: bool) -> io::Result<Option<String>> {
+/// Reads a line and strips its terminator. If input ends within a line of commands, those before the last `;` are
+/// returned. `None`: input has ended, or the line is too long.
+fn read_line(
+    reader: &mut impl io::BufRead,
+    max_bytes: u64,
+    is_command: bool,
+) -> io::Result<Option<String>> {
     let mut line = Vec::new();
-    let is_whole = (reader.take(most).read_until(b'\n', &mut line)? as u64) < most;
+    let is_within_limit = (reader.take(max_bytes).read_until(b'\n', &mut line)? as u64) < max_bytes;
     if line.pop_if(|last| *last == b'\n').is_none() {
-        let end = proxy::api::last_border(&line).filter(|_| is_order && is_whole);
+        let end = proxy::api::last_border(&line).filter(|_| is_command && is_within_limit);
         let Some(end) = end else { return Ok(None) };
         line.truncate(end);
     }
@@ -351,12 +424,12 @@ fn line(reader: &mut impl io::BufRead, most: u64, is_order: bool) -> io::Result<
     Ok(Some(line.trim_end_matches('\r').to_owned()))
 }
 
-/// The lines up to the one that is `end`, as they are passed on: behind the command, with that line.
-fn payload(reader: &mut impl io::BufRead, end: &str) -> io::Result<String> {
+/// Reads a payload up to the line `end`. Returns it as it is forwarded after the command, including that line.
+fn read_payload(reader: &mut impl io::BufRead, end: &str) -> io::Result<String> {
     let mut text = format!("<<{end}\n");
-    while text.len() < LONGEST_PAYLOAD {
-        let line =
-            line(reader, LONGEST_PAYLOAD as u64, false)?.ok_or(io::ErrorKind::UnexpectedEof)?;
+    while text.len() < MAX_PAYLOAD_BYTES {
+        let line = read_line(reader, MAX_PAYLOAD_BYTES as u64, false)?
+            .ok_or(io::ErrorKind::UnexpectedEof)?;
         text.push_str(&line);
         text.push('\n');
         if line == end {
@@ -366,45 +439,45 @@ fn payload(reader: &mut impl io::BufRead, end: &str) -> io::Result<String> {
     Err(io::ErrorKind::InvalidData.into())
 }
 
-/// Runs a command, or has the worker run it. `Break`: the conversation is over.
-fn obey(
+/// Runs a command or forwards it to the worker. `Break` closes the session.
+fn run_command(
     command: &str,
     payload: Option<&str>,
     session: &mut Session,
-    shared: &Shared,
+    shared: &SharedCliState,
     client: &dyn Client,
 ) -> io::Result<ControlFlow<()>> {
-    let (to, command) = match command.strip_prefix('@') {
-        None if is_about_session(command) => (String::new(), command),
+    let (target, command) = match command.strip_prefix('@') {
+        None if is_session_setting(command) => (String::new(), command),
         None => (session.target.clone(), command),
         Some(rest) => {
-            let (to, command) = rest.split_once([' ', '\t']).unwrap_or((rest, ""));
-            let to = if to == "master" || to == "0" { "" } else { to };
-            (to.to_owned(), command.trim_start())
+            let (target, command) = rest.split_once([' ', '\t']).unwrap_or((rest, ""));
+            let target = if target == "master" || target == "0" { "" } else { target };
+            (target.to_owned(), command.trim_start())
         }
     };
     match command.trim_end() {
         // `@1` alone: forwards all following lines.
-        "" => session.target = to,
+        "" => session.target = target,
         "quit" => return Ok(ControlFlow::Break(())),
         "prompt" => session.prompt = !session.prompt,
         mode @ ("prompt n" | "prompt i" | "prompt p") => session.prompt = mode == "prompt p",
-        _ if !to.is_empty() => {
-            let order = session.introduce(command) + payload.unwrap_or("\n");
-            let Some(worker) = pass_on(&to, &order, shared)? else {
+        _ if !target.is_empty() => {
+            let request = session.with_settings(command) + payload.unwrap_or("\n");
+            let Some(worker) = forward_to_worker(&target, &request, shared)? else {
                 let unknown = "Can't find the target PID matching the prefix";
-                writeln!(client.writer(), "{unknown} '@{to}'")?;
+                writeln!(client.writer(), "{unknown} '@{target}'")?;
                 return Ok(ControlFlow::Continue(()));
             };
             if proxy::api::follows(command) {
-                follow(&worker, client)?;
+                stream_response(&worker, client)?;
             } else {
                 worker.shutdown(std::net::Shutdown::Write)?;
                 io::copy(&mut &worker, &mut client.writer())?;
             }
         }
         _ => {
-            client.writer().write_all(order(command, session, shared).as_bytes())?;
+            client.writer().write_all(run_master_command(command, session, shared).as_bytes())?;
             if matches!(command.trim_end(), "reload" | "hard-reload") {
                 return Ok(ControlFlow::Break(()));
             }
@@ -413,8 +486,9 @@ fn obey(
     Ok(ControlFlow::Continue(()))
 }
 
-/// Whether a command sets something for those that follow. The worker would forget it: it gets each by itself.
-fn is_about_session(command: &str) -> bool {
+/// Whether a command changes a setting for later commands. The master keeps these, because the worker gets each command
+/// on a new connection.
+fn is_session_setting(command: &str) -> bool {
     let words: Vec<_> = command.split_ascii_whitespace().collect();
     matches!(words[..], ["operator" | "user"] | ["experimental-mode", "on" | "off"])
         || matches!(words[..], ["set", "severity-output", "none" | "number" | "string"])
@@ -425,9 +499,9 @@ impl Session {
         Self { level, experimental: false, severity: None, prompt: false, target: String::new() }
     }
 
-    /// A command for the worker, after what this client may do there: the worker knows us as somebody who may do
-    /// everything.
-    fn introduce(&self, command: &str) -> String {
+    /// Prefixes a command with the session's level and settings. The worker treats the master's connections as admin
+    /// level.
+    fn with_settings(&self, command: &str) -> String {
         let level = match self.level {
             Level::Admin => "",
             Level::Operator => "operator -;",
@@ -439,11 +513,11 @@ impl Session {
     }
 }
 
-/// Commands of the master itself.
-fn order(command: &str, session: &mut Session, shared: &Shared) -> String {
+/// Runs a command of the master itself.
+fn run_master_command(command: &str, session: &mut Session, shared: &SharedCliState) -> String {
     const DENIED: &str = "Permission denied\n\n";
     match command.split_ascii_whitespace().collect::<Vec<_>>()[..] {
-        ["show", "proc", ..] => format!("{}\n", processes(&lock(shared))),
+        ["show", "proc", ..] => format!("{}\n", show_proc(&lock(shared))),
         ["show", "version"] => format!("{}\n\n", haproxy_cfg::VERSION),
         ["show", "cli", "level"] => format!("{}\n\n", session.level.word()),
         ["operator"] if session.level < Level::Operator => DENIED.to_owned(),
@@ -458,7 +532,7 @@ fn order(command: &str, session: &mut Session, shared: &Shared) -> String {
         ["expert-mode" | "experimental-mode", ..] if session.level < Level::Admin => {
             DENIED.to_owned()
         }
-        // The first changes nothing, since no command needs it.
+        // `expert-mode` changes nothing, because no command needs it.
         ["expert-mode", "on" | "off"] => String::new(),
         ["experimental-mode", word @ ("on" | "off")] => {
             session.experimental = word == "on";
@@ -474,7 +548,7 @@ fn order(command: &str, session: &mut Session, shared: &Shared) -> String {
         {
             DENIED.to_owned()
         }
-        ["show", "startup-logs"] => format!("{}\n", lock(shared).said),
+        ["show", "startup-logs"] => format!("{}\n", lock(shared).startup_logs),
         [word @ ("reload" | "hard-reload")] => reload(shared, word == "hard-reload")
             .unwrap_or_else(|error| format!("Success=0\n--\n{error}\n\n")),
         ["help", ..] => format!("{HELP}\n"),
@@ -482,45 +556,45 @@ fn order(command: &str, session: &mut Session, shared: &Shared) -> String {
     }
 }
 
-/// Has the master reload, and waits for that: the client's next `show proc` is to tell what came of it, and its next
-/// command for the worker is to find the new configuration.
-fn reload(shared: &Shared, is_hard: bool) -> Result<String, String> {
+/// Requests a reload and waits for it: the client's next `show proc` must show the result, and its next command for the
+/// worker must see the new configuration.
+fn reload(shared: &SharedCliState, is_hard: bool) -> Result<String, String> {
     let (sender, done) = mpsc::channel();
     {
-        let mut overview = lock(shared);
-        overview.waiting.push(sender);
-        overview.is_hard |= is_hard;
+        let mut state = lock(shared);
+        state.waiting.push(sender);
+        state.is_hard |= is_hard;
     }
     sys::process::signal(std::process::id(), Signal::DumpStats)
         .map_err(|error| error.to_string())?;
-    // A master that stops does not reload.
+    // A master that is stopping does not reload.
     done.recv_timeout(IO_TIMEOUT).map_err(|_| "timed out waiting for the reload".to_owned())
 }
 
-fn processes(overview: &Overview) -> String {
+fn show_proc(state: &CliState) -> String {
     let row = |cells: [&str; 5]| {
         let [pid, kind, reloads, uptime, version] = cells;
         format!("{pid:<15} {kind:<15} {reloads:<15} {uptime:<15} {version:<15}\n")
     };
     let process = |pid: u32, kind, reloads: &str, since| {
-        row([&pid.to_string(), kind, reloads, &age(since), haproxy_cfg::VERSION])
+        row([&pid.to_string(), kind, reloads, &format_uptime(since), haproxy_cfg::VERSION])
     };
-    let (done, failed) = overview.reloads;
+    let (done, failed) = state.reloads;
     let mut text = row(["#<PID>", "<type>", "<reloads>", "<uptime>", "<version>"]);
     let reloads = format!("{done} [failed: {failed}]");
-    text.push_str(&process(std::process::id(), "master", &reloads, overview.started));
+    text.push_str(&process(std::process::id(), "master", &reloads, state.started));
     text.push_str("# workers\n");
-    if let Some(worker) = &overview.worker {
+    if let Some(worker) = &state.worker {
         text.push_str(&process(worker.pid, "worker", "0", worker.since));
     }
-    if !overview.former.is_empty() {
+    if !state.former.is_empty() {
         text.push_str("# old workers\n");
     }
-    for (worker, _) in &overview.former {
-        let outlived = overview.outlived(worker.pid).to_string();
+    for (worker, _) in &state.former {
+        let outlived = state.outlived(worker.pid).to_string();
         text.push_str(&process(worker.pid, "worker", &outlived, worker.since));
     }
-    let mut programs: Vec<_> = overview.programs.iter().collect();
+    let mut programs: Vec<_> = state.programs.iter().collect();
     programs.sort_by_key(|it| it.outlived);
     for (title, former) in [("# programs\n", false), ("# old programs\n", true)] {
         let mut all = programs.iter().filter(|it| (it.outlived > 0) == former).peekable();
@@ -528,25 +602,36 @@ fn processes(overview: &Overview) -> String {
             break;
         }
         text.push_str(title);
-        for Shown { name, pid, since, outlived } in all {
-            text.push_str(&row([&pid.to_string(), name, &outlived.to_string(), &age(*since), "-"]));
+        for ProgramEntry { name, pid, since, outlived } in all {
+            text.push_str(&row([
+                &pid.to_string(),
+                name,
+                &outlived.to_string(),
+                &format_uptime(*since),
+                "-",
+            ]));
         }
     }
     text
 }
 
-/// `0d00h02m07s`
-fn age(since: Instant) -> String {
+/// Formats an uptime as `0d00h02m07s`.
+fn format_uptime(since: Instant) -> String {
     let seconds = since.elapsed().as_secs();
     let (days, hours) = (seconds / 86400, seconds / 3600 % 24);
     format!("{days}d{hours:02}h{:02}m{:02}s", seconds / 60 % 60, seconds % 60)
 }
 
-/// Forwards a command with its end of line to the worker. Returns the connection, if there is this worker.
-fn pass_on(to: &str, order: &str, shared: &Shared) -> io::Result<Option<UnixStream>> {
+/// Forwards a command, including its line terminator, to a worker. Returns the connection, or `None` if there is no
+/// such worker.
+fn forward_to_worker(
+    target: &str,
+    request: &str,
+    shared: &SharedCliState,
+) -> io::Result<Option<UnixStream>> {
     let ours = {
-        let overview = lock(shared);
-        let Some(worker) = overview.find(to) else { return Ok(None) };
+        let state = lock(shared);
+        let Some(worker) = state.find(target) else { return Ok(None) };
         let (ours, theirs) = UnixStream::pair()?;
         let theirs = OwnedFd::from(theirs);
         worker.channel.send(CLIENT, &[theirs.as_fd()])?;
@@ -554,12 +639,12 @@ fn pass_on(to: &str, order: &str, shared: &Shared) -> io::Result<Option<UnixStre
     };
     ours.set_read_timeout(Some(IO_TIMEOUT))?;
     ours.set_write_timeout(Some(IO_TIMEOUT))?;
-    (&ours).write_all(&sample::raw::show(order.as_bytes()))?;
+    (&ours).write_all(&sample::raw::show(request.as_bytes()))?;
     Ok(Some(ours))
 }
 
-/// Copies an answer without an end until the client says something or goes.
-fn follow(worker: &UnixStream, client: &dyn Client) -> io::Result<()> {
+/// Copies an unbounded response until the client sends something or disconnects.
+fn stream_response(worker: &UnixStream, client: &dyn Client) -> io::Result<()> {
     const WORKER: Token = Token(0);
     const CLIENT: Token = Token(1);
     let mut events = EventLoop::new(Clock::Monotonic)?;
@@ -575,7 +660,7 @@ fn follow(worker: &UnixStream, client: &dyn Client) -> io::Result<()> {
             }
         }
         if ready.contains(&CLIENT) {
-            // Who has said all that it wants to say still gets what is there.
+            // A client that has only shut down its sending side still gets the pending output.
             worker.shutdown(std::net::Shutdown::Write)?;
             io::copy(&mut &*worker, &mut client.writer())?;
             return Ok(());
@@ -585,64 +670,83 @@ fn follow(worker: &UnixStream, client: &dyn Client) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use haproxy_cfg::Memory;
+
     use super::*;
 
-    /// What a client of this level hears who says this and ends.
-    fn said(level: Level, text: &str) -> String {
+    #[test]
+    fn address_with_options_is_parsed_as_a_stats_socket() {
+        let system = Memory::new().with_user("adm", 4);
+        let read = |text| parse_bind(text, &system);
+        let it = read("/run/haproxy-master.sock,mode,660,group,adm").unwrap();
+        assert_eq!(it.endpoints, [Endpoint::Unix("/run/haproxy-master.sock".into())]);
+        assert_eq!((it.permissions, it.level), ((Some(0o660), None, Some(4)), Level::Admin));
+        let it = read("ipv4@127.0.0.1:9999,level,user").unwrap();
+        assert_eq!(it.endpoints, [Endpoint::Ip("127.0.0.1:9999".parse().unwrap())]);
+        assert_eq!((it.permissions.0, it.level), (Some(0o600), Level::User));
+        assert_eq!(read(":9999").unwrap().endpoints, read("*:9999").unwrap().endpoints);
+        assert_eq!(read("fd@7").unwrap().endpoints, [Endpoint::Descriptor(7)]);
+        for invalid in ["", "/run/x,mode", "/run/x,mode,rw", "/run/x,colour,red", "fd@x"] {
+            assert!(read(invalid).is_err(), "{invalid}");
+        }
+    }
+
+    /// The output for a client of this level that sends `text` and closes.
+    fn output_of(level: Level, text: &str) -> String {
         let (mut client, ours) = UnixStream::pair().unwrap();
         client.write_all(text.as_bytes()).unwrap();
         client.shutdown(std::net::Shutdown::Write).unwrap();
-        talk(&ours, level, &overview()).unwrap();
+        serve_session(&ours, level, &new_state()).unwrap();
         drop(ours);
         io::read_to_string(client).unwrap()
     }
 
     #[test]
-    fn the_level_is_lowered_also_while_the_worker_is_chosen() {
-        assert_eq!(said(Level::Admin, "@1; user; @master show cli level\n"), "user\n\n");
+    fn level_can_be_lowered_while_a_worker_is_the_target() {
+        assert_eq!(output_of(Level::Admin, "@1; user; @master show cli level\n"), "user\n\n");
     }
 
     #[test]
     fn a_line_may_have_thousands_of_commands() {
         let text = format!("{}show cli level\n", "operator;".repeat(8000));
-        assert_eq!(said(Level::Admin, &text), "operator\n\n");
+        assert_eq!(output_of(Level::Admin, &text), "operator\n\n");
     }
 
     #[test]
-    fn the_master_answers_as_haproxy_does() {
-        let said = |text| said(Level::Admin, text);
-        assert_eq!(said("show version\n"), format!("{}\n\n", haproxy_cfg::VERSION));
-        let text = said("show proc\n");
+    fn master_responds_as_haproxy_does() {
+        let output_of = |text| output_of(Level::Admin, text);
+        assert_eq!(output_of("show version\n"), format!("{}\n\n", haproxy_cfg::VERSION));
+        let text = output_of("show proc\n");
         assert!(
             text.starts_with("#<PID>          <type>          <reloads>       <uptime> "),
             "{text}"
         );
         assert!(text.contains("master          0 [failed: 0]   0d00h00m00s"), "{text}");
-        let lost = "Can't find the target PID matching the prefix '@!99'\n";
-        assert_eq!(said("@!99 show info\n"), lost);
-        assert_eq!(said("show versi"), "", "half a line is no command");
+        let not_found = "Can't find the target PID matching the prefix '@!99'\n";
+        assert_eq!(output_of("@!99 show info\n"), not_found);
+        assert_eq!(output_of("show versi"), "", "half a line is no command");
     }
 
     #[test]
-    fn a_client_may_do_what_its_level_allows() {
+    fn level_limits_the_commands_of_a_client() {
         assert_eq!(
-            said(Level::User, "reload\noperator; show cli level\n").matches("denied").count(),
+            output_of(Level::User, "reload\noperator; show cli level\n").matches("denied").count(),
             1
         );
         assert_eq!(
-            said(Level::Admin, "operator; show cli level\nuser;show cli level\n"),
+            output_of(Level::Admin, "operator; show cli level\nuser;show cli level\n"),
             "operator\n\nuser\n\n"
         );
         let session = |level, experimental| {
-            Session { experimental, ..Session::new(level) }.introduce("show info")
+            Session { experimental, ..Session::new(level) }.with_settings("show info")
         };
         assert_eq!(session(Level::Admin, false), "show info");
         assert_eq!(session(Level::Operator, false), "operator -;show info");
         assert_eq!(session(Level::Admin, true), "experimental-mode on -;show info");
     }
 
-    /// What the worker gets for a client of its own.
-    fn worker_of(channel: &Channel) -> UnixStream {
+    /// Receives a forwarded client, as the worker does.
+    fn accept_forwarded(channel: &Channel) -> UnixStream {
         loop {
             if let Ok(sys::channel::Incoming::Message { descriptors, .. }) = channel.receive() {
                 return UnixStream::from(descriptors.into_iter().next().unwrap());
@@ -652,34 +756,39 @@ mod tests {
     }
 
     #[test]
-    fn a_payload_goes_to_the_worker_and_is_no_command() {
+    fn payload_is_forwarded_and_not_run_as_commands() {
         let (ours, theirs) = Channel::pair().unwrap();
-        let shared = overview();
-        lock(&shared).worker = Some(Present { pid: 7, since: Instant::now(), channel: ours });
-        let (mut client, served) = UnixStream::pair().unwrap();
+        let shared = new_state();
+        lock(&shared).worker = Some(WorkerEntry { pid: 7, since: Instant::now(), channel: ours });
+        let (mut client, master_side) = UnixStream::pair().unwrap();
         client.write_all(b"@1 add map m <<\na b\nshow version\n\n").unwrap();
         client.shutdown(std::net::Shutdown::Write).unwrap();
-        let talking = std::thread::spawn(move || talk(&served, Level::Operator, &shared));
-        let worker = worker_of(&theirs);
-        let heard = io::read_to_string(&worker).unwrap();
-        assert_eq!(heard, "operator -;add map m <<\na b\nshow version\n\n");
+        let session =
+            std::thread::spawn(move || serve_session(&master_side, Level::Operator, &shared));
+        let worker = accept_forwarded(&theirs);
+        let received = io::read_to_string(&worker).unwrap();
+        assert_eq!(received, "operator -;add map m <<\na b\nshow version\n\n");
         (&worker).write_all(b"done\n").unwrap();
         drop(worker);
-        talking.join().unwrap().unwrap();
+        session.join().unwrap().unwrap();
         assert_eq!(io::read_to_string(client).unwrap(), "done\n");
     }
 
     #[test]
-    fn a_ring_is_followed_until_the_client_goes() {
+    fn ring_is_streamed_until_the_client_disconnects() {
         let (ours, theirs) = Channel::pair().unwrap();
-        let shared = overview();
-        lock(&shared).worker = Some(Present { pid: 7, since: Instant::now(), channel: ours });
-        let (mut client, served) = UnixStream::pair().unwrap();
+        let shared = new_state();
+        lock(&shared).worker = Some(WorkerEntry { pid: 7, since: Instant::now(), channel: ours });
+        let (mut client, master_side) = UnixStream::pair().unwrap();
         client.write_all(b"@1 show events r -w\n").unwrap();
-        let talking = std::thread::spawn(move || talk(&served, Level::Admin, &shared));
-        let worker = worker_of(&theirs);
-        let mut heard = BufReader::new(&worker);
-        assert_eq!(line(&mut heard, LINE, true).unwrap().as_deref(), Some("show events r -w"));
+        let session =
+            std::thread::spawn(move || serve_session(&master_side, Level::Admin, &shared));
+        let worker = accept_forwarded(&theirs);
+        let mut received = BufReader::new(&worker);
+        assert_eq!(
+            read_line(&mut received, MAX_LINE_BYTES, true).unwrap().as_deref(),
+            Some("show events r -w")
+        );
         for text in ["one\n", "two\n"] {
             (&worker).write_all(text.as_bytes()).unwrap();
             let mut copied = [0; 4];
@@ -687,10 +796,14 @@ mod tests {
             assert_eq!(copied, text.as_bytes());
         }
         client.shutdown(std::net::Shutdown::Write).unwrap();
-        assert_eq!(line(&mut heard, LINE, true).unwrap(), None, "the worker knows");
+        assert_eq!(
+            read_line(&mut received, MAX_LINE_BYTES, true).unwrap(),
+            None,
+            "the worker sees EOF"
+        );
         (&worker).write_all(b"last\n").unwrap();
         drop(worker);
-        talking.join().unwrap().unwrap();
+        session.join().unwrap().unwrap();
         assert_eq!(io::read_to_string(client).unwrap(), "last\n");
     }
 }
