@@ -9,7 +9,6 @@ mod client;
 mod family;
 mod line;
 mod lookup;
-mod pause;
 mod ports;
 mod secured;
 mod share;
@@ -24,7 +23,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use balance::health::Event;
+use balance::health::{Event, Status};
 use haproxy_cfg::model::section::{Hold, Resolvers};
 use haproxy_cfg::model::server::{Host, Server};
 use hickory_resolver::proto::rr::{self, Name, RData, RecordType};
@@ -39,7 +38,7 @@ use sample::pattern::Net;
 use sample::xxh32;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use self::awaited::{ask_all, either};
 use self::client::Client;
@@ -695,6 +694,46 @@ pub(super) fn follows<'a>(server: &'a Server, section: &str) -> Option<&'a str> 
         (Some(own), Host::Name(name, _)) if own == section => Some(name),
         _ => None,
     }
+}
+
+/// During a long pause the results of checks are looked at so often.
+const LOOK: Duration = Duration::from_secs(1);
+
+impl Group {
+    /// Waits until the next question is due, or its servers are other ones than these: new ones need an address now.
+    /// While one may have moved, it waits only until the last answer is older than `hold valid`.
+    pub(super) async fn pause(
+        &mut self,
+        due: Instant,
+        known: &[Arc<ServerState>],
+        changed: &Notify,
+    ) {
+        let mut look = Instant::now() + LOOK;
+        loop {
+            let is_time = timeout_at(due.min(look), changed.notified()).await.is_err();
+            if !self.servers().iter().map(Arc::as_ptr).eq(known.iter().map(Arc::as_ptr)) {
+                return;
+            }
+            if is_time {
+                let age = self.section.interval.saturating_sub(due.saturating_duration_since(look));
+                if due <= look || age >= self.section.hold.valid && may_have_moved(known) {
+                    return;
+                }
+                look = Instant::now() + LOOK;
+            }
+        }
+    }
+}
+
+/// Whether the last check of one of them got no connection. It still counts where the name has been lost since.
+fn may_have_moved(servers: &[Arc<ServerState>]) -> bool {
+    let is_lost = servers.iter().all(|it| it.address().is_none());
+    servers.iter().any(|server| {
+        let is_unreached = lock(&server.checks.check)
+            .as_ref()
+            .is_some_and(|it| matches!(it.status, Status::L4Timeout | Status::L4Connection));
+        is_unreached && (is_lost || lock(&server.health).is_checked())
+    })
 }
 
 #[cfg(test)]

@@ -1,7 +1,5 @@
 //! The running proxy: starts its threads, and gives them and all others each configuration.
 
-mod talk;
-
 use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -14,6 +12,7 @@ use haproxy_cfg::model::Config;
 use proxy_core::build::restore;
 use proxy_core::filters::script;
 use proxy_core::state::{Process, World};
+use proxy_io::background::Succession;
 use proxy_io::lock::lock;
 use proxy_io::runtime::runtime;
 use proxy_io::{clock, memory, thread};
@@ -21,8 +20,10 @@ use proxy_transport::accept::BindState;
 use proxy_transport::listen::{Listener, Listeners, address};
 use proxy_transport::tls;
 use sys::memory_limits::Limits;
+use tokio::sync::watch;
 
 use super::accept::SocketCounters;
+use super::log_forward;
 use super::worker::{self, BoundSocket, Order, Worker};
 use crate::acme::stapling::{self, Stapling};
 use crate::acme::{Authorities, Keeper};
@@ -32,7 +33,7 @@ use crate::admin::watchers::{self, Watchers};
 use crate::certificates::Shelves;
 use crate::peers::board::Boards;
 use crate::reload::retired::{self, Retired};
-use crate::running::{self, Notices, Started};
+use crate::running::{self, Notices, Running, Started};
 use crate::{checks, pause, peers};
 
 pub use proxy_core::build::Cause;
@@ -90,7 +91,7 @@ struct Shared {
     memory_limits: Option<Arc<Limits>>,
     authorities: Mutex<Option<Authorities>>,
     keeper: Option<Arc<dyn Keeper>>,
-    talkers: Mutex<talk::Talkers>,
+    talkers: Mutex<Talkers>,
     /// Wakes the thread of [`Proxy::keep_states`], which drops what it gets when it has told them.
     states: OnceLock<Sender<Sender<()>>>,
 }
@@ -245,7 +246,7 @@ impl Proxy {
         }
         lock(&shared.checks).take();
         // Who takes our place answers there now.
-        *lock(&shared.talkers) = talk::Talkers::default();
+        *lock(&shared.talkers) = Talkers::default();
         for worker in &*shared.workers {
             let _ = worker.orders.send(Order::Part);
         }
@@ -681,6 +682,61 @@ fn openings(
         }
     }
     Ok(openings)
+}
+
+/// Those of the configuration in force. They accept nobody when this is dropped, and end with their last clients.
+#[derive(Debug, Default)]
+pub(super) struct Talkers {
+    stop: Option<watch::Sender<()>>,
+    api: Succession,
+    forward: Succession,
+}
+
+impl Shared {
+    /// Serves all `stats socket`s on one thread, and `log-forward` on another: datagrams would be lost while a long
+    /// answer is made.
+    pub(super) fn talk(self: &Arc<Self>, world: &Arc<World>) {
+        let mut left = lock(&self.listeners).clone();
+        let binds =
+            world.config.global.api.iter().flat_map(|bind| {
+                bind.endpoints.iter().map(move |endpoint| (bind.clone(), endpoint))
+            });
+        let sockets: Vec<_> = binds
+            .filter_map(|(bind, endpoint)| Some((left.take(endpoint, &bind.network)?, bind)))
+            .collect();
+        let mut forwards = Vec::new();
+        for section in &world.config.forwards {
+            let section = Arc::new(section.clone());
+            for bind in &section.binds {
+                let taken = bind.endpoints.iter().filter_map(|endpoint| {
+                    Some((left.take(endpoint, &bind.network)?, Arc::clone(&section), bind.clone()))
+                });
+                forwards.extend(taken);
+            }
+        }
+        let (stop, stopped) = watch::channel(());
+        let mut talkers = lock(&self.talkers);
+        drop(talkers.stop.replace(stop));
+        let running: Arc<dyn Running> = Arc::new(Handle(Arc::clone(self)));
+        if sockets.is_empty() {
+            talkers.api = Succession::default();
+        } else {
+            let clients = api::Clients::new(world.config.global.api_clients);
+            let (running, stopped) = (Arc::clone(&running), stopped.clone());
+            let talking = || api::serve_all(sockets, running, clients, stopped);
+            if let Err(error) = talkers.api.run("api", talking) {
+                log::error!("cannot start the runtime API: {error}");
+            }
+        }
+        if forwards.is_empty() {
+            talkers.forward = Succession::default();
+        } else {
+            let forwarding = || log_forward::serve_all(forwards, running, stopped);
+            if let Err(error) = talkers.forward.run("log-forward", forwarding) {
+                log::error!("cannot start log-forward: {error}");
+            }
+        }
+    }
 }
 
 #[cfg(test)]
