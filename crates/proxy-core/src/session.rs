@@ -33,7 +33,7 @@ use crate::upstream::cookie;
 use crate::upstream::private::OwnLinks;
 
 pub use self::arrival::{Admitted, Arrival, Origin};
-pub use self::connection::serve;
+pub use self::connection::spawn;
 pub use self::handshake::{is_session_at_once, log_failed_quic_handshake, quic_initial_rules};
 
 /// A client's connection.

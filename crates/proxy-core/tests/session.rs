@@ -79,7 +79,7 @@ impl Proxy {
             arriving: None,
             expected: [None, None],
         };
-        tokio::task::spawn_local(session::serve(Box::new((arrival, admitted))));
+        session::spawn(Box::new((arrival, admitted)));
         client
     }
 

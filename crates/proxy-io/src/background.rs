@@ -1,6 +1,7 @@
 //! Threads with an event loop of their own beside those that serve clients: checks, `peers`, certificates.
 
 use std::io;
+use std::pin::Pin;
 use std::thread::JoinHandle;
 
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -12,9 +13,17 @@ use crate::runtime::runtime;
 ///
 /// # Errors
 /// The system has no thread or no descriptors for it.
-pub fn spawn<F: Future<Output = ()>>(
+pub fn spawn<F: Future<Output = ()> + 'static>(
     name: String,
     work: impl FnOnce() -> F + Send + 'static,
+) -> io::Result<JoinHandle<()>> {
+    spawn_boxed(name, Box::new(|| Box::pin(work())))
+}
+
+/// Not generic, so that the program has one copy of the event loop, optimised with this crate.
+fn spawn_boxed(
+    name: String,
+    work: Box<dyn FnOnce() -> Pin<Box<dyn Future<Output = ()>>> + Send>,
 ) -> io::Result<JoinHandle<()>> {
     let (ready, begun) = std::sync::mpsc::sync_channel(1);
     let thread = std::thread::Builder::new().name(name).spawn(move || match runtime() {
@@ -81,7 +90,7 @@ impl<T: Send + 'static> Background<T> {
     ///
     /// # Errors
     /// See [`spawn`].
-    pub fn start<F: Future<Output = ()>>(
+    pub fn start<F: Future<Output = ()> + 'static>(
         name: &str,
         work: impl FnOnce(UnboundedReceiver<T>) -> F + Send + 'static,
     ) -> io::Result<Self> {

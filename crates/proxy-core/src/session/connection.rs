@@ -39,8 +39,13 @@ impl<F: Future<Output = ()>> Future for Client<F> {
     }
 }
 
+/// Serves a connection in a new task of this thread.
+pub fn spawn(arrived: Box<(Arrival, Admitted)>) {
+    tokio::task::spawn_local(serve(arrived));
+}
+
 /// Serves a connection until it ends.
-pub fn serve(arrived: Box<(Arrival, Admitted)>) -> impl Future<Output = ()> {
+fn serve(arrived: Box<(Arrival, Admitted)>) -> impl Future<Output = ()> {
     let (arrival, admitted) = *arrived;
     let arrival = Box::new(arrival);
     Client { serving: guarded(Task::busy(|| start(arrival)).run()), admitted }

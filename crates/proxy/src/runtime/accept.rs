@@ -399,7 +399,7 @@ pub(crate) fn admit(
     };
     let arrived = Box::new((arrival, admitted));
     if worker.number == here() {
-        serve(arrived);
+        session::spawn(arrived);
     } else {
         let _ = worker.orders.send(Order::Serve(arrived));
     }
@@ -434,11 +434,6 @@ fn connection(
 fn stranger(context: &ListenerContext, ends: Ends) -> Transaction {
     let (world, front) = (Arc::clone(&context.world), Arc::clone(&context.bound.front));
     Transaction::new(world, front, connection(context, ends, None), true)
-}
-
-/// Serves a connection on this thread.
-pub(crate) fn serve(arrived: Box<(Arrival, Admitted)>) {
-    tokio::task::spawn_local(session::serve(arrived));
 }
 
 impl Frontend for ListenerContext {

@@ -14,7 +14,7 @@ use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::Endpoint;
 use proxy_core::filters::{script, spoe};
 use proxy_core::pool::idle;
-use proxy_core::session::{Admitted, Arrival};
+use proxy_core::session::{self, Admitted, Arrival};
 use proxy_core::state::{Listening, ProxyState, World, slot};
 use proxy_core::upstream::private;
 use proxy_io::thread::{self, here};
@@ -155,7 +155,7 @@ async fn work(mut orders: mpsc::UnboundedReceiver<Order>) {
         tokio::select! {
             order = orders.recv() => match order {
                 None => return,
-                Some(Order::Serve(arrived)) => accept::serve(arrived),
+                Some(Order::Serve(arrived)) => session::spawn(arrived),
                 Some(Order::Listen(world, sockets, workers)) => {
                     // Only a thread that has had a turn is missed, and its first client may stop it.
                     world.process.extension::<Watchers>().turn();
