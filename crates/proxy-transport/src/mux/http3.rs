@@ -452,9 +452,7 @@ impl Client {
             self.fail(code);
         }
     }
-}
 
-impl Client {
     fn place(&self, id: u32) -> Option<usize> {
         self.exchanges.binary_search_by_key(&id, |exchange| exchange.id).ok()
     }
