@@ -1,5 +1,5 @@
-//! A [`World`] from a configuration: after a command it shares all state with the one before, after a reload what
-//! [`crate::build::reload`] keeps.
+//! Builds a [`Generation`] from a configuration. After a command it shares all state with the previous one; after a
+//! reload, only what [`crate::build::reload`] keeps.
 
 pub mod reload;
 pub mod restore;
@@ -36,14 +36,15 @@ use crate::state::{
 
 pub use self::server::{first_address, first_port, is_service, new_server};
 
-/// Why there is another configuration.
+/// Why a new generation is built.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// An order of the runtime API has changed the last one.
+    /// A runtime API command has changed the configuration.
     Order,
-    /// Nobody asked for it: files that it names are read again for a worker that takes the place of one that died.
+    /// The files that the configuration names are read again for a worker that replaces a dead one. No reload was
+    /// requested.
     Renewal,
-    /// Somebody wants what the files say.
+    /// A reload was requested.
     Reload,
 }
 
@@ -58,8 +59,8 @@ impl World {
         Self::build(config, process, before, generation, false, None)
     }
 
-    /// Closes connections that wait at servers or for engines which another configuration does not have, and empties such
-    /// caches: one client that stays may hold this configuration for days.
+    /// Closes the idle connections of servers and SPOE engines that `other` does not have, and empties such caches: one
+    /// long-lived client may hold this generation for days.
     pub fn close_what_is_not_in(&self, other: &Self) {
         let idle = |server: &ServerState| Arc::as_ptr(&server.idle);
         let known: HashSet<_> = other.servers_apart_from(self).map(|it| idle(it)).collect();
@@ -74,7 +75,7 @@ impl World {
         }
     }
 
-    /// At least the servers that `other` does not share. An order changes one of thousands.
+    /// A superset of the servers that `other` does not share. A command changes only one among thousands.
     fn servers_apart_from<'a>(
         &'a self,
         other: &'a Self,
@@ -93,7 +94,7 @@ impl World {
         all.filter(|(place, proxy)| !other.has_at(*place, proxy))
     }
 
-    /// What `global` says of the process counts from now on.
+    /// Applies the process-wide settings of `global`.
     pub fn configure_process(&self) {
         let global = &self.config.global;
         self.set_limits();
@@ -101,7 +102,7 @@ impl World {
         crate::filters::script::configure(self);
         proxy_io::profile::measure(global.profile_tasks);
         self.set_variables(&global.variables);
-        // The line of a chunk must not take the place of data that rules wait for.
+        // A chunk-size line must not displace data that rules wait for.
         proxy_io::buffer::make_room(global.tune.buffer + http::h1::LONGEST_CHUNK_LINE);
         http::h1::allow_trailers(global.tune.buffer);
     }
@@ -119,7 +120,7 @@ impl World {
             .store(global.max_compression.unwrap_or(0), Relaxed);
     }
 
-    /// The next generation. `maxconn`: that of the process from then on, if it changes.
+    /// Builds the next generation. `maxconn` is the process's new limit, if it changes.
     pub fn next(&self, config: Config, cause: Cause, maxconn: Option<u32>) -> Self {
         let is_reload = cause == Cause::Reload;
         let (config, process) = (Arc::new(config), Arc::clone(&self.process));
@@ -169,7 +170,8 @@ impl World {
                 Arc::new(state(proxy, features, settings, table, &old, reload.as_ref()))
             })
             .collect();
-        // Each tunnel may keep another state alive, and each `add server` makes one.
+        // Share unchanged indexes: each tunnel may keep a different generation alive, and each `add server` creates
+        // one.
         let places = |wanted: fn(&Proxy) -> bool, old: Option<&Arc<HashMap<_, _>>>| {
             let all = config.proxies.iter().enumerate().filter(move |(_, proxy)| wanted(proxy));
             let new: HashMap<_, _> =
@@ -190,7 +192,7 @@ impl World {
         }
         let caches = config.caches.iter().map(|settings| {
             let old = before.and_then(|before| before.caches.get(&settings.name));
-            // Other rules and servers give other responses, and a reload is the only way to empty a cache.
+            // New rules and servers may give different responses, and a reload is the only way to empty a cache.
             let same = old.filter(|_| !is_reload).cloned();
             let cache = same.unwrap_or_else(|| Arc::new(Cache::new(Arc::clone(settings))));
             (Arc::clone(&settings.name), cache)
@@ -220,7 +222,7 @@ impl World {
     }
 }
 
-/// The places of servers that track others. Only proxies that `before` did not have are searched.
+/// The indexes of servers that track others. Only proxies that `before` did not have are searched.
 fn followers(proxies: &[Arc<ProxyState>], before: Option<&World>) -> Vec<(usize, usize)> {
     let is_known = |place: usize| {
         before.zip(proxies.get(place)).is_some_and(|(before, proxy)| before.has_at(place, proxy))
@@ -236,8 +238,8 @@ fn followers(proxies: &[Arc<ProxyState>], before: Option<&World>) -> Vec<(usize,
     all
 }
 
-/// The proxies that had this one's name. A frontend and a backend may have the same name: each has a state of its own.
-/// When a `listen` section becomes the two of them, or the other way round, each side keeps its part.
+/// The proxies of the previous generation with this one's name. A frontend and a backend may share a name, each with
+/// its own state. When a `listen` section is split into the two, or the reverse, each side keeps its part.
 struct Namesakes<'a> {
     front: Option<&'a Arc<ProxyState>>,
     back: Option<&'a Arc<ProxyState>>,
@@ -252,7 +254,7 @@ impl<'a> Namesakes<'a> {
         }
     }
 
-    /// The proxy itself, if nothing of it has changed.
+    /// The previous proxy, if its configuration is unchanged.
     fn unchanged(&self, proxy: &Arc<Proxy>) -> Option<&'a Arc<ProxyState>> {
         self.front.or(self.back).filter(|old| Arc::ptr_eq(&old.config, proxy))
     }
@@ -339,8 +341,8 @@ fn state(
             None => Arc::new(AtomicU32::new(limit_for(proxy.maxconn))),
         },
         arriving: Arc::default(),
-        // It is the state of the sockets, which generations share: `reload::finish` resumes them. One that is shut down
-        // or `disabled` leaves its former self paused, and listens when a reload brings it back.
+        // This is the state of the sockets, which generations share and a reload resumes. A proxy that is shut down or
+        // `disabled` leaves its predecessor paused, and listens when a reload brings it back.
         paused: front
             .filter(|_| !proxy.is_shut_down && !proxy.disabled)
             .map_or_else(Arc::default, |old| Arc::clone(&old.paused)),
@@ -355,7 +357,7 @@ fn state(
     }
 }
 
-/// For each line, the place of the server that had its name.
+/// For each new server, the index of the old server with its name.
 fn namesakes(old: &[Arc<ServerState>], new: &[Arc<Server>]) -> Vec<Option<usize>> {
     let edit = Edit::between(old, new, |old, new| Arc::ptr_eq(&old.config, new));
     let places: HashMap<&str, usize> =
@@ -364,8 +366,8 @@ fn namesakes(old: &[Arc<ServerState>], new: &[Arc<Server>]) -> Vec<Option<usize>
     lines.map(|(at, line)| edit.origin(at).or_else(|| places.get(&*line.name).copied())).collect()
 }
 
-/// Whether both frontends ask the same of clients in a handshake. After an order only their certificates count: who
-/// adds a site to a `crt-list` must not end the connections of all others.
+/// Whether both frontends require the same of clients in a TLS handshake. After a command only the client certificate
+/// settings count: adding a site to a `crt-list` must not close the connections of all other sites.
 fn judges_as(one: &Proxy, other: &Proxy, is_reload: bool) -> bool {
     let [own, others] = [one, other].map(|proxy| {
         let all = proxy.binds.iter().filter_map(|bind| bind.tls.as_deref()).map(ServerTls::demands);
@@ -379,7 +381,7 @@ fn sockets(proxy: &Proxy) -> impl Iterator<Item = (&Bind, &Endpoint)> {
     proxy.binds.iter().flat_map(|bind| bind.endpoints.iter().map(move |it| (bind, it)))
 }
 
-/// Numbers its sockets; those that were there count on, in their order if they have the same address.
+/// Numbers a proxy's listeners. Existing ones keep their counters, matched in order if they share an address.
 fn listening(proxy: &Proxy, old: Option<&Arc<ProxyState>>) -> Vec<Arc<Listening>> {
     let used: Vec<u32> = proxy.binds.iter().filter_map(|bind| bind.id).collect();
     let mut known = HashMap::<_, VecDeque<_>>::new();
@@ -419,7 +421,7 @@ fn stuck_to(config: &Config) -> HashSet<&str> {
     rules.map(|(user, rule)| rule.table.as_deref().unwrap_or(&user.name)).collect()
 }
 
-/// Where `stick` rules use a table, it stores servers without being told.
+/// A table's settings. One that `stick` rules use stores the server implicitly.
 fn settings_of(
     stuck_to: &HashSet<&str>,
     name: &str,
@@ -441,7 +443,7 @@ fn new_counters() -> Arc<Counters> {
 }
 
 fn pool_settings(global: &Global, proxy: &Proxy, fullconn: u32) -> select::Settings {
-    /// What is random differs from process to process.
+    /// The random seed differs from process to process.
     static SEED: LazyLock<u64> = LazyLock::new(|| u64::from(std::process::id()) << 16);
     select::Settings {
         algorithm: proxy.balance.algorithm,
@@ -456,7 +458,7 @@ fn pool_settings(global: &Global, proxy: &Proxy, fullconn: u32) -> select::Setti
     }
 }
 
-/// `fullconn` of each proxy that has none: a tenth of what all frontends that lead there take together.
+/// The default `fullconn` of each proxy: a tenth of the summed `maxconn` of all frontends that lead to it.
 fn fullconns(config: &Config, most: u32) -> Vec<u32> {
     let mut sums = vec![0_u64; config.proxies.len()];
     let fronts = config.proxies.iter().enumerate().filter(|(_, proxy)| proxy.kind.is_frontend());

@@ -1,15 +1,14 @@
-//! The HTTP cache: small responses that many clients ask for, in memory that all threads share.
+//! The store of the HTTP cache: small, frequently requested responses, in memory that all threads share.
 //!
 //! | part | file |
 //! |---|---|
-//! | which requests and responses, and how long | `policy` |
+//! | which requests and responses are cached, and how long | `policy` |
 //! | `Vary` | `variant` |
-//! | what is kept, in the order in which it was used | `shelf` |
-//! | a request on its way past the cache | `visit` |
-//! | who may have a page from behind `auth-request` | `way` |
+//! | the stored objects, in LRU order | `store` |
+//! | which requests may get a page from behind `auth-request` | `auth_path` |
 //!
-//! A thread holds the lock for the moment in which it looks or puts; bodies are copied without it. A
-//! response is seen by others when it is complete, and never before.
+//! `filters::cache` connects it to requests. A thread holds the lock only to look up or insert; bodies are copied
+//! without it. Other requests see a response only once it is complete.
 
 pub(crate) mod policy;
 mod shelf;
@@ -30,29 +29,29 @@ use self::shelf::Shelf;
 use self::variant::{Accepts, Variant};
 use self::way::Way;
 
-/// Memory is counted in blocks of so many bytes.
+/// Memory is accounted in blocks of this many bytes.
 const BLOCK: usize = 1024;
-/// What HAProxy counts for an object, for each of its fields, and for the names, values and data in them.
+/// The bytes that HAProxy counts for an object, and for each of its headers, on top of names, values and data.
 const OBJECT: usize = 156;
 const FIELD: usize = 4;
 
-/// A `cache` section at work.
+/// The runtime state of a `cache` section.
 #[derive(Debug)]
 pub struct Cache {
-    /// What the file says.
+    /// The section's configuration.
     pub settings: Arc<Settings>,
     room: Arc<Room>,
     shelf: Mutex<Shelf>,
 }
 
-/// How many blocks there are, and how many are taken.
+/// The total and the used number of blocks.
 #[derive(Debug)]
 struct Room {
     blocks: usize,
     taken: AtomicUsize,
 }
 
-/// Blocks that belong to somebody until this is dropped.
+/// Blocks that are reserved until this is dropped.
 #[derive(Debug)]
 struct Claim {
     room: Arc<Room>,
@@ -60,7 +59,7 @@ struct Claim {
 }
 
 impl Claim {
-    /// Gives back what is more than so many bytes need.
+    /// Releases the blocks that `size` bytes do not need.
     fn shrink(&mut self, size: usize) {
         let unused = self.blocks.saturating_sub(size.div_ceil(BLOCK));
         self.blocks -= unused;
@@ -74,22 +73,22 @@ impl Drop for Claim {
     }
 }
 
-/// A response that is kept.
+/// A cached response.
 #[derive(Debug)]
 pub(crate) struct Object {
-    /// Without `Age`.
+    /// The response head, without `Age`.
     pub(crate) head: Head,
     pub(crate) body: Vec<u8>,
     /// How the server marked the end of its body.
     pub(crate) framing: Framing,
     variant: Variant,
-    /// When it came, by [`clock::passed`], and how many seconds old it was then.
+    /// When the response was received, by [`clock::passed`], and its age in seconds at that time.
     pub(crate) came: (Millis, u64),
-    /// When it is not to be used any more.
+    /// When the object expires.
     until: Millis,
-    /// When it was changed last, in seconds since 1970.
+    /// The last modification, in seconds since 1970.
     pub(crate) modified: u64,
-    /// If it is from behind `auth-request`: how its request came there.
+    /// For a response from behind `auth-request`: how its request passed those rules.
     way: Option<Box<Way>>,
     claim: Claim,
 }
@@ -110,7 +109,7 @@ impl AsRef<[u8]> for Object {
 }
 
 impl Cache {
-    /// Without anything in it.
+    /// Creates an empty cache.
     pub(crate) fn new(settings: Arc<Settings>) -> Self {
         let room = Room { blocks: settings.size / BLOCK, taken: AtomicUsize::new(0) };
         Self { settings, room: Arc::new(room), shelf: Mutex::default() }
@@ -129,15 +128,15 @@ impl Cache {
         lock(&self.shelf).forget(key);
     }
 
-    /// Forgets everything. What is being sent goes on.
+    /// Removes all objects. Responses that are being sent continue.
     pub(crate) fn clear(&self) {
         let all = std::mem::take(&mut *lock(&self.shelf));
-        // Not under the lock.
+        // Free the objects outside the lock.
         drop(all);
     }
 
-    /// Takes room for an object that is to have so many bytes. What was used longest ago, and is not being
-    /// sent, makes way. `false`: there is none.
+    /// Grows a reservation to `size` bytes, evicting the least recently used objects that are not being sent. `false`:
+    /// there is not enough space.
     fn claim(&self, claim: &mut Claim, size: usize) -> bool {
         let more = size.div_ceil(BLOCK).saturating_sub(claim.blocks);
         let take = |taken: usize| Some(taken + more).filter(|taken| *taken <= self.room.blocks);
@@ -149,8 +148,8 @@ impl Cache {
         true
     }
 
-    /// Begins to copy a response, if it may be kept and nobody else is copying the same. `now`: seconds since
-    /// 1970.
+    /// Starts to store a response, if it is cacheable and no other request is storing the same one. `now` is in seconds
+    /// since 1970.
     pub(crate) fn copy(
         self: &Arc<Self>,
         key: Key,
@@ -188,21 +187,21 @@ impl Cache {
     }
 }
 
-/// A response that is copied while it goes to its client.
+/// Copies a response into the cache while it is sent to its client.
 #[derive(Debug)]
 pub(crate) struct Copying {
     pub(crate) cache: Arc<Cache>,
     key: Key,
-    /// Its number among those that are expected.
+    /// The number of its pending entry in the store.
     number: u64,
-    /// `None`: it was given up.
+    /// `None`: storing was abandoned.
     object: Option<Box<Object>>,
-    /// It has the body as that came, not what filters in Lua make of it.
+    /// The writer gets the body as received, not the output of Lua filters.
     pub is_unfiltered: bool,
 }
 
 impl Copying {
-    /// How long the body will be, as far as its server says.
+    /// Sets the body's framing, and thus its length if the server announced one.
     pub(crate) fn begin(&mut self, framing: Framing) {
         if let Some(object) = &mut self.object {
             object.framing = framing;
@@ -210,8 +209,8 @@ impl Copying {
         self.make_room(0);
     }
 
-    /// Sees to it that so many more bytes have room, or gives up. Other objects make way only as the body comes: its
-    /// client may never read it.
+    /// Reserves space for `more` bytes, or abandons the object. Other objects are evicted only as the body arrives,
+    /// since its client may never read it.
     fn make_room(&mut self, more: usize) {
         let Some(object) = &mut self.object else { return };
         let (size, largest) = (object.size(), self.cache.settings.largest);
@@ -223,7 +222,7 @@ impl Copying {
         let rest = whole.map(|whole| whole.saturating_sub(length).max(more));
         let fits = size.saturating_add(rest.unwrap_or(more)) <= largest;
         if fits && (object.body.capacity() - length < more || object.claim.blocks == 0) {
-            // A body grows by half of what is there, or there would be a copy for each piece.
+            // Grow by half of the current length, to avoid a copy for each chunk.
             let room = more.max(length / 2).min(rest.unwrap_or(largest - size));
             if self.cache.claim(&mut object.claim, size + room) {
                 object.body.reserve_exact(room);
@@ -235,7 +234,7 @@ impl Copying {
         self.object = None;
     }
 
-    /// More of the body.
+    /// Appends to the body.
     pub(crate) fn add(&mut self, data: &[u8]) {
         self.make_room(data.len());
         if let Some(object) = &mut self.object {
@@ -243,7 +242,7 @@ impl Copying {
         }
     }
 
-    /// All of it has come: others may have it.
+    /// Publishes the complete response to other requests.
     pub(crate) fn finish(mut self) {
         if let Some(mut object) = self.object.take() {
             object.body.shrink_to_fit();

@@ -1,7 +1,7 @@
-//! `standfast try`: what would become of a request, told without sending anything.
+//! The dry run (`standfast try`): reports what would happen to a request, without sending anything.
 //!
-//! The session is a real one, on a socket whose other end has said everything and is gone. It goes its
-//! usual way until a server would be asked; what rules do on that way is heard by its trace.
+//! It runs a real session on a socket whose peer has sent everything and closed. The session proceeds as usual until it
+//! would connect to a server, and its trace records what the rules do.
 
 use std::io;
 use std::net::SocketAddr;
@@ -37,103 +37,103 @@ use crate::upstream::select::Attempts;
 pub use crate::txn::trace::{Change, Fact, Step};
 pub use crate::upstream::affinity::AffinityReason;
 
-/// A configuration in which requests can be tried.
+/// A configuration that is prepared for dry runs.
 #[derive(Debug)]
 pub struct Trial(Arc<Config>);
 
-/// A client and what it says.
+/// A simulated client and what it sends.
 #[derive(Clone, Debug)]
 pub struct Question {
-    /// The frontend's place in [`Config::proxies`], and that of the `bind` line in it.
+    /// The frontend's index in [`Config::proxies`], and the index of its `bind` line.
     pub bind: (usize, usize),
     /// The client's address.
     pub source: SocketAddr,
-    /// The address that it asks.
+    /// The address that the client connects to.
     pub destination: SocketAddr,
-    /// The TLS session that we end.
+    /// The TLS session that the proxy terminates.
     pub tls: Option<Tls>,
-    /// All that it sends.
+    /// All bytes that the client sends.
     pub bytes: Vec<u8>,
     /// Servers that are down: backend and server.
     pub down: Vec<(String, String)>,
 }
 
-/// What would become of it.
+/// What would happen to a request.
 #[derive(Clone, Debug)]
 pub struct Course {
-    /// The lines that were judged, in that order.
+    /// The lines that were evaluated, in order.
     pub steps: Vec<Step>,
     /// What the proxy changes by itself before a server gets the request: `option forwardfor`, the
     /// persistence cookie, `unique-id-header`.
     pub added: Vec<Change>,
-    /// What rules can change, as it is when they are through: `uri`, `header host`, `txn.user`, …
+    /// The values that rules can change, after all rules have run: `uri`, `header host`, `txn.user`, …
     pub facts: Vec<Fact>,
     /// The backend, once it is chosen.
     pub backend: Option<Arc<str>>,
-    /// How it ends.
+    /// Where the request ends up.
     pub end: Ending,
-    /// The line that made it end so.
+    /// The line that decided this.
     pub decisive: Option<Span>,
-    /// Others would have had a say, and were not asked.
+    /// External parties would have influenced the result, but were not consulted.
     pub is_partial: bool,
 }
 
-/// How an attempt ends.
+/// Where a request of a dry run ends up.
 #[derive(Clone, Debug)]
 pub enum Ending {
-    /// This server gets it.
+    /// The request goes to this server.
     Server {
-        /// Its name.
+        /// The server's name.
         name: Arc<str>,
-        /// Why this one.
+        /// Why this server is selected.
         why: Why,
     },
-    /// It goes where `dispatch` or `option transparent` says.
+    /// The request goes to the address from `dispatch` or `option transparent`.
     Direct,
-    /// A service of a script answers.
+    /// This Lua service responds.
     Service(Arc<str>),
-    /// We answer ourselves.
+    /// The proxy itself responds.
     Answer {
-        /// The answer's head.
+        /// The response's head.
         head: Box<Head>,
-        /// Its body.
+        /// The response's body.
         body: Vec<u8>,
     },
-    /// The connection ends without an answer.
+    /// The connection is closed without a response.
     Closed,
 }
 
 /// Why a server is chosen.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Why {
-    /// The client belongs to it.
+    /// The client has an affinity to the server.
     Affinity(AffinityReason),
-    /// There is no other one.
+    /// It is the only usable server.
     Only,
-    /// The hash of what `balance` looks at.
+    /// The hash of the `balance` input selects it.
     Hash,
-    /// `balance` takes this one first; with others it would be one of these.
+    /// `balance` selects it first; later requests could go to one of these others.
     Turn(Vec<Arc<str>>),
 }
 
-/// No answer could be found out.
+/// Why a dry run could not be performed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// There is no such server.
     #[error("there is no server '{0}/{1}'")]
     NoServer(String, String),
-    /// The system does not let us.
+    /// A system call failed.
     #[error("{0}")]
     System(#[from] io::Error),
 }
 
 impl Trial {
-    /// Nothing of it is bound, logged, checked or asked.
+    /// Prepares a configuration. Nothing is bound, logged, checked or resolved.
     pub fn new(mut config: Config) -> Self {
         for proxy in &mut config.proxies {
             let proxy = Arc::make_mut(proxy);
             proxy.logs.targets.clear();
-            // Nobody is there to be made to wait.
+            // There is no real client to delay.
             proxy.timeouts.tarpit = Some(Duration::ZERO);
         }
         Self(Arc::new(config))
@@ -144,8 +144,7 @@ impl Trial {
         &self.0
     }
 
-    /// Follows a request. Each one is the first that the proxy ever saw: stick tables and counters are
-    /// empty.
+    /// Runs a request as the first that the proxy ever saw: stick tables and counters are empty.
     ///
     /// # Errors
     /// See [`Error`].
@@ -153,7 +152,7 @@ impl Trial {
         clock::tick();
         let world = World::new(Arc::clone(&self.0), Arc::new(process), None, 1);
         world.set_variables(&self.0.global.variables);
-        // A name may mean nothing here, as in CI, or be looked up only when the proxy runs.
+        // A name may not resolve here, as in CI, or be resolved only when the proxy runs.
         for proxy in &world.proxies {
             for (place, server) in proxy.config.servers.iter().enumerate() {
                 if matches!(server.address.host, Host::Name(_, None)) && !server.disabled {
@@ -248,11 +247,11 @@ async fn follow(world: Arc<World>, question: &Question) -> Course {
     }
 }
 
-/// A request of HTTP, up to its backend.
+/// Processes an HTTP request up to the choice of its backend.
 async fn request(session: &mut Session, trace: &Trace) -> Result<Arc<ProxyState>, End> {
     session.txn.record.http = true;
     let Some(mut rest) = session.next().await else {
-        // What was no request is answered already; this is that answer.
+        // An invalid request has already got its error response; return that same response.
         let status = session.txn.record.status;
         return Err(if status == 0 { End::Close } else { session.txn.error(status) });
     };
@@ -264,7 +263,7 @@ async fn request(session: &mut Session, trace: &Trace) -> Result<Arc<ProxyState>
     }
 }
 
-/// The server that the backend gives.
+/// Selects a server of the backend.
 fn choose(session: &mut Session, back: &Arc<ProxyState>) -> Result<Ending, End> {
     if let Some(name) = service::requested(&session.txn) {
         return Ok(Ending::Service(Arc::clone(name)));
@@ -289,7 +288,7 @@ fn choose(session: &mut Session, back: &Arc<ProxyState>) -> Result<Ending, End> 
     Ok(Ending::Server { name: name(place), why })
 }
 
-/// Why the algorithm takes this server.
+/// Why the algorithm selects this server.
 fn turn<T>(pool: &Pool<T>, place: usize, hashed: bool, name: impl Fn(usize) -> Arc<str>) -> Why {
     match pool.in_use() {
         [_] => Why::Only,
@@ -298,10 +297,10 @@ fn turn<T>(pool: &Pool<T>, place: usize, hashed: bool, name: impl Fn(usize) -> A
     }
 }
 
-/// The first message of a TLS client that asks for this name.
+/// The ClientHello of a TLS client that asks for this server name.
 ///
 /// # Errors
-/// It is no name.
+/// `name` is not a valid host name.
 pub fn client_hello(name: &str, alpn: &[&str]) -> Result<Vec<u8>, String> {
     let server =
         name.to_owned().try_into().map_err(|_| format!("'{name}' is not a valid host name"))?;

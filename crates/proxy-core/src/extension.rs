@@ -4,7 +4,8 @@
 use std::any::Any;
 use std::sync::OnceLock;
 
-/// At most one value of each type, for one transaction. Without any, it holds no memory and a lookup costs one comparison.
+/// At most one value of each type, for one transaction. While empty, it allocates nothing and a lookup costs one
+/// comparison.
 #[derive(Debug, Default)]
 pub(crate) struct Extensions(Vec<Box<dyn Any>>);
 

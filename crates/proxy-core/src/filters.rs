@@ -11,10 +11,10 @@ use crate::txn::Transaction;
 use crate::txn::termination::End;
 use crate::txn::verdict::Verdict;
 
-/// To be called after a decision outside the lists of rules.
+/// Checks for a rule error after conditions were evaluated outside the rule lists.
 ///
 /// # Errors
-/// It ran into an error: see [`script::refusal`].
+/// The evaluation has failed: see [`script::check_rule_error`].
 pub(crate) fn unless_rule_failed(txn: &mut Transaction) -> Result<(), End> {
     let of_response = txn.response.status() != 0;
     let Some(Verdict::Answer { body, .. }) = script::refusal(txn, of_response, None) else {

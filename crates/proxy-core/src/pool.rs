@@ -1,4 +1,4 @@
-//! Connections to servers, and those that wait for another request.
+//! Server connections, and the pools of idle ones.
 
 pub(crate) mod connection;
 pub mod idle;

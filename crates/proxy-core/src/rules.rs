@@ -1,5 +1,5 @@
-//! Rules at work: one list after the other, one rule after the other. A list can stop in its middle
-//! to wait for bytes, and goes on where it stopped, or starts over (`starts_over`).
+//! Evaluates a list of rules and applies their actions. Evaluation stops with a `Verdict` when a rule must wait. The
+//! caller then resumes the list at that rule, or restarts it (`restarts_after_wait`).
 
 use std::net::SocketAddr;
 
@@ -21,7 +21,7 @@ use crate::txn::conditions::{Received, set_variable, text};
 use crate::txn::verdict::{Verdict, controls_access};
 use crate::txn::{Opening, Rewriting, Stage, Transaction, local_response, size};
 
-/// Runs a list from `at` on, which is moved behind the last rule that was looked at.
+/// Runs a list from `index` until a rule has a verdict. Leaves `index` at the rule where the list resumes.
 pub fn run<'a>(
     rules: &'a [Rule],
     at: &mut usize,
@@ -29,10 +29,10 @@ pub fn run<'a>(
     received: Received<'_>,
 ) -> Verdict<'a> {
     if *at == 0 {
-        // `strict-mode off` holds for its own list.
+        // `strict-mode off` applies only to its own list.
         txn.rewriting.iter_mut().for_each(|it| it.lenient = false);
     }
-    // What a rule answers takes the place of the response.
+    // Read this first: a rule's local response replaces the server's.
     let of_response = txn.response.status() != 0;
     let mut normal_forms = None;
     while let Some(rule) = rules.get(*at) {
@@ -79,7 +79,7 @@ pub fn run<'a>(
                 match done {
                     Some(Verdict::Pass) => break,
                     Some(verdict) => return verdict,
-                    // Hints that follow each other are told together.
+                    // Consecutive hints are sent in one response.
                     None if matches!(rule.action, Action::EarlyHint(..))
                         && !rules.get(*at).is_some_and(goes_along) =>
                     {
@@ -115,10 +115,11 @@ fn judge(
     }
 }
 
-/// Whether a list that begins to wait now starts over afterwards: with more bytes, at their end, or at the `deadline` of
-/// `inspect-delay`. So it is in HAProxy. Scripts that find too little count on it, and a server may come up meanwhile.
+/// Whether a list that starts waiting now restarts afterwards: on more bytes, at the end of input, or at the `deadline`
+/// of `inspect-delay`. HAProxy does this. Scripts that find too few bytes rely on it, and a server may come up
+/// meanwhile.
 pub(crate) fn starts_over(deadline: Millis, txn: &Transaction) -> bool {
-    // Who only tries a configuration has all bytes at once, and is shown each rule once.
+    // A dry run has all bytes at once, and shows each rule once.
     clock::now() < deadline && txn.trace.is_none()
 }
 
@@ -144,7 +145,7 @@ pub(crate) fn run_at_once<'a>(
     Verdict::Pass
 }
 
-/// What `early-hint` has for the client. An extension of the transaction.
+/// The 103 response that `early-hint` rules are building. An extension of the transaction.
 #[derive(Default)]
 struct Hints(Head);
 
@@ -153,12 +154,14 @@ pub(crate) fn take_hints(txn: &mut Transaction) -> Head {
     txn.extensions.take::<Hints>().map(|hints| hints.0).unwrap_or_default()
 }
 
-/// The action takes a part of the stream that has not come yet. No later rule need wait for that, so it does itself.
+/// Whether the action reads stream bytes that have not arrived. It must wait for them itself, because there may be no
+/// later rule that waits.
 fn is_early(rule: &Rule, later: &[Rule], txn: &Transaction, received: Received<'_>) -> bool {
     if received.payload.is_none_or(|payload| payload.complete) {
         return false;
     }
-    // A text can do without it, and clients may be waiting for their server to speak: it waits only where others will.
+    // A format can do without the bytes, and the client may be waiting for the server to send first. So it waits only
+    // if a later rule will.
     let may_wait = |rule: &Rule| rule.needs.intersects(Needs::PAYLOAD | Needs::HEAD);
     if matches!(rule.action, Action::SetVariable(_, Set::Format(_), _))
         && !later.iter().any(may_wait)
@@ -173,20 +176,20 @@ fn is_early(rule: &Rule, later: &[Rule], txn: &Transaction, received: Received<'
     taken.any(|it| it.eval(&received.inputs(txn)) == Found::NotYet)
 }
 
-/// Whether the list goes on at this rule when its action has waited. In HAProxy it does for `track-sc` and `capture`.
-/// Other actions do not wait there: only a later condition makes the list start over.
+/// Whether the list resumes at this rule after its action has waited. In HAProxy it does for `track-sc` and `capture`.
+/// Other actions do not wait there: only a later condition restarts the list.
 fn keeps_place(rule: &Rule, later: &[Rule]) -> bool {
     let mut conditions = later.iter().filter_map(|it| it.condition.as_ref());
     matches!(rule.action, Action::Track { .. } | Action::Capture { .. })
         || !conditions.any(|it| it.needs().intersects(Needs::PAYLOAD | Needs::HEAD))
 }
 
-/// A hint without a condition goes along with the one before it.
+/// Whether a rule is an `early-hint` without a condition, which is sent together with the previous hint.
 fn goes_along(rule: &Rule) -> bool {
     matches!(rule.action, Action::EarlyHint(..)) && rule.condition.is_none()
 }
 
-/// Does one thing. `None`: the next rule.
+/// Applies one action. `None`: continue with the next rule.
 fn act<'a>(
     action: &'a Action,
     txn: &mut Transaction,
@@ -214,7 +217,7 @@ fn act<'a>(
             return answer(Some(body), false);
         }
         Action::Authenticate(realm) => {
-            // The proxy whose rule it is.
+            // The proxy that owns the rule.
             let proxy = txn.back.as_ref().unwrap_or(&txn.front);
             let realm = realm.clone().unwrap_or_else(|| proxy.config.name.to_string());
             let body = local_response::authenticate(txn, &realm);
@@ -282,7 +285,7 @@ fn act<'a>(
             });
             Brake::set(txn, filter.as_ref()?, (limit, period), received);
         }
-        // Who only tries a configuration does not wait.
+        // A dry run does not wait.
         Action::Pause(_) if txn.trace.is_some() => {}
         Action::Pause(time) => {
             let time = Edited { txn, received }.number(time).and_then(|ms| ms.try_into().ok());
@@ -326,10 +329,10 @@ impl Message for Edited<'_> {
         if txn.response.status() == 0 { &mut txn.request } else { &mut txn.response }
     }
 
-    /// With what came of its body a head takes no more than `tune.bufsize`, of which `tune.maxrewrite` bytes are for
-    /// rules. What they remove makes room too.
+    /// A head and the received part of its body must fit in `tune.bufsize`, of which `tune.maxrewrite` bytes are
+    /// reserved for rules. Headers that rules remove also free space.
     fn has_room(&mut self, more: usize) -> Result<bool, Refused> {
-        /// What HAProxy keeps of a whole message beside its text.
+        /// The bytes that HAProxy stores for each message in addition to its text.
         const MESSAGE: usize = 48;
         if more == 0 {
             return Ok(true);
@@ -354,7 +357,7 @@ impl Message for Edited<'_> {
 
     fn set_status(&mut self, status: u16, reason: &[u8]) {
         self.head().set_status(status, reason);
-        // `http-error` and its kin have noted theirs already.
+        // `http-error` and similar keywords have already recorded their status.
         if self.txn.record.status != 0 {
             self.txn.record.status = status;
         }
@@ -385,7 +388,7 @@ impl Message for Edited<'_> {
     }
 }
 
-/// `track-sc`: the counter follows an entry from now on, if it follows none yet.
+/// `track-sc`: makes the counter track an entry, unless it already tracks one.
 fn track(
     txn: &mut Transaction,
     counter: usize,
@@ -407,7 +410,7 @@ fn track(
     if table.track(&key, time()) {
         let of_session = txn.stage != Stage::Request;
         let of_request = txn.record.http && !of_session;
-        // In `tcp-request content` it does not count yet: these rules may refuse it.
+        // In `tcp-request content` the request is not counted yet: these rules may refuse it.
         if of_request && (received.payload.is_none() || txn.response.status() != 0) {
             table.add(&key, Data::RequestCount, 0, 1, time());
         }

@@ -1,4 +1,23 @@
-//! The life of a client's connection.
+//! A client connection, from `accept` to close. Start with `connection`, which drives these steps:
+//!
+//! | step | what happens | module |
+//! |---|---|---|
+//! | 1. accept | the listener hands the socket to a worker thread | `accepted` |
+//! | 2. handshake | `tcp-request connection`, PROXY header, TLS, `tcp-request session` | `handshake` |
+//! | 3. serve `mode tcp` or `udp` | inspect, route, connect, forward bytes, log | `tcp`, `udp` |
+//! | or HTTP/1 | one request at a time, with keep-alive in between | `http`, `idle` |
+//! | or HTTP/2 and HTTP/3 | one [`Session`] per stream, each served by `http` | `multiplexed` |
+//! | 4. close | lingering close, so that no reset destroys the last response | `close` |
+//!
+//! TCP and HTTP share the other modules:
+//!
+//! | module | job |
+//! |---|---|
+//! | `route` | runs a proxy's phases, chooses the backend, acquires a server connection |
+//! | `rule_lists` | runs a list of rules and awaits its actions |
+//! | `content` | `tcp-request content` |
+//! | `response_rules` | `tcp-response content` and `http-response` |
+//! | `write` | writes the proxy's own bytes to the client |
 
 mod arrival;
 mod close;
@@ -36,39 +55,39 @@ pub use self::arrival::{Admitted, Arrival, Origin};
 pub use self::connection::spawn;
 pub use self::handshake::{is_session_at_once, log_failed_quic_handshake, quic_initial_rules};
 
-/// A client's connection.
+/// A client connection that is being served, or one HTTP/2 or HTTP/3 stream of it.
 #[derive(Debug)]
 pub(crate) struct Session {
-    /// What is known of it.
+    /// The current request, or the TCP session.
     pub txn: Transaction,
-    /// The connection.
+    /// The client's transport and input buffer.
     pub client: Side,
-    /// Its time-outs.
+    /// The timer for all of the session's timeouts.
     pub timer: Timer,
     /// When the connection was ready for its first byte, or the last request ended.
     pub ready: Millis,
-    /// Where the client belongs. `None`: nobody has looked yet.
+    /// The server that the client sticks to. `None`: not determined yet.
     pub affinity: Option<Affinity>,
-    /// When its cookie was set.
+    /// The dates in the client's persistence cookie.
     pub cookie_dates: cookie::CookieDates,
-    /// Connections to servers that only this client may use.
+    /// Server connections that only this client may use.
     pub own: OwnLinks,
-    /// Which versions of HTTP may come.
+    /// The HTTP versions that the client may use.
     pub speaks: ClientProtocol,
-    /// Where it counts.
+    /// Keeps the session counted and listed.
     pub counted: Presence,
 }
 
-/// Where a session counts as long as it lives: a connection as one of the frontend, a stream of HTTP/2
-/// among those who are served.
+/// Guards held for the life of a session. A connection is counted in its frontend; a stream has an entry in the session
+/// list.
 pub(crate) type Presence = (Option<Counted>, Option<Listed>);
 
-/// What a client speaks in `mode http`.
+/// The protocol that a client uses in `mode http`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientProtocol {
-    /// HTTP/1, or HTTP/2 if it begins so.
+    /// HTTP/1, or HTTP/2 if the client starts with its preface.
     Any,
-    /// HTTP/1 and nothing else.
+    /// HTTP/1 only.
     Http1,
     /// HTTP/2 from the first byte, or HTTP/3.
     Http2,
@@ -77,7 +96,7 @@ pub enum ClientProtocol {
 }
 
 impl ClientProtocol {
-    /// What `proto` says.
+    /// Converts the argument of `proto`.
     pub(crate) fn only(protocol: &str) -> Self {
         match protocol {
             "h2" => Self::Http2,
@@ -88,7 +107,7 @@ impl ClientProtocol {
 }
 
 impl Session {
-    /// One for the next request of a connection, which could come since `ready`.
+    /// Creates the session for a connection's next request, which the client could send from `ready_at` on.
     pub(crate) fn of_request(
         state: SessionState,
         ready: Millis,
@@ -101,7 +120,7 @@ impl Session {
         session
     }
 
-    /// One that begins now.
+    /// Creates a session that is ready now.
     #[inline]
     pub(crate) fn new(txn: Transaction, client: Side, timer: Timer, counted: Presence) -> Self {
         Self {
@@ -126,18 +145,19 @@ impl Session {
         self.txn.limits()
     }
 
-    /// Clients are told to ask elsewhere: the process stops, or this one's turn to go has come.
+    /// Whether the connection must close after this request: the process is stopping, or the session was asked to
+    /// close.
     pub(crate) fn is_stopping(&self) -> bool {
         self.txn.world.sends_away() || self.txn.served.as_deref().is_some_and(Served::is_parting)
     }
 
-    /// Whether an answer that begins now may invite another request: a stop or a reload may have come since its own.
+    /// Whether a response that starts now may offer keep-alive. A stop or reload may have happened since its request.
     pub(crate) fn may_stay(&mut self) -> bool {
         let newer = self.txn.world.process.newer(&self.txn.world);
         !self.is_stopping() && newer.is_none_or(|world| self.txn.front_in(&world).is_some())
     }
 
-    /// Gives the client's connection what rules have marked it with.
+    /// Applies pending `set-tos` and `set-mark` values to the client's socket.
     pub(crate) fn mark(&mut self) {
         let marks = std::mem::take(&mut self.txn.marks);
         if marks != (None, None) {
@@ -145,24 +165,24 @@ impl Session {
         }
     }
 
-    /// A rule ends the connection, with all that it carries.
+    /// Ends the connection and all its streams because a rule rejected it.
     pub(crate) fn reject(&mut self, ending: Disconnect) {
         match &self.client.stream {
             Stream::Http2(stream) => stream.end_connection(ending),
             stream if ending != Disconnect::Reset => {
                 stream.end_on_drop(ending);
-                // At once: nobody says farewell.
+                // Drop the transport now, without close_notify.
                 self.client.stream = Stream::nowhere();
             }
             _ => {}
         }
     }
 
-    /// Waits because a rule says so. A stream that is given up while its answer waits goes on: the server has done its
-    /// work, and later rules may count a failed login, which the client can tell from the wait.
+    /// Waits because a rule asks for it. A stream that is reset while its response is delayed continues: the server has
+    /// done its work, and later rules may count a failed login, which the client can infer from the delay.
     ///
     /// # Errors
-    /// The client has gone, and the request ends in this phase: leaving is no way around the delay.
+    /// The client disconnected, and the request ends in this phase. Disconnecting must not bypass the delay.
     pub(crate) async fn delay(&mut self, until: Millis, phase: u8) -> Result<(), End> {
         let client = self.txn.aborts_on_close().then_some((&mut self.client, Gone::Anyhow));
         if unless_gone(client, self.timer.until(until)).await.is_none() {

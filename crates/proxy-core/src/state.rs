@@ -1,4 +1,4 @@
-//! What all threads of the proxy share: proxies, servers, what is counted, and the choice of servers.
+//! State that all threads of the proxy share: the process, its generations, and their proxies and servers.
 
 pub mod activity;
 pub mod control;
@@ -53,51 +53,51 @@ pub use self::listening::Access;
 pub use self::listening::Listening;
 pub(crate) use self::tunnels::Entrances;
 
-/// One configuration and everything that is known of its proxies. A reload makes another one, which
-/// shares what [`crate::build::reload`] keeps.
+/// One configuration and the runtime state of its proxies. A reload creates a new generation, which shares what
+/// [`crate::build::reload`] keeps.
 #[derive(Clone, Debug)]
 pub struct World {
-    /// Number of the configuration, from 1.
+    /// The generation number, starting at 1.
     pub generation: u64,
-    /// The generation for which files were read last: later ones come from orders, and have the same rules.
+    /// The last generation for which the files were read. Later ones result from commands and have the same rules.
     pub loaded: u64,
     /// The configuration.
     pub config: Arc<Config>,
-    /// The same as it was loaded, before commands changed it.
+    /// The configuration as loaded, before commands changed it.
     pub files: Arc<Config>,
     /// In the order of [`Config::proxies`].
     pub proxies: Vec<Arc<ProxyState>>,
-    /// Places in `proxies` by name.
+    /// Indexes of frontends in `proxies`, by name.
     pub frontends: Arc<HashMap<Arc<str>, usize>>,
-    /// Likewise, for proxies with servers.
+    /// Indexes of backends in `proxies`, by name.
     pub backends: Arc<HashMap<Arc<str>, usize>>,
     /// Stick tables by name.
     pub tables: HashMap<Arc<str>, Arc<Table>>,
     /// `cache` sections by name.
     pub caches: HashMap<Arc<str>, Arc<Cache>>,
-    /// Servers that track others: the places of their proxies, and their own.
+    /// Servers that track others, as proxy index and server index.
     pub followers: Vec<(usize, usize)>,
-    /// Where its backends in `mode tcp` lead, found when somebody asks first.
+    /// The destinations of backends in `mode tcp`, computed at first use.
     pub(crate) tunnel_ends: OnceLock<HashSet<tunnels::TunnelEnd>>,
-    /// The first generation of the next files, once they are loaded.
+    /// The generation that replaced this one when the files were next loaded.
     pub replaced: Arc<OnceLock<u64>>,
-    /// Variables of scope `proc`. Orders keep them; after a reload only requests from before have the old ones.
+    /// Variables of scope `proc`. Commands keep them; after a reload only earlier requests see the old ones.
     pub variables: Arc<Mutex<sample::variables::Variables>>,
     /// The optional features that any of its proxies uses.
     pub(crate) features: Features,
     /// Runs a Lua fetch or converter for an expression.
     pub(crate) call_script: fn(&Self, Call<'_>, &Inputs<'_>) -> Option<Value<'static>>,
-    /// Of the whole process.
+    /// The state of the whole process.
     pub process: Arc<Process>,
 }
 
 impl World {
-    /// Takes all log lines.
+    /// The logger of the process.
     pub fn logger(&self) -> &crate::state::log::Logger {
         &self.process.logger
     }
 
-    /// Tells that a frontend takes no new connections, or takes them again: on standard error, and in its log.
+    /// Logs that a frontend was paused or resumed, to standard error and to its log targets.
     pub fn log_pause(&self, front: &ProxyState, paused: bool) {
         let done = if paused { "Paused" } else { "Resumed" };
         let what = if front.config.kind.is_backend() { "proxy" } else { "frontend" };
@@ -106,7 +106,7 @@ impl World {
         self.logger().event(&front.config.logs, crate::state::log::level::WARNING, &text);
     }
 
-    /// A variable of the environment, as `setenv` and its like have left it.
+    /// An environment variable, after `setenv` and related directives.
     pub(crate) fn variable(&self, name: &str) -> Option<String> {
         self.config.environment.value(name, || std::env::var(name).ok())
     }
@@ -128,80 +128,83 @@ impl World {
         self.proxies.iter().flat_map(|proxy| &proxy.servers)
     }
 
-    /// Whether this very proxy stands at that place.
+    /// Whether this same proxy instance is at that index.
     pub(crate) fn has_at(&self, place: usize, proxy: &Arc<ProxyState>) -> bool {
         self.proxies.get(place).is_some_and(|own| Arc::ptr_eq(own, proxy))
     }
 }
 
-/// The limit of a frontend to which nobody may come. 0 is no limit.
+/// The limit of a frontend that accepts no clients. 0 cannot be used: it means no limit.
 pub const NOBODY: u32 = u32::MAX;
 
-/// The limit of a frontend for a `maxconn`. The largest number must not stand for [`NOBODY`].
+/// Converts a `maxconn` to a frontend's limit. The largest value must not turn into [`NO_CLIENTS`].
 pub(crate) fn limit_for(maxconn: Option<u32>) -> u32 {
     maxconn.unwrap_or(0).min(NOBODY - 1)
 }
 
-/// The process itself.
+/// Process-wide state, which outlives generations.
 #[derive(Debug, Default)]
 pub struct Process {
-    /// The configuration in force, and its number.
+    /// The active generation and its id.
     current: (AtomicU64, Mutex<Weak<World>>),
-    /// Connections of clients now, since the start, and the most that are allowed.
+    /// The current number of client connections.
     pub connections: AtomicU32,
-    /// Those of them that a reload has left behind.
+    /// The connections that are draining after a reload.
     pub former: crate::state::draining::Former,
-    /// Sockets on which clients are accepted, clients of the runtime API who are owed an answer, and streams that their
+    /// What a soft stop waits for: listening sockets, runtime API clients that await a response, and streams that their
     /// servers have yet to end.
     pub awaited: AtomicU32,
+    /// The number of client connections since the start.
     pub connections_total: AtomicU64,
+    /// The current connection limit.
     pub maxconn: AtomicU32,
-    /// The most that may ever be allowed: descriptors and memory are there for so many.
+    /// The upper bound for `maxconn`: descriptors and memory are sized for it.
     pub hard_maxconn: AtomicU32,
-    /// The megabytes of `-m`; 0: without limit.
+    /// The memory limit of `-m` in megabytes; 0: unlimited.
     pub memory: AtomicU64,
     /// How many threads serve clients. No reload changes that.
     pub threads: u32,
-    /// Requests since the start; numbers `%rt`.
+    /// Requests since the start; the source of `%rt`.
     pub requests: AtomicU64,
-    /// New connections, sessions and TLS sessions in the last second.
+    /// New connections in the last second.
     pub connection_rate: Rate,
+    /// New sessions in the last second.
     pub session_rate: Rate,
+    /// New TLS sessions in the last second.
     pub tls_rate: Rate,
-    /// For these two: see [`Self::expect_session`].
+    /// Tokens for expected sessions and TLS sessions: see [`Self::expect_session`].
     expected: [Arc<()>; 2],
-    /// Those of them that needed a new key: their client did not go on with an earlier session.
+    /// TLS sessions in the last second that needed a new key because they were not resumed.
     pub key_rate: Rate,
-    /// It was told to stop softly, and says so to who asks. With `grace` it serves as before for a while.
+    /// A soft stop was requested, and is reported as such. With `grace` the process keeps serving for a while.
     pub told_to_stop: AtomicBool,
-    /// It ends: no new connections, no keep-alive.
+    /// The process is stopping: no new connections, no keep-alive.
     pub stopping: AtomicBool,
-    /// Since when.
+    /// When the process started to stop.
     pub stopped: OnceLock<Millis>,
-    /// New connections, sessions and TLS sessions in a second, at most; 0: without limit. In the order of
-    /// [`Self::connection_rate`] and the two after it.
+    /// The maximum numbers of new connections, sessions and TLS sessions per second, in that order; 0: unlimited.
     pub rate_limits: [AtomicU32; 3],
 
-    /// Takes all log lines.
+    /// The logger for all log lines.
     pub logger: crate::state::log::Logger,
     /// `None`: the process has no control plane, as in tests of the request path.
     pub control: Option<&'static dyn ControlPlane>,
-    /// Takes the place of the kernel for connections to IP addresses, in tests of sessions.
+    /// Replaces the kernel for connections to IP addresses, in tests of sessions.
     pub dialer: Option<Box<dyn Dialer>>,
-    /// What optional features and the control plane keep.
+    /// The state of optional features and of the control plane.
     extensions: SharedExtensions,
 
-    /// What it did in the last second.
+    /// CPU load and output rate in the last second.
     pub activity: crate::state::activity::Activity,
-    /// Who is being served.
+    /// All current client sessions.
     pub clients: crate::state::sessions::ClientList,
-    /// Rings when a connection has ended while a listener waits for that.
+    /// Notified when a connection closes, for listeners that are at their limit.
     pub room: tokio::sync::Notify,
-    /// Who sees requests as they pass.
+    /// The subscribers of `standfast tail`.
     pub tails: crate::state::tail::Tails,
-    /// Descriptors that waiting connections to servers leave to others.
+    /// Descriptors that idle server connections must leave free.
     pub reserve: descriptors::Reserve,
-    /// What happens, for the journal.
+    /// Events for the journal.
     pub events: crate::state::events::Events,
 }
 
@@ -215,7 +218,7 @@ pub trait Dialer: std::fmt::Debug + Send + Sync {
 }
 
 impl Process {
-    /// One that has just started, without a limit for its connections.
+    /// Creates the state of a new process, without a connection limit.
     pub fn new(control: Option<&'static dyn ControlPlane>) -> Self {
         let process = Self { control, threads: 1, ..Self::default() };
         process.allow(u32::MAX);
@@ -227,15 +230,15 @@ impl Process {
         self.extensions.get()
     }
 
-    /// So many connections are allowed.
+    /// Sets both the connection limit and its upper bound.
     pub fn allow(&self, connections: u32) {
         self.hard_maxconn.store(connections, Ordering::Relaxed);
         self.maxconn.store(connections, Ordering::Relaxed);
         self.reserve.measure();
     }
 
-    /// `tcp-request connection` has let a client in. It counts before its handshake, which is the work that the limits
-    /// are for.
+    /// Counts a client that `tcp-request connection` has accepted. It counts before its handshake, which is the work
+    /// that the limits exist to bound.
     pub fn count_session(&self, tls: bool) {
         self.session_rate.count();
         if tls {
@@ -243,8 +246,8 @@ impl Process {
         }
     }
 
-    /// A client was accepted whom rules have yet to let in. Until its shares are dropped it counts for `maxsessrate` and
-    /// `maxsslrate`: the next ones are accepted before it is served.
+    /// Registers an accepted client that rules have yet to admit. Until the returned tokens are dropped it counts
+    /// toward `maxsessrate` and `maxsslrate`, because further clients are accepted before it is served.
     pub fn expect_session(&self, tls: bool) -> [Option<Arc<()>>; 2] {
         let share = |at: usize| {
             let is_limited = self.rate_limits[at + 1].load(Ordering::Relaxed) > 0;
@@ -253,8 +256,8 @@ impl Process {
         [share(0), if tls { share(1) } else { None }]
     }
 
-    /// More new connections than `maxconnrate` and its siblings allow came in the last second. Those that are
-    /// [expected](Self::expect_session) count only against who `can_wait`: rules may refuse them all.
+    /// Whether the last second reached `maxconnrate`, `maxsessrate` or `maxsslrate`. [Expected](Self::expect_session)
+    /// sessions count only if the caller `can_wait`, since rules may reject them all.
     pub fn is_hurried(&self, tls: bool, can_wait: bool) -> bool {
         let rates = [&self.connection_rate, &self.session_rate, &self.tls_rate];
         let counted = if tls { 3 } else { 2 };
@@ -267,7 +270,7 @@ impl Process {
         })
     }
 
-    /// From now on requests are served by this configuration.
+    /// Makes this generation the active one, which serves new requests.
     pub fn put_in_force(&self, world: &Arc<World>) {
         *lock(&self.current.1) = Arc::downgrade(world);
         self.current.0.store(world.generation, Ordering::Release);
@@ -282,7 +285,7 @@ impl Process {
         }
     }
 
-    /// The configuration in force, if this one is older.
+    /// The active generation, if it is newer than the given one.
     pub fn newer(&self, than: &World) -> Option<Arc<World>> {
         match self.current.0.load(Ordering::Acquire) > than.generation {
             true => lock(&self.current.1).upgrade(),
@@ -305,137 +308,140 @@ impl memory::Load for Process {
     }
 }
 
-/// The servers of a backend, as the choice among them sees them.
+/// The servers of a backend, as the load balancing algorithm sees them.
 pub type Servers = Pool<Arc<ServerState>>;
-/// A server, and where it stands in [`Servers`] unless `del server` moves it.
+/// A server with its index in [`Servers`]. `del server` may make the index stale.
 pub type Seat = (usize, Arc<ServerState>);
-/// Those who wait for a server, and are told which it is.
+/// Queued requests by ticket, each waiting to be assigned a server.
 pub type Waiters = HashMap<Ticket, Waiter>;
 
-/// What a connection or a refused message keeps of a proxy, without holding its configuration in memory: what `show sess`
-/// and `show errors` call it, and the counters of its frontend, in which a connection gives up its place after a reload.
+/// The part of a proxy that a connection or a captured invalid message keeps, so that it does not hold the
+/// configuration in memory: the identity for `show sess` and `show errors`, and the frontend's counters, in which a
+/// connection is marked as draining after a reload.
 #[derive(Debug)]
 pub struct Label {
-    /// Its name.
+    /// The proxy's name.
     pub name: Arc<str>,
-    /// Its number.
+    /// The proxy's numeric id.
     pub id: u32,
-    /// Its mode.
+    /// The proxy's mode.
     pub mode: Mode,
-    /// What its frontend counts.
+    /// The frontend's counters.
     pub(crate) counters: Arc<Counters>,
 }
 
-/// A proxy as it runs.
+/// The runtime state of a proxy.
 #[derive(Debug)]
 pub struct ProxyState {
-    /// What the file says.
+    /// The proxy's configuration.
     pub config: Arc<Proxy>,
-    /// A little of that, for who must not keep its lists and certificates in memory.
+    /// A small part of the configuration, for holders that must not keep its lists and certificates in memory.
     pub(crate) label: Arc<Label>,
-    /// When its backend had no server. A reload keeps it.
+    /// The periods in which the backend had no server. Kept across reloads.
     pub outages: Arc<crate::state::health::record::Outages>,
-    /// The last messages that were refused.
+    /// The last invalid request and response.
     pub errors: Arc<crate::state::errors::Errors>,
-    /// What its frontend counts.
+    /// The frontend's counters.
     pub front: Arc<Counters>,
-    /// What its backend counts.
+    /// The backend's counters.
     pub back: Arc<Counters>,
-    /// Its sockets: those of the first `bind` line first.
+    /// The listening sockets, in the order of the `bind` lines.
     pub listening: Vec<Arc<Listening>>,
-    /// Stands for what it asks of clients in a handshake of TLS: the frontend that follows it at a reload has the same
-    /// one if it asks the same.
+    /// Identifies what the frontend requires of clients in a TLS handshake. Its successor after a reload shares this
+    /// token if the requirements are the same.
     pub demands: Arc<()>,
-    /// `disable frontend` and `set maxconn frontend`; 0: as the process.
-    /// [`NOBODY`]: an operator wants no new clients.
+    /// The frontend's connection limit (`set maxconn frontend`). 0: that of the process. [`NO_CLIENTS`]: an operator
+    /// wants no new clients.
     pub maxconn: Arc<AtomicU32>,
-    /// It takes no new connections (`disable frontend`, `shutdown frontend`).
+    /// The frontend accepts no new connections (`disable frontend`, `shutdown frontend`).
     pub paused: Arc<AtomicBool>,
-    /// With `rate-limit sessions`, each client has a share of it from `accept` until its thread looks at it.
+    /// With `rate-limit sessions`, each client holds a clone of this from `accept` until its thread picks it up.
     pub arriving: Arc<()>,
-    /// Which server: weights, slots and queue. Held for the moment of a decision only.
+    /// Server selection: weights, slots and queue. Locked only for the duration of a decision.
     pub pool: Arc<Mutex<Servers>>,
-    /// Who waits in the pool's queues. Locked after the pool, never before.
+    /// The requests in the pool's queues. Locked after the pool, never before.
     pub waiters: Arc<Mutex<Waiters>>,
     /// In the order of [`Proxy::servers`].
     pub servers: Vec<Arc<ServerState>>,
-    /// Their places by name, made when somebody asks first.
+    /// Server indexes by name, built at first use.
     pub(crate) names: OnceLock<HashMap<Arc<str>, usize>>,
     /// The phases that its requests go through.
     pub(crate) phases: Phases,
-    /// What optional features keep for it.
+    /// The per-proxy state of optional features.
     pub(crate) extensions: SharedExtensions,
-    /// Its own stick table.
+    /// The proxy's own stick table.
     pub table: Option<Arc<Table>>,
 }
 
-/// What name servers have last answered for a server.
+/// The last DNS result for a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resolution {
-    /// This address. Port and weight are those of an SRV record, if there is a weight.
+    /// The name has this address. If there is a weight, port and weight come from an SRV record.
     At(SocketAddr, Option<u32>),
     /// The name does not exist, or other servers have all its addresses.
     Nowhere,
 }
 
-/// A server as it runs.
+/// The runtime state of a server.
 #[derive(Debug)]
 pub struct ServerState {
-    /// What the file says.
+    /// The server's configuration.
     pub config: Arc<Server>,
-    /// What its checks and its agent said last. A reload keeps it if address and check are unchanged.
+    /// The latest results of its health check and agent. Kept across a reload if address and check are unchanged.
     pub checks: Arc<crate::state::health::record::Record>,
-    /// Where it is now: names are followed, and the API may move it. `None`: not known yet, or no
-    /// network address (see `config.address`).
+    /// The current address, which DNS and the runtime API may change. `None`: not known yet, or not a network address
+    /// (see `config.address`).
     pub address: Arc<RwLock<Option<SocketAddr>>>,
-    /// Device and inode of its unix socket when the files were loaded: a link may lead to another one at the next reload.
+    /// Device and inode of its Unix socket when the files were loaded: a symlink may point to another socket at the
+    /// next reload.
     pub(crate) socket_file: Option<(u64, u64)>,
     /// Its port while it has no address: see [`Self::port`].
     pub last_port: AtomicU16,
-    /// Where a state file has it, unless `init-addr` sends it elsewhere: of the answers for its name it takes this one.
+    /// The address from a state file, unless `init-addr` chose another. It is preferred among the addresses in a DNS
+    /// response.
     pub former: OnceLock<SocketAddr>,
-    /// The address that it had before `set server … addr`: as long as its name leads there, the order stands.
+    /// The address before `set server … addr`. The override holds as long as the name resolves to this address.
     pub overruled: Mutex<Option<IpAddr>>,
-    /// `None`: its name is not followed, or has no answer.
+    /// The last DNS result. `None`: the name is not resolved at run time, or there was no response.
     pub resolution: Mutex<Option<Resolution>>,
-    /// A reload has kept it down, and no name server has answered since.
+    /// A reload has kept the server down, and no name server has responded since.
     pub awaits_name: AtomicBool,
-    /// The host of the SRV record that it has its address from, or had its last one from.
+    /// The target host of the SRV record that supplied the current or last address.
     pub target: Mutex<Option<Arc<str>>>,
-    /// Its health, as checks, agents, traffic and operators say. Locked after the pool, never before.
+    /// The health state, from checks, agents, traffic and operators. Locked after the pool, never before.
     pub health: Arc<Mutex<Health>>,
-    /// What it counts.
+    /// The server's counters.
     pub counters: Arc<Counters>,
     /// Connections that are kept open for later requests.
     pub idle: Arc<Idle>,
-    /// How TLS is spoken with it, or why that cannot be.
+    /// The TLS connector for the server, or the reason why it could not be built.
     pub tls: Option<Result<Arc<proxy_transport::tls::Connector>, String>>,
 }
 
 impl ProxyState {
-    /// A number that no other proxy has as long as this one is used; never 0.
+    /// A number that is unique among proxies while this one is in use; never 0.
     pub fn identity(&self) -> usize {
         Arc::as_ptr(&self.back).addr()
     }
 
-    /// Its server of this name.
+    /// The server with this name.
     pub fn server(&self, name: &str) -> Option<&ServerState> {
         Some(&self.servers[self.server_named(name)?])
     }
 
-    /// The place in [`Self::servers`] of the one with this name.
+    /// The index in [`Self::servers`] of the server with this name.
     pub(crate) fn server_named(&self, name: &str) -> Option<usize> {
         let all = self.servers.iter().enumerate();
         let places = || all.map(|(place, it)| (Arc::clone(&it.config.name), place)).collect();
         self.names.get_or_init(places).get(name).copied()
     }
 
-    /// The place of a server in the pool, which must be this proxy's. `None`: it is not in it any more.
+    /// The index of a server in `pool`, which must be this proxy's. `None`: it was removed.
     pub fn place(&self, pool: &Servers, server: &ServerState) -> Option<usize> {
         pool.find(self.server_named(&server.config.name).unwrap_or(0), |it| it.is(server))
     }
 
-    /// A server has another address: with `hash-key` that is another place on the ring.
+    /// Updates a server's position on the hash ring after its address changed (`hash-key`).
     pub fn follow_address(&self, server: &ServerState) {
         let Some(key) = server.ring_key() else { return };
         let mut pool = lock(&self.pool);
@@ -446,7 +452,7 @@ impl ProxyState {
 }
 
 impl ServerState {
-    /// What `hash-key` makes of it, as HAProxy does. `None`: its `id` counts.
+    /// The server's key on the hash ring by `hash-key`, computed as in HAProxy. `None`: its `id` is used.
     pub(crate) fn ring_key(&self) -> Option<u32> {
         let seed = match self.config.hash_key {
             HashKey::Id => return None,
@@ -461,35 +467,36 @@ impl ServerState {
         })
     }
 
-    /// The server of the same backend and name, perhaps in another generation.
+    /// Whether `other` is the server of the same backend and name, perhaps in another generation.
     pub fn is(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.counters, &other.counters)
     }
 
-    /// A number that no other server has as long as this one is used; never 0.
+    /// A number that is unique among servers while this one is in use; never 0.
     pub fn identity(&self) -> usize {
         Arc::as_ptr(&self.counters).addr()
     }
 
-    /// Where it is now.
+    /// The current address.
     pub fn address(&self) -> Option<SocketAddr> {
         *self.address.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The same where no client is asked, as by checks. A server without a host (`*:80`) is at 0.0.0.0, which leads to this
-    /// machine.
+    /// The address to use when there is no client, as in checks. A server without a host (`*:80`) is at 0.0.0.0, which
+    /// reaches this machine.
     pub fn own_address(&self) -> Option<SocketAddr> {
         let any = || SocketAddr::from(([0; 4], self.port()));
         self.address().or_else(|| (self.config.address.host == Host::AsAsked).then(any))
     }
 
-    /// Its port, which stays when its name leads elsewhere or nowhere: an operator may have set it. 0: the one that the
-    /// client asks.
+    /// The port, which survives changes in DNS because an operator may have set it. 0: the client's destination port is
+    /// used.
     pub fn port(&self) -> u16 {
         self.address().map_or_else(|| self.last_port.load(Ordering::Relaxed), |at| at.port())
     }
 
-    /// The same for what tells servers apart. Where it is the client's, this is the offset of the line (`:+1`).
+    /// The port for purposes of telling servers apart. If the client's destination port is used, this is the configured
+    /// offset (`:+1`).
     pub fn port_or_offset(&self) -> i32 {
         match (self.port(), self.config.address.port) {
             (0, Port::Offset(offset)) => offset,
@@ -497,8 +504,8 @@ impl ServerState {
         }
     }
 
-    /// The value of the cookie by which clients come back to it. With `dynamic` all proxies that share a
-    /// key make the same one of its address.
+    /// The value of the server's persistence cookie. With `dynamic`, all proxies that share a key derive the same value
+    /// from the address.
     pub fn cookie(&self, settings: &Cookie) -> Option<Cow<'_, str>> {
         if let Some(own) = &self.config.cookie {
             return Some(Cow::Borrowed(own));
@@ -507,7 +514,7 @@ impl ServerState {
         Some(Cow::Owned(format!("{number:016x}")))
     }
 
-    /// The number in a `dynamic` cookie. Who asks many servers gives each the same `scratch`.
+    /// The number in a `dynamic` cookie. A caller that loops over many servers can reuse `scratch`.
     pub(crate) fn dynamic_cookie(&self, settings: &Cookie, scratch: &mut Vec<u8>) -> Option<u64> {
         let key = settings.dynamic.as_ref().filter(|key| !key.is_empty())?;
         let at = self.own_address()?;
@@ -522,10 +529,11 @@ impl ServerState {
     }
 }
 
-/// A soft stop waits as long as there is one.
+/// A guard that delays a soft stop until it is dropped.
 pub struct Awaited(Arc<Process>);
 
 impl Awaited {
+    /// Starts to block a soft stop of `process`.
     pub fn begin(process: &Arc<Process>) -> Self {
         process.awaited.fetch_add(1, Ordering::Relaxed);
         Self(Arc::clone(process))
@@ -538,7 +546,7 @@ impl Drop for Awaited {
     }
 }
 
-/// The time as `balance` wants it.
+/// The current time, in the type that `balance` uses.
 pub fn time() -> balance::Time {
     balance::Time::from_millis(clock::now())
 }

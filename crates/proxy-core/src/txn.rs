@@ -1,5 +1,4 @@
-//! What is known of a session and of its request: what expressions look at, rules change, and logs
-//! tell.
+//! The state of one request or TCP session: what expressions read, rules change and logs report.
 
 pub(crate) mod accounting;
 pub(crate) mod checkcache;
@@ -35,10 +34,10 @@ use self::trace::Trace;
 use crate::extension::Extensions;
 use crate::state::{Counters, ProxyState, ServerState, World, count, time};
 
-/// A request with its response, or a session of TCP, and the connection that it belongs to.
+/// A request with its response, or a TCP session, together with its connection's state.
 #[derive(Debug)]
 pub struct Transaction {
-    /// The configuration that counts for this request.
+    /// The generation whose configuration applies to this request.
     pub world: Arc<World>,
     /// The frontend.
     pub front: Arc<ProxyState>,
@@ -48,66 +47,65 @@ pub struct Transaction {
     pub server: Option<Arc<ServerState>>,
     /// The client's connection.
     pub client: Connection,
-    /// Whose addresses rules change now.
+    /// The scope in which rules now change the client's addresses.
     pub stage: Stage,
-    /// The session's addresses, if a rule gave this request others.
+    /// The session's addresses, saved while a rule has overridden them for this request.
     session_ends: Option<(Option<SocketAddr>, Option<SocketAddr>)>,
     /// The connection to the server.
     pub outgoing: Option<Arc<Connection>>,
-    /// The request; without a method there is none.
+    /// The request head. An empty method means that there is none.
     pub request: Head,
-    /// The response; with status 0 there is none.
+    /// The response head. Status 0 means that there is none.
     pub response: Head,
     /// Variables of the session and of this request.
     pub variables: RefCell<Variables>,
-    /// What `track-sc` follows: from the session's rules first, then from this request's.
+    /// The stick table entries that `track-sc` tracks for the session and for this request.
     pub tracked: TrackedEntries,
-    /// For the log.
+    /// The fields of the access log line.
     pub record: Record,
     /// Captured headers of the request.
     pub captured_request: Vec<Option<Vec<u8>>>,
     /// Captured headers of the response.
     pub captured_response: Vec<Option<Vec<u8>>>,
-    /// It is the first request of its connection.
+    /// Whether this is the first request of its connection.
     pub first: bool,
-    /// What came was no request: `error-log-format` is for that.
+    /// The input was not a valid request, so `error-log-format` applies.
     pub malformed: bool,
     /// When the connection was accepted; for a later request, when the one before it ended.
     pub accepted: Millis,
-    /// Its place in the list of those who are served; `None`: it is only being tried.
+    /// The session's entry in the session list. `None` in a dry run.
     pub served: Option<Arc<crate::state::sessions::Served>>,
-    /// The number of the client's connection, if this is one of its streams.
+    /// The id of the client's connection, if this is one of its streams.
     carrier: Option<u64>,
-    /// What rules ask for this request.
+    /// Settings that rules have overridden for this request.
     pub overrides: Overrides,
-    /// `set-tos` and `set-mark`, until the client's connection has them.
+    /// `set-tos` and `set-mark` values that are not applied to the client's socket yet.
     pub marks: (Option<u8>, Option<u32>),
     /// Bytes from and to the client that are counted already (`option contstats`).
     pub counted: (u64, u64),
-    /// It is the question of an `auth-request`: its `Host` is that of the guarded site, not of the service.
+    /// This is the subrequest of an `auth-request`. Its `Host` names the protected site, not the service.
     pub(crate) is_question: bool,
-    /// The first bytes of a stream, for everything that looks at them after the inspection.
+    /// The first bytes of a stream, for expressions that are evaluated after the inspection.
     pub payload: Vec<u8>,
-    /// The body of the request as far as it had come when rules looked at it, for everything that is decided
-    /// after them.
+    /// The part of the request body that had arrived when rules read it, for expressions that are evaluated later.
     pub body: Vec<u8>,
-    /// What scripts keep with the request.
+    /// Data that scripts attach to the request.
     pub private: RefCell<Option<Box<dyn Any>>>,
     /// What optional features keep for this request.
     pub(crate) extensions: Extensions,
     /// The statistics page or the metrics respond in place of a server.
     pub(crate) is_report: bool,
-    /// Of the request, and of the response.
+    /// The rewrite accounting of the request and of the response.
     pub rewriting: [Rewriting; 2],
-    /// What is known of a request at the beginning of a stream.
+    /// How much of an HTTP message is available to inspection rules.
     pub opening: Opening,
-    /// The connection became HTTP while it was inspected: its first request is not inspected again.
+    /// The connection switched to HTTP during inspection, so its first request is not inspected again.
     pub inspected: bool,
-    /// Who wants to know what rules do; traffic has none.
+    /// Records what rules do in a dry run. `None` for real traffic.
     pub trace: Option<Rc<Trace>>,
 }
 
-/// What outlives a request: all that there is while a client says nothing.
+/// The state that outlives a request. An idle connection keeps only this part of a transaction.
 #[derive(Debug)]
 pub struct SessionState {
     pub(crate) world: Arc<World>,
@@ -117,7 +115,7 @@ pub struct SessionState {
     pub(crate) added: Option<Box<Added>>,
 }
 
-/// What rules have given to a session; most have nothing of it.
+/// The variables, tracked entries and marks that rules have given a session. Most sessions have none.
 #[derive(Debug, Default)]
 pub(crate) struct Added {
     variables: Variables,
@@ -125,14 +123,14 @@ pub(crate) struct Added {
     marks: (Option<u8>, Option<u32>),
 }
 
-/// Entries of stick tables that `track-sc` follows, until this is dropped.
+/// The stick table entries that `track-sc` tracks. Dropping this untracks them.
 #[derive(Debug, Default)]
 pub struct TrackedEntries {
-    /// As long as it must be.
+    /// Indexed by counter, and only as long as needed.
     all: Vec<Option<Tracked>>,
-    /// Which of them (as bits) belong to the session and not to the request.
+    /// A bit for each counter that belongs to the session and not to the request.
     of_session: u128,
-    /// What belongs to the session is the connection's, and ends with that.
+    /// The session's entries belong to the parent connection, which untracks them.
     shares: bool,
 }
 
@@ -145,7 +143,7 @@ impl Deref for TrackedEntries {
 }
 
 impl TrackedEntries {
-    /// Follows one more.
+    /// Tracks `entry` with this counter.
     pub fn follow(&mut self, counter: usize, entry: Tracked, of_session: bool) {
         if self.all.len() <= counter {
             self.all.resize(counter + 1, None);
@@ -154,12 +152,12 @@ impl TrackedEntries {
         self.of_session |= u128::from(of_session) << counter;
     }
 
-    /// The counters that follow an entry, as bits.
+    /// A bit for each counter that tracks an entry.
     pub fn following(&self) -> u128 {
         (0..).zip(&self.all).fold(0, |bits, (index, it)| bits | u128::from(it.is_some()) << index)
     }
 
-    /// Counts the request in the entries of all counters but these.
+    /// Counts the request in all tracked entries, except those whose bit is set in `counters`.
     pub fn count_request_without(&self, counters: u128) {
         for (_, entry) in (0..).zip(&self.all).filter(|(index, _)| counters >> index & 1 == 0) {
             if let Some(Tracked { table, key }) = entry {
@@ -168,17 +166,17 @@ impl TrackedEntries {
         }
     }
 
-    /// The same for a stream of this connection.
+    /// A copy for a stream of this connection.
     fn share(&self) -> Self {
         Self { all: self.all.clone(), of_session: self.of_session, shares: true }
     }
 
-    /// The same for a copy of the transaction, with which none of them ends.
+    /// A copy that untracks none of the entries when dropped, for a copy of the transaction.
     pub(crate) fn lend(&self) -> Self {
         Self { all: self.all.clone(), of_session: u128::MAX, shares: true }
     }
 
-    /// Follows the same keys in the tables that have replaced these, as a new connection would.
+    /// Tracks the same keys in the tables that have replaced the old ones, as a new connection would.
     fn move_to(&mut self, before: &World, world: &World) {
         for slot in &mut self.all {
             let Some(Tracked { table, key }) = slot else { continue };
@@ -195,7 +193,7 @@ impl TrackedEntries {
         }
     }
 
-    /// Ends what belongs to the request.
+    /// Untracks the entries that belong to the request.
     fn end_request(&mut self) {
         self.end(!self.of_session);
     }
@@ -217,56 +215,56 @@ impl Drop for TrackedEntries {
     }
 }
 
-/// What rules do to a message.
+/// Accounts for the buffer space that rules use when they rewrite a message.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Rewriting {
-    /// What its head took of HAProxy's buffer before them; 0 for an answer of our own.
+    /// The space that the head took in HAProxy's buffer before rules ran. 0 for a local response.
     pub came: usize,
-    /// Bytes that they have added, whatever they have removed.
+    /// The bytes that rules have added, regardless of what they removed.
     pub added: usize,
-    /// `strict-mode off`: what does not fit is left out.
+    /// `strict-mode off`: a rewrite that does not fit is skipped.
     pub lenient: bool,
 }
 
 impl Rewriting {
     /// How much of HAProxy's buffer a head of this [`size`] takes.
     pub(crate) fn taken(head: &Head, size: u64) -> usize {
-        /// What HAProxy keeps of each field beside its text.
+        /// The bytes that HAProxy stores for each header in addition to its text.
         const FIELD: usize = 8;
         size as usize + head.len() * FIELD
     }
 }
 
-/// Whether a stream that is inspected begins with a request: rules of `mode tcp` may ask for it.
+/// How much of an HTTP message is available to inspection rules. Rules in `mode tcp` may also read a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Opening {
-    /// It is there, or there will be none.
+    /// The request is available, or there will be none.
     Settled,
-    /// Nobody has looked since the last bytes came.
+    /// The input has not been parsed since the last bytes arrived.
     Unread,
-    /// Its head is not complete.
+    /// The request head is incomplete.
     Partial,
-    /// Only its body has not been waited for.
+    /// The head is complete, and the body has not been waited for.
     Headed,
-    /// All of it is there, and `wait_end` waits for the end of `inspect-delay` all the same: since HAProxy 2.8.
+    /// The whole request has arrived. Since HAProxy 2.8, `wait_end` still waits for the end of `inspect-delay`.
     Whole,
-    /// The head of its response is there, and more of that body may be waited for.
+    /// The response head has arrived, and rules may wait for more of its body.
     Answered,
 }
 
-/// Whose addresses `set-src` and its siblings change.
+/// The scope of the addresses that `set-src` and related actions change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// Those of the connection itself: `tcp-request connection`.
+    /// The connection itself: `tcp-request connection`.
     Connection,
-    /// Those of all requests that come over it: the PROXY header, `tcp-request session`.
+    /// All requests of the connection: the PROXY header, `tcp-request session`.
     Session,
-    /// Those of one request.
+    /// One request.
     Request,
 }
 
 impl Transaction {
-    /// The frontend counts something, and so does the socket with `option socket-stats`.
+    /// Increments a counter of the frontend, and of the listening socket with `option socket-stats`.
     pub(crate) fn count_front(&self, of: fn(&Counters) -> &AtomicU64) {
         count(of(&self.front.front));
         if let Some(socket) = self.served.as_ref().and_then(|served| served.socket.as_ref()) {
@@ -274,14 +272,14 @@ impl Transaction {
         }
     }
 
-    /// The stick table of this name; that of the frontend first.
+    /// The stick table with this name. The frontend's own table takes precedence.
     pub(crate) fn table(&self, name: &str) -> Option<Arc<Table>> {
-        // A backend of the same name may have it.
+        // A backend with the same name may own the table.
         let own = self.front.table.as_ref().filter(|_| *self.front.config.name == *name);
         own.or_else(|| self.world.tables.get(name)).cloned()
     }
 
-    /// `capture cookie`. Unlike fields it is taken behind the rules, which may have masked it.
+    /// `capture cookie`. Unlike headers, the cookie is captured after the rules, which may have masked it.
     pub(crate) fn capture_cookie(&mut self) {
         if let Some((name, begins, length)) = &self.front.config.captured_cookie {
             self.record.request_cookie =
@@ -289,7 +287,7 @@ impl Transaction {
         }
     }
 
-    /// How long the client may be silent during this request.
+    /// The client's inactivity timeout for this request.
     pub(crate) fn client_timeout(&self) -> Millis {
         let usual = || clock::span(self.front.config.timeouts.client);
         self.overrides.client_timeout.unwrap_or_else(usual)
@@ -297,35 +295,35 @@ impl Transaction {
 
     /// How long a `tarpit` rule of this proxy holds the request.
     pub(crate) fn tarpit_timeout(&self, proxy: &Proxy) -> Millis {
-        // A frontend has no `timeout connect`, whatever its defaults say. Without any time nobody waits.
+        // A frontend has no `timeout connect`, whatever its defaults say. Without either timeout there is no wait.
         let connect = proxy.timeouts.connect.filter(|_| proxy.kind.is_backend());
         let usual = proxy.timeouts.tarpit.or(connect).unwrap_or_default();
-        // Who only tries a configuration is not made to wait.
+        // A dry run does not wait.
         let own = self.overrides.tarpit_timeout.filter(|_| self.trace.is_none());
         own.unwrap_or(usual.as_millis() as Millis)
     }
 
-    /// Whether a client that closes its connection ends that wait, and so frees its place of `maxconn`.
+    /// Whether a client that closes its connection ends the tarpit, and so frees its `maxconn` slot.
     pub(crate) fn may_leave_tarpit(&self, proxy: &Proxy) -> bool {
         proxy.options.abort_on_close
             || self.request.version() == http::Version::Http2
             || self.world.config.global.written_for.is_at_least(3, 2)
     }
 
-    /// A connection that was just accepted.
+    /// Creates the transaction of a connection that was just accepted.
     pub fn new(world: Arc<World>, front: Arc<ProxyState>, client: Connection, http: bool) -> Self {
         let state = SessionState { world, front, client, served: None, added: None };
         Self { stage: Stage::Connection, first: true, ..state.next(http, clock::tick()) }
     }
 
-    /// The same connection, for one of its streams. `ready`: since when it could come.
+    /// Creates a transaction for a stream of this connection. `ready`: since when the client could open it.
     pub fn of_stream(&self, ready: Millis) -> Self {
         let mut txn = self.stream_state().next(true, ready);
         txn.inherit(self);
         txn
     }
 
-    /// The same connection, for a question about this request. What the request tracks does not end with that.
+    /// Creates a transaction for a subrequest of this request. Dropping it does not untrack the request's entries.
     pub(crate) fn of_question(&self) -> Self {
         let mut txn = self.of_stream(clock::now());
         txn.is_question = true;
@@ -333,7 +331,7 @@ impl Transaction {
         txn
     }
 
-    /// What a stream of this connection begins with, before it [inherits](Self::inherit) the rest.
+    /// The initial state of a stream of this connection, before it [inherits](Self::inherit) the rest.
     pub(crate) fn stream_state(&self) -> SessionState {
         SessionState {
             world: Arc::clone(&self.world),
@@ -353,16 +351,16 @@ impl Transaction {
         self.record.handshake = if connection.first { connection.record.handshake } else { 0 };
     }
 
-    /// The number of the client's connection; 0: it is only being tried.
+    /// The id of the client's connection. 0 in a dry run.
     pub(crate) fn connection(&self) -> u64 {
         let own = || self.served.as_ref().map_or(0, |served| served.number);
         self.carrier.unwrap_or_else(own)
     }
 
-    /// What an expression can look at now. `payload`: bytes under inspection, `body`: those of the
-    /// message's body.
+    /// The inputs for evaluating an expression now. `payload`: the stream bytes under inspection. `body`: the message
+    /// body.
     pub fn inputs<'a>(&'a self, mut payload: Bytes<'a>, mut body: Bytes<'a>) -> Inputs<'a> {
-        // A response has its own.
+        // The saved request body does not apply to a response.
         if body.data.is_empty() && !self.body.is_empty() && self.response.status() == 0 {
             body = Bytes { data: &self.body, complete: true };
         }
@@ -398,12 +396,12 @@ impl Transaction {
         }
     }
 
-    /// The same, where no bytes are looked at.
+    /// Like [`Self::inputs`], without newly received bytes.
     pub fn plain(&self) -> Inputs<'_> {
         self.inputs(Bytes::default(), Bytes::default())
     }
 
-    /// Gives the client other addresses, for as long as the stage says.
+    /// Overrides the client's addresses for the scope of the current [`Stage`].
     pub fn set_ends(&mut self, [source, destination]: [Option<SocketAddr>; 2]) {
         let client = &mut self.client;
         if self.stage != Stage::Connection {
@@ -416,14 +414,14 @@ impl Transaction {
         (self.record.client, self.record.frontend_address) = (source, destination);
     }
 
-    /// Forgets everything that belongs to the request that has ended.
+    /// Drops the state of the finished request, and keeps the session's.
     pub fn rest(mut self) -> SessionState {
         let added = self.leave();
         let Self { world, front, client, served, .. } = self;
         SessionState { world, front, client, served, added }
     }
 
-    /// Ends the request, and takes out what rules have given to its session.
+    /// Ends the request, and takes out the state that rules have given its session.
     pub(crate) fn leave(&mut self) -> Option<Box<Added>> {
         proxy_io::profile::next_request();
         self.end_request();
@@ -439,19 +437,19 @@ impl Transaction {
         })
     }
 
-    /// What the thread lent for the request goes back.
+    /// Returns the request's buffers to the thread's pools.
     pub fn give_back(&mut self) {
         std::mem::take(&mut self.request).give_back();
         std::mem::take(&mut self.response).give_back();
         drop(self.record.request_line.take().map(Text::from));
     }
 
-    /// The turn of the response has come: variables of scope `req` end.
+    /// Starts the response phase, which ends the variables of scope `req`.
     pub fn turn_to_response(&mut self) {
         self.variables.get_mut().end(Scope::Request);
     }
 
-    /// What the request tracked and set ends with it.
+    /// Ends the request's variables, tracked entries and address overrides.
     pub fn end_request(&mut self) {
         for scope in [Scope::Transaction, Scope::Request, Scope::Response] {
             self.variables.get_mut().end(scope);
@@ -462,7 +460,7 @@ impl Transaction {
         }
     }
 
-    /// Counts in all tables that this session follows.
+    /// Adds `amount` to a counter in all tracked stick table entries.
     pub fn count(&self, data: balance::stick::Data, amount: u64) {
         if amount > 0 {
             for tracked in self.tracked.iter().flatten() {
@@ -478,17 +476,17 @@ impl SessionState {
         &self.front
     }
 
-    /// The process ends.
+    /// Whether the process is stopping and this client should close.
     pub fn is_stopping(&self) -> bool {
         self.world.sends_away()
     }
 
-    /// Its place in the list of those who are served.
+    /// The session's entry in the session list.
     pub fn served(&self) -> Option<&crate::state::sessions::Served> {
         self.served.as_deref()
     }
 
-    /// The next request of this connection: nothing of it has happened yet. Its times count from `accepted`.
+    /// Creates an empty transaction for the connection's next request. Its times count from `accepted`.
     #[inline]
     pub fn next(self, http: bool, accepted: Millis) -> Transaction {
         let Self { world, front, client, served, added } = self;
@@ -535,7 +533,7 @@ impl SessionState {
     }
 }
 
-/// `unique-id-format`: nothing is made of it yet.
+/// The frontend's `unique-id-format`, not evaluated yet.
 fn unique_id(front: &ProxyState) -> RefCell<UniqueId> {
     RefCell::new(match &front.config.unique_id {
         Some((format, _)) => UniqueId::From(Arc::clone(format)),

@@ -1,4 +1,4 @@
-//! Threads with an event loop of their own beside those that serve clients: checks, `peers`, certificates.
+//! Threads with their own event loop, beside the workers that serve clients: health checks, `peers`, certificates.
 
 use std::io;
 use std::pin::Pin;
@@ -9,10 +9,10 @@ use tokio::task::JoinSet;
 
 use crate::runtime::runtime;
 
-/// Starts a thread whose event loop runs `work` to its end.
+/// Starts a thread whose event loop runs `work` to completion.
 ///
 /// # Errors
-/// The system has no thread or no descriptors for it.
+/// The thread or its descriptors cannot be created.
 pub fn spawn<F: Future<Output = ()> + 'static>(
     name: String,
     work: impl FnOnce() -> F + Send + 'static,
@@ -40,13 +40,13 @@ fn spawn_boxed(
 /// Adds a task to those of a thread.
 type Job = Box<dyn FnOnce(&mut JoinSet<()>) + Send>;
 
-/// Work that begins anew with each configuration. It gets a new thread, so that nothing of the earlier one holds it up or
-/// stays in memory. If the system has none, it shares the last one.
+/// Runs work that restarts with each configuration. Each run gets a new thread, so that the previous one neither delays
+/// it nor stays in memory. If no thread can be created, it shares the previous one.
 #[derive(Debug, Default)]
 pub struct Succession(Option<UnboundedSender<Job>>);
 
 impl Succession {
-    /// Runs `work` to its end.
+    /// Runs `work` to completion.
     ///
     /// # Errors
     /// See [`spawn`]; only if there is no earlier thread.
@@ -78,7 +78,7 @@ async fn run_all(mut jobs: UnboundedReceiver<Job>) {
     while tasks.join_next().await.is_some() {}
 }
 
-/// A thread that gets orders. It ends when this is dropped.
+/// A thread that receives commands. It ends when this is dropped.
 #[derive(Debug)]
 pub struct Background<T> {
     orders: Option<UnboundedSender<T>>,
@@ -86,7 +86,7 @@ pub struct Background<T> {
 }
 
 impl<T: Send + 'static> Background<T> {
-    /// Starts the thread. `work` ends with its orders.
+    /// Starts the thread. `work` must return when its command channel closes.
     ///
     /// # Errors
     /// See [`spawn`].
@@ -101,7 +101,7 @@ impl<T: Send + 'static> Background<T> {
 }
 
 impl<T> Background<T> {
-    /// Gives an order.
+    /// Sends a command to the thread.
     pub fn tell(&self, order: T) {
         if let Some(orders) = &self.orders {
             let _ = orders.send(order);
@@ -113,7 +113,7 @@ impl<T> Drop for Background<T> {
     fn drop(&mut self) {
         drop(self.orders.take());
         if let Some(thread) = self.thread.take() {
-            // It has nothing to say that was not said.
+            // A panic of the thread has already been reported.
             let _ = thread.join();
         }
     }

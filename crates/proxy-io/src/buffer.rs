@@ -1,6 +1,5 @@
-//! Memory for bytes on their way. It belongs to the thread and is lent to a connection while
-//! the connection has something to say: one that waits holds none, and what was used last, which is
-//! still in the processor's cache, is used again first.
+//! I/O buffers. They belong to the thread and are lent to a connection only while it has data, so an idle connection
+//! holds none. The most recently used buffer, which is still in the CPU cache, is reused first.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -16,15 +15,15 @@ use tokio::task::coop::unconstrained;
 
 use crate::{memory, thread};
 
-/// Room of a buffer: as large as is worth it for long bodies.
+/// The default capacity of a buffer. More would not speed up long bodies.
 const ROOM: usize = 65536;
-/// More than this no connection gets.
+/// The upper limit of a buffer's capacity.
 const LARGEST: usize = 64 << 20;
-/// The room that `tune.bufsize` asks for: a head must fit. A [small](Buffer::keep_small) buffer has no more.
+/// The capacity that `tune.bufsize` asks for: a head must fit. A [small](Buffer::keep_small) buffer has exactly this.
 static WANTED: AtomicUsize = AtomicUsize::new(ROOM);
-/// More than so many unused ones of each kind a thread gives back to the system.
+/// A thread keeps this many unused buffers of each kind, and frees the rest.
 const SPARE: usize = 256;
-/// A text that grew larger is not kept.
+/// A [`Text`] that grew larger than this is not reused.
 const LONG: usize = 16384;
 
 thread_local! {
@@ -36,7 +35,7 @@ thread_local! {
 type Spares<T> = RefCell<Vec<T>>;
 
 fn give_back<T>(spares: &'static LocalKey<Spares<T>>, one: T) {
-    // A thread that ends has no spares any more.
+    // The spare lists are gone while a thread exits.
     let _ = spares.try_with(|spares| {
         let mut spares = spares.borrow_mut();
         if spares.len() < SPARE {
@@ -62,7 +61,7 @@ fn admit_read() -> io::Result<()> {
     Ok(())
 }
 
-/// Where unused buffers of this size wait.
+/// The list of unused buffers of this size.
 fn spares(room: usize) -> &'static LocalKey<Spares<Box<[u8]>>> {
     if room < ROOM { &SMALL_BUFFERS } else { &BUFFERS }
 }
@@ -112,14 +111,14 @@ impl Drop for Text {
     }
 }
 
-/// From now on buffers have room for so many bytes at least.
+/// Sets the minimum capacity of new buffers, in bytes.
 pub fn make_room(least: usize) {
     WANTED.store(least.min(LARGEST), Ordering::Relaxed);
 }
 
 /// A connection that a [`Buffer`] can read from.
 pub trait Source {
-    /// Reads once. Nothing is read at the end of the stream.
+    /// Reads once. Reads nothing at the end of the stream.
     fn poll_read_into(
         &mut self,
         context: &mut Context<'_>,
@@ -127,7 +126,7 @@ pub trait Source {
     ) -> Poll<io::Result<()>>;
 }
 
-/// Bytes that came and were not used yet. Without any it holds no memory.
+/// Received bytes that are not consumed yet. An empty buffer holds no memory.
 #[derive(Debug, Default)]
 pub struct Buffer {
     data: Box<[u8]>,
@@ -137,33 +136,32 @@ pub struct Buffer {
 }
 
 impl Buffer {
-    /// Whether it takes no more memory than a head needs, from the next time that it takes any. A long body then costs
-    /// more reads.
+    /// Limits the buffer to the size that a head needs, from its next allocation on. A long body then costs more reads.
     pub fn keep_small(&mut self, is_small: bool) {
         self.is_small = is_small;
     }
 
-    /// What is there.
+    /// The unconsumed bytes.
     pub fn bytes(&self) -> &[u8] {
         &self.data[self.start..self.end]
     }
 
-    /// Nothing is there.
+    /// Whether it has no bytes.
     pub fn is_empty(&self) -> bool {
         self.start == self.end
     }
 
-    /// No more has room.
+    /// Whether it has no room for more bytes.
     pub fn is_full(&self) -> bool {
         !self.is_empty() && self.end - self.start == self.data.len()
     }
 
-    /// Whoever looks at the beginning waits for no more than `most` bytes.
+    /// Whether it is full or has `limit` bytes, so that a caller that inspects them should stop waiting.
     pub fn has_enough(&self, most: usize) -> bool {
         self.end - self.start >= most || self.is_full()
     }
 
-    /// Forgets the first bytes, and gives the memory back with the last.
+    /// Discards the first `length` bytes, and releases the memory if none are left.
     pub fn consume(&mut self, length: usize) {
         self.start += length;
         debug_assert!(self.start <= self.end);
@@ -172,7 +170,7 @@ impl Buffer {
         }
     }
 
-    /// Has these bytes in place of what is there, as far as there is room.
+    /// Replaces the contents with as much of `bytes` as fits.
     pub fn replace(&mut self, bytes: &[u8]) {
         self.make_room();
         let length = bytes.len().min(self.data.len());
@@ -192,7 +190,7 @@ impl Buffer {
         }
     }
 
-    /// Forgets everything.
+    /// Discards all bytes.
     pub fn clear(&mut self) {
         self.consume(self.end - self.start);
     }
@@ -205,7 +203,7 @@ impl Buffer {
         }
     }
 
-    /// Reads once. 0: nothing more will come, or there is no room ([`Self::is_full`]).
+    /// Reads once. Returns 0 at the end of the stream, or if there is no room ([`Self::is_full`]).
     pub fn poll_fill(
         &mut self,
         context: &mut Context<'_>,
@@ -232,8 +230,8 @@ impl Buffer {
         Poll::Ready(Ok(length))
     }
 
-    /// As [`Self::poll_fill`], for callers that do not wait. `Pending` always means that nothing has come:
-    /// tokio's budget of operations for a task, which also yields `Pending`, does not apply.
+    /// Like [`Self::poll_fill`], for callers that do not wait. `Pending` always means that no data has arrived: tokio's
+    /// task budget, which also yields `Pending`, does not apply.
     pub fn fill_now(&mut self, stream: &mut impl Source) -> Poll<io::Result<usize>> {
         let reading = pin!(unconstrained(poll_fn(|context| self.poll_fill(context, stream))));
         reading.poll(&mut Context::from_waker(Waker::noop()))
@@ -242,7 +240,7 @@ impl Buffer {
     /// See [`Self::poll_fill`].
     ///
     /// # Errors
-    /// The other side has gone.
+    /// The connection failed.
     pub async fn fill(&mut self, stream: &mut impl Source) -> io::Result<usize> {
         poll_fn(|context| self.poll_fill(context, stream)).await
     }

@@ -1,5 +1,5 @@
-//! The time as the proxy counts it: milliseconds since it started, read once for each turn of a
-//! thread's event loop, so that a request costs no call for the clock.
+//! The proxy's clock: milliseconds since it started. It is read once per iteration of a thread's event loop, so a
+//! request needs no clock call.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -10,27 +10,27 @@ pub type Millis = u64;
 
 static START: OnceLock<Instant> = OnceLock::new();
 static NOW: AtomicU64 = AtomicU64::new(0);
-/// Milliseconds in which the machine, or this process, stood still.
+/// Milliseconds for which the machine or this process was suspended.
 static LOST: AtomicU64 = AtomicU64::new(0);
-/// Some thread reads the clock at least so often.
+/// Some thread reads the clock at least this often.
 const BEAT: Millis = 1000;
-/// Maximum delay of that on a busy machine.
+/// How late that read may be on a busy machine.
 const LATE: Millis = 500;
-/// Milliseconds from 1970 to [`start`], read again each second: the system's clock may be set.
+/// Milliseconds from 1970 to [`start`]. Refreshed each second, because the system clock may be set.
 static EPOCH: AtomicI64 = AtomicI64::new(0);
 
 /// Only [`simulate`] moves the clock.
 static IS_SIMULATED: AtomicBool = AtomicBool::new(false);
 
-/// The moment that everything is counted from.
+/// The instant from which all times are counted.
 pub fn start() -> Instant {
     *START.get_or_init(Instant::now)
 }
 
 /// Reads the clock. Threads do so when they wake up.
 ///
-/// Time in which we stood still (a snapshot of the machine, a frozen container) does not count: what came
-/// meanwhile is still to be read, and nobody was too late with it.
+/// Suspended time (a snapshot of the machine, a frozen container) does not count: data that arrived meanwhile is still
+/// unread, and its senders must not time out.
 pub fn tick() -> Millis {
     if IS_SIMULATED.load(Ordering::Relaxed) {
         return now();
@@ -42,7 +42,7 @@ pub fn tick() -> Millis {
         if before == 0 || now <= before + BEAT + LATE {
             break (now, before);
         }
-        // Of several threads that notice it one counts it.
+        // If several threads notice the gap, only one counts it.
         let all = lost + now - before;
         let _ = LOST.compare_exchange(lost, all, Ordering::Relaxed, Ordering::Relaxed);
     };
@@ -62,27 +62,27 @@ pub(crate) fn simulate(now: Millis) {
     NOW.fetch_max(now, Ordering::Relaxed);
 }
 
-/// How long we stood still since the start.
+/// How long the process has been suspended since the start.
 pub fn lost() -> Millis {
     LOST.load(Ordering::Relaxed)
 }
 
-/// A moment as the system counts it, unless we stand still before it.
+/// Converts a time to an `Instant`, assuming that the process is not suspended before then.
 pub fn instant(at: Millis) -> Instant {
     start() + Duration::from_millis(at + lost())
 }
 
-/// When the clock was read last.
+/// The time of the last [`tick`].
 pub fn now() -> Millis {
     NOW.load(Ordering::Relaxed)
 }
 
-/// [`now`] with the time in which we stood still: for what grows old whether we run or not.
+/// [`now`] plus the suspended time, for things that age whether the process runs or not.
 pub fn passed() -> Millis {
     now() + lost()
 }
 
-/// The date of a moment, unless we stood still after it.
+/// Converts a time to a date, assuming that the process has not been suspended since.
 pub fn date(at: Millis) -> SystemTime {
     let epoch = match EPOCH.load(Ordering::Relaxed) {
         0 => {
@@ -94,10 +94,10 @@ pub fn date(at: Millis) -> SystemTime {
     UNIX_EPOCH + Duration::from_millis(epoch.saturating_add_unsigned(at).max(0) as u64)
 }
 
-/// A time-out as milliseconds; without one, a time that nobody lives to see.
+/// A timeout in milliseconds, or [`NEVER`] if there is none.
 pub fn span(timeout: Option<Duration>) -> Millis {
     timeout.map_or(NEVER, |it| it.as_millis() as Millis)
 }
 
-/// Later than everything, and yet far from the end of the type.
+/// Later than any real time, but far from overflow.
 pub const NEVER: Millis = 1 << 50;

@@ -17,7 +17,7 @@ pin_project! {
     }
 }
 
-/// Serves a connection: a panic in this costs nothing else.
+/// Wraps the future that serves a connection, so that a panic in it ends only that connection.
 pub fn guarded<F: Future>(serving: F) -> Guarded<F> {
     Guarded { serving, work: Work::default() }
 }

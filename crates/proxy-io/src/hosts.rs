@@ -1,5 +1,6 @@
-//! Look-ups by the system. Each has a thread, and keeps it when nobody waits for it any more. Those of a name whose name
-//! server is silent must leave threads for other names, or `/etc/hosts` would answer too late.
+//! Name lookups through the C library. Each occupies a thread, even after its caller has stopped waiting. Lookups of a
+//! name whose name server does not respond must leave threads for other names, or even those in `/etc/hosts` would be
+//! late.
 
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::path::Path;
@@ -9,28 +10,30 @@ use tokio::sync::{Semaphore, watch};
 
 use crate::lock::lock;
 
-/// About so many look-ups of one name run at a time. With only one, a lost datagram would hold up all who ask.
+/// About this many lookups of one name run at a time. With only one, a lost datagram would delay all callers.
 const AT_ONCE: usize = 16;
 
-/// The share of scripts in the 512 threads of [`sys::blocking`]. Clients may choose their names, and give up at once; the
-/// rest is for OCSP and for the handover of sockets.
+/// How many of the 512 threads of [`sys::blocking`] scripts may use. Clients may choose the names and abort at once.
+/// The other threads are for OCSP and for the handover of sockets.
 static OF_SCRIPTS: Semaphore = Semaphore::const_new(384);
 
-/// Who wants a name looked up.
+/// The origin of a lookup.
 #[derive(Clone, Copy, Debug)]
 pub enum Asker {
+    /// A Lua script. Scripts may use only a share of the threads.
     Script,
+    /// The proxy itself.
     Service,
 }
 
 /// A host and a port.
 type Name = (String, u16);
-/// Changes once, to what a look-up has found.
+/// Changes once, to the result of a lookup.
 type Told = watch::Receiver<Vec<SocketAddr>>;
 
 static RUNNING: Mutex<Vec<(Name, Told)>> = Mutex::new(Vec::new());
 
-/// The addresses of a host; none if the system finds none.
+/// Resolves a host. The result is empty if the lookup fails.
 pub async fn look_up(asker: Asker, host: &str, port: u16) -> Vec<SocketAddr> {
     if let Ok(ip) = host.parse() {
         return vec![SocketAddr::new(ip, port)];
@@ -41,13 +44,14 @@ pub async fn look_up(asker: Asker, host: &str, port: u16) -> Vec<SocketAddr> {
     .await
 }
 
-/// Whether no file tells the system where to look. It would ask 127.0.0.1 then, which may have another view of names.
+/// Whether both `/etc/resolv.conf` and `/etc/hosts` are missing. The C library would then query 127.0.0.1, which may
+/// resolve names differently.
 pub async fn lacks_files() -> bool {
     let look = || Ok(!["/etc/resolv.conf", "/etc/hosts"].iter().any(|it| Path::new(it).exists()));
     sys::blocking::call(look).await.unwrap_or(false)
 }
 
-/// The look-up to wait for, if enough of them run for this name.
+/// The running lookup to join, if this name has reached its limit.
 fn shared(name: &Name) -> Option<Told> {
     lock(&RUNNING).iter().filter(|it| it.0 == *name).nth(AT_ONCE - 1).map(|it| it.1.clone())
 }

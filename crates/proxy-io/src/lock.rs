@@ -2,7 +2,7 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Somebody panicked with the lock; what it guards is numbers, which are right at any time.
+/// Locks a mutex even if it is poisoned. The guarded data is numbers, which stay valid after a panic.
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,12 +1,12 @@
-//! Short messages of a busy thread leave together, when all tasks that were ready have had their turn.
+//! TCP connections. A busy thread sends its short writes in a batch, after all ready tasks have run.
 //!
-//! A write wakes whoever reads it, and runs through more of the kernel than the processor's caches hold beside our own
-//! code. Writes that follow each other share both costs. So a [`Tcp`] may take a message and send it a moment later. To
-//! its owner that is a buffer of the system which is a little larger: bytes keep their order, they leave after the
-//! connection is dropped, and a failure is told by the next read or write.
+//! A write wakes the reader, and runs more kernel code than fits in the CPU caches beside ours. Consecutive writes
+//! share both costs, so a [`Tcp`] may accept a write and send it a moment later. To its owner this looks like a
+//! slightly larger socket buffer: bytes keep their order, they are sent even after the connection is dropped, and the
+//! next read or write reports a failure.
 //!
-//! What gains nothing goes at once: the first write after the thread has slept, and all but a short answer to what
-//! was read.
+//! Writes that would gain nothing are sent at once: the first after the thread has slept, and any but a short response
+//! to a read.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -26,33 +26,33 @@ use tokio::io::{Interest, ReadBuf};
 use crate::buffer::Text;
 use crate::lock::lock;
 
-/// Longer messages are not copied.
+/// Longer writes are not copied.
 const SHORT: usize = 8192;
-/// After this time no further task has its turn before the messages have left.
+/// After this delay, deferred writes are sent before another task runs.
 const DELAY: Duration = Duration::from_micros(250);
-/// For so many seconds a connection that was dropped waits for a peer that takes nothing.
+/// How long a dropped connection waits for a peer that does not read.
 const PATIENCE: u32 = 60;
-/// While so many connections of a thread wait for their peer, everything goes at once: once they are dropped, they hold
+/// While this many connections of a thread wait for their peer, no write is deferred: once dropped, they hold
 /// descriptors that no `maxconn` counts.
 const MOST_BLOCKED: u32 = 16;
 
-/// How many connections wait for their peer to take the rest of a message.
+/// How many connections wait for their peer to read the rest of a deferred write.
 static BLOCKED: AtomicU32 = AtomicU32::new(0);
 
 thread_local! {
-    /// Connections with a message.
+    /// Connections with a deferred write.
     static WAITING: RefCell<Vec<Arc<Shared>>> = const { RefCell::new(Vec::new()) };
-    /// When the first of them got it.
+    /// When the first of those writes was deferred.
     static SINCE: Cell<Option<Instant>> = const { Cell::new(None) };
-    /// The task of [`deliver`]. On a thread without it everything goes at once.
+    /// The task of [`deliver`]. A thread without it defers nothing.
     static SENDER: RefCell<Option<Waker>> = const { RefCell::new(None) };
-    /// This thread has written something since it slept.
+    /// Whether this thread has written since it last slept.
     static BUSY: Cell<bool> = const { Cell::new(false) };
     /// This thread's share of [`BLOCKED`].
     static BLOCKED_HERE: Cell<u32> = const { Cell::new(0) };
 }
 
-/// Sends the messages of this thread, for ever. When it is woken it stands behind all tasks that are ready.
+/// Sends this thread's deferred writes, and never returns. When woken, it runs after all tasks that are ready.
 pub async fn deliver() {
     poll_fn(|context| {
         SENDER.set(Some(context.waker().clone()));
@@ -62,19 +62,19 @@ pub async fn deliver() {
     .await;
 }
 
-/// This thread has slept.
+/// Records that this thread has slept.
 pub(crate) fn wake() {
     BUSY.set(false);
 }
 
-/// Before a task has its turn, which may be a long one.
+/// Sends overdue writes. Called before a task is polled, which may take long.
 pub(crate) fn send_overdue() {
     if SINCE.get().is_some_and(|since| since.elapsed() >= DELAY) {
         send_all();
     }
 }
 
-/// No message waits for its peer: the process may end.
+/// Whether no deferred write waits for its peer, so that the process may exit.
 pub fn is_idle() -> bool {
     BLOCKED.load(Ordering::SeqCst) == 0
 }
@@ -84,15 +84,15 @@ fn send_all() {
     WAITING.with_borrow_mut(|waiting| waiting.drain(..).for_each(|it| it.send_or_wait()));
 }
 
-/// A connection of TCP.
+/// A TCP connection.
 #[derive(Debug)]
 pub struct Tcp {
     shared: Arc<Shared>,
-    /// Something came since the last write.
+    /// Whether there was a read since the last write.
     is_asked: bool,
 }
 
-/// What owner and outbox have in common. The socket is open as long as either needs it.
+/// The state that the owner and the outbox share. The socket stays open while either needs it.
 #[derive(Debug)]
 struct Shared {
     stream: Connection,
@@ -102,20 +102,20 @@ struct Shared {
 #[derive(Debug, Default)]
 struct Unsent {
     bytes: Option<Text>,
-    /// Why bytes were lost. The system tells that once.
+    /// Why bytes were lost. The kernel reports that only once.
     failure: Option<ErrorKind>,
-    /// A task sends them when the peer takes more.
+    /// Whether a task waits to send the bytes when the socket is writable.
     is_blocked: bool,
 }
 
 impl Tcp {
-    /// Takes a socket that does not block into the event loop, which also reports urgent data: see [`transfer`].
+    /// Registers a non-blocking socket with the event loop, which also reports urgent data: see `transfer`.
     pub fn new(stream: TcpStream) -> io::Result<Self> {
         let stream = Connection::new(stream)?;
         Ok(Self { shared: Arc::new(Shared { stream, unsent: Mutex::default() }), is_asked: false })
     }
 
-    /// Connects a socket that does not block.
+    /// Connects a non-blocking socket.
     pub async fn connect(socket: socket2::Socket, to: SocketAddr) -> io::Result<Self> {
         match socket.connect(&to.into()) {
             Err(error) if error.raw_os_error() != Some(EINPROGRESS) => return Err(error),
@@ -126,13 +126,13 @@ impl Tcp {
         tcp.shared.stream.get_ref().take_error()?.map_or(Ok(tcp), Err)
     }
 
-    /// The socket itself. What was written has left before, if it can.
+    /// The socket itself. Deferred bytes are sent first, if possible.
     pub fn socket(&self) -> SockRef<'_> {
         self.shared.send_or_wait();
         self.shared.stream.get_ref().into()
     }
 
-    /// Takes it over from the event loop of another thread.
+    /// Moves the connection from another thread's event loop to this one's.
     pub(crate) fn come_here(&mut self) -> io::Result<()> {
         self.shared.send(&mut lock(&self.shared.unsent))?;
         let own = SockRef::from(self.shared.stream.get_ref()).try_clone()?;
@@ -154,7 +154,7 @@ impl Tcp {
                 break length;
             }
         };
-        // A pipe breaks after the proper end has come.
+        // `EPIPE` follows a clean close by the peer, so it is not a read error.
         if length == 0
             && let Some(failure) = lock(unsent).failure.filter(|it| *it != ErrorKind::BrokenPipe)
         {
@@ -184,7 +184,7 @@ impl Tcp {
         })
     }
 
-    /// Until the system has all that was written.
+    /// Waits until the kernel has all that was written.
     pub(crate) fn poll_sent(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         if lock(&self.shared.unsent).bytes.is_none() {
             return Poll::Ready(Ok(()));
@@ -195,13 +195,13 @@ impl Tcp {
     pub(crate) fn poll_shutdown(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_sent(context))?;
         Poll::Ready(match SockRef::from(self.shared.stream.get_ref()).shutdown(Shutdown::Write) {
-            // As tokio has it: the peer was first.
+            // The peer closed first. tokio ignores this too.
             Err(error) if error.kind() == ErrorKind::NotConnected => Ok(()),
             done => done,
         })
     }
 
-    /// Does something when the socket takes more, and all earlier bytes have left.
+    /// Runs `operation` when the socket is writable and all earlier bytes are sent.
     fn poll_in_order<T>(
         &self,
         context: &mut Context<'_>,
@@ -212,7 +212,7 @@ impl Tcp {
             ready!(shared.stream.poll_write_ready(context))?.retain_ready();
             let unsent = &mut lock(&shared.unsent);
             let done = shared.send(unsent).and_then(|()| what(&shared.stream, unsent));
-            // The system reports a reset only once: the next read must not take it for the proper end.
+            // The kernel reports a reset only once: the next read must not mistake it for a clean close.
             let done =
                 unless_blocked(done).inspect_err(|error| unsent.failure = Some(error.kind()));
             if let Some(done) = done? {
@@ -221,12 +221,12 @@ impl Tcp {
         }
     }
 
-    /// Puts a message into the outbox. `false`: it must go now.
+    /// Puts a write into the outbox. `false`: it must be sent now.
     fn keep(&self, parts: &[IoSlice<'_>], unsent: &mut Unsent) -> bool {
         if BLOCKED_HERE.get() >= MOST_BLOCKED {
             return false;
         }
-        // Who writes to a peer that is known to be gone must hear of it.
+        // A write to a peer that is known to be gone must fail.
         if self.shared.stream.try_io(Interest::ERROR, |_| Ok(())).is_ok() {
             return false;
         }
@@ -244,17 +244,17 @@ impl Tcp {
 }
 
 impl Drop for Tcp {
-    /// The last message leaves now: the process may end with this connection.
+    /// Sends the deferred write now, because the process may exit after this connection.
     fn drop(&mut self) {
         self.shared.send_or_wait();
     }
 }
 
 impl Shared {
-    /// Sends what waits.
+    /// Sends the deferred bytes.
     ///
     /// # Errors
-    /// `WouldBlock`: some of it is left. Otherwise it is lost, now or earlier.
+    /// `WouldBlock`: some are left. Any other error: they were lost, now or earlier.
     fn send(&self, unsent: &mut Unsent) -> io::Result<()> {
         while let Some(bytes) = &mut unsent.bytes {
             match unless_blocked(self.stream.try_io(Interest::WRITABLE, |mut it| it.write(bytes))) {
@@ -269,11 +269,11 @@ impl Shared {
         unsent.failure.map_or(Ok(()), |failure| Err(failure.into()))
     }
 
-    /// Sends what waits, or has it sent when the peer takes more.
+    /// Sends the deferred bytes, or starts a task that sends them when the socket is writable.
     fn send_or_wait(self: &Arc<Self>) {
         let unsent = &mut lock(&self.unsent);
         let _ = self.send(unsent);
-        // A thread that ends has no event loop any more.
+        // An exiting thread has no event loop.
         if unsent.bytes.is_some()
             && !std::mem::replace(&mut unsent.is_blocked, true)
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
@@ -293,7 +293,7 @@ impl Shared {
                 break;
             }
             if Arc::strong_count(&self) == 1 {
-                // A connection that is to be reset waits for nobody.
+                // A connection that will be reset does not linger.
                 let resets =
                     SockRef::from(self.stream.get_ref()).linger().is_ok_and(|it| it.is_some());
                 patience = if resets { 0 } else { patience - 1 };
@@ -320,8 +320,8 @@ impl Drop for Blocked {
     }
 }
 
-/// Reads or writes once. After fewer bytes than `wanted` the event loop says when there are more: another call would
-/// only fail. The exception is a read that has stopped at an urgent byte.
+/// Reads or writes once. After a short transfer it clears the readiness, because another call would only fail. The
+/// exception is a read that stopped at an urgent byte.
 fn transfer(
     stream: &Connection,
     interest: Interest,

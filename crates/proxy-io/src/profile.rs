@@ -1,11 +1,11 @@
-//! How much work a session makes: `cpu_calls` and its siblings, `show profiling`.
+//! The CPU use of sessions, for `cpu_calls`, related fetches and `show profiling`.
 
 use std::cell::Cell;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Instant;
 
-/// Turns of a session, and the nanoseconds that they took, and that it waited for them, while somebody measured.
+/// A session's polls, and its CPU time and scheduling latency in nanoseconds while profiling was on.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Work {
     calls: u64,
@@ -14,25 +14,25 @@ pub(crate) struct Work {
 }
 
 thread_local! {
-    /// Of the request that this thread serves at this moment.
+    /// The counters of the request that this thread is serving.
     static NOW: Cell<Work> = const { Cell::new(Work { calls: 0, nanos: 0, waited: 0 }) };
-    /// When this thread last had something to do again.
+    /// When this thread last woke up.
     static AWAKE: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
 /// `profiling.tasks` and `set profiling tasks`
 static MEASURES: AtomicBool = AtomicBool::new(false);
-/// Of all sessions since it was turned on: turns, nanoseconds that they took, and that they waited.
+/// Polls, CPU time and latency of all sessions since profiling was turned on.
 static ALL: [AtomicU64; 3] = [const { AtomicU64::new(0) }; 3];
 
-/// This thread has something to do again.
+/// Records that this thread has woken up.
 pub(crate) fn wake() {
     if MEASURES.load(Relaxed) {
         AWAKE.set(Some(Instant::now()));
     }
 }
 
-/// Gives a session its turn.
+/// Polls a session and adds the cost to `work`.
 pub(crate) fn turn<T>(work: &mut Work, turn: impl FnOnce() -> T) -> T {
     let began = MEASURES.load(Relaxed).then(Instant::now);
     let waited = began.and_then(|began| Some(began.duration_since(AWAKE.get()?)));
@@ -50,30 +50,30 @@ pub(crate) fn turn<T>(work: &mut Work, turn: impl FnOnce() -> T) -> T {
     done
 }
 
-/// Another request begins on the same connection.
+/// Resets the counters for the next request on the same connection.
 pub fn next_request() {
     NOW.set(Work { calls: 1, ..Work::default() });
 }
 
-/// Turns and nanoseconds of the request that is served at this moment.
+/// The polls and CPU nanoseconds of the current request.
 pub fn now() -> (u64, u64) {
     let Work { calls, nanos, .. } = NOW.get();
     (calls, nanos)
 }
 
-/// Nanoseconds that the request waited for its turns.
+/// The scheduling latency of the current request, in nanoseconds.
 pub fn waited() -> u64 {
     NOW.get().waited
 }
 
-/// Turns the clock on or off; what was counted before is forgotten.
+/// Turns profiling on or off. A change resets the totals.
 pub fn measure(on: bool) {
     if MEASURES.swap(on, Relaxed) != on {
         ALL.iter().for_each(|sum| sum.store(0, Relaxed));
     }
 }
 
-/// `show profiling`
+/// The output of `show profiling`.
 pub fn text(activity: bool) -> String {
     let state = if MEASURES.load(Relaxed) { "on" } else { "off" };
     let mut text = format!(
@@ -96,7 +96,7 @@ pub fn text(activity: bool) -> String {
     text
 }
 
-/// `3.116us`
+/// Formats a duration like `3.116us`.
 fn time(nanos: u64) -> String {
     let nanos = nanos as f64;
     match nanos {

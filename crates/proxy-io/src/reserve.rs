@@ -1,4 +1,4 @@
-//! Descriptors that are kept for those who ask for the proxy's state: people ask when it has no others left.
+//! Descriptors reserved for status queries, which operators send just when the proxy has run out of descriptors.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -6,7 +6,7 @@ use std::sync::Mutex;
 
 use crate::lock::lock;
 
-/// `track_proxy` and `standfast tail` hold theirs, and a connection to a server may take one that is free for a moment.
+/// `track_proxy` and `standfast tail` hold one each, and a server connection may take one that is briefly free.
 const SIZE: usize = 4;
 
 static KEPT: Mutex<Vec<OwnedFd>> = Mutex::new(Vec::new());
@@ -16,7 +16,7 @@ pub fn fill() {
     sparing(|| ());
 }
 
-/// Lets `open` have only a descriptor that the reserve does not need.
+/// Refills the reserve and calls `open`, which thus gets only a descriptor that the reserve does not need.
 pub fn sparing<T>(open: impl FnOnce() -> T) -> T {
     let mut kept = lock(&KEPT);
     while kept.len() < SIZE
@@ -27,15 +27,15 @@ pub fn sparing<T>(open: impl FnOnce() -> T) -> T {
     open()
 }
 
-/// Accepts a client in the place of a descriptor of the reserve.
+/// Accepts a client with a descriptor from the reserve.
 pub fn accept(listener: impl AsFd) -> io::Result<OwnedFd> {
-    // Held until the place is taken: frontends wait for it too.
+    // Held until the freed descriptor is used. Frontends wait for this lock too.
     let mut kept = lock(&KEPT);
     drop(kept.pop());
     Ok(sys::accept::accept(listener)?.0.into())
 }
 
-/// Closes a descriptor, unless the reserve needs it: then it is never free.
+/// Closes a descriptor, or moves it to the reserve if that is short, so that it is never free.
 pub fn give(descriptor: OwnedFd) {
     let mut kept = lock(&KEPT);
     if kept.len() < SIZE {
@@ -43,7 +43,7 @@ pub fn give(descriptor: OwnedFd) {
     }
 }
 
-/// We have no descriptors or no memory left.
+/// Whether the error means that descriptors or memory have run out.
 pub fn is_exhausted(error: &io::Error) -> bool {
     use nix::libc::{EMFILE, ENFILE, ENOBUFS, ENOMEM};
     matches!(error.raw_os_error(), Some(EMFILE | ENFILE | ENOBUFS | ENOMEM))

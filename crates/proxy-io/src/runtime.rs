@@ -6,10 +6,10 @@ use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
 
 use crate::{clock, outbox, profile};
 
-/// The event loop of a thread.
+/// Creates the event loop of a thread.
 ///
 /// # Errors
-/// The system has no descriptors for it.
+/// No descriptors are free.
 pub fn runtime() -> io::Result<LocalRuntime> {
     Builder::new_current_thread()
         .enable_all()

@@ -21,14 +21,14 @@ use crate::udp::{Outlet, Talk};
 #[derive(Debug)]
 pub struct Socket {
     kind: Kind,
-    /// Most have nothing of it, and wait for their clients in little room.
+    /// Boxed because most sockets have none, which keeps idle connections small.
     kept: Option<Box<Kept>>,
 }
 
 /// Bytes that a socket keeps.
 #[derive(Debug, Default)]
 struct Kept {
-    /// They were read too early, and are read again.
+    /// Bytes that were read too early, and will be read again.
     early: Vec<u8>,
     heard: Option<Heard>,
 }
@@ -43,7 +43,7 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// Reads `begin`, `body` and `end` in turn.
+    /// Reads `prefix`, `body` and `suffix` in turn.
     pub fn new(
         begin: Vec<u8>,
         body: Arc<dyn AsRef<[u8]> + Send + Sync>,
@@ -52,7 +52,7 @@ impl Reader {
         Self { begin, body, end, at: 0 }
     }
 
-    /// Reads as much as has room; nothing at the end.
+    /// Reads as much as fits, and nothing at the end.
     fn read(&mut self, buffer: &mut ReadBuf<'_>) {
         let mut before = self.at;
         for part in [&self.begin[..], (*self.body).as_ref(), self.end] {
@@ -86,17 +86,17 @@ enum Kind {
     Talk(Box<Talk>),
     /// Datagrams to a server.
     Udp(Box<Outlet>),
-    /// To a part of this program, on the same thread.
+    /// An in-memory pipe to another task on the same thread.
     Inside(Box<DuplexStream>),
-    /// There is no connection: it is a response from the cache.
+    /// A response from the cache, without a connection.
     Memory(Box<Reader>),
-    /// Nobody is there who could say anything, or leave: the request is our own.
+    /// Never receives data or closes. For the proxy's own requests, which have no client.
     Silent,
-    /// It could not be taken into the event loop.
+    /// The socket has failed, or could not be registered with the event loop.
     Lost,
 }
 
-/// A connection that was just accepted and does not block.
+/// From a newly accepted, non-blocking connection.
 impl From<std::net::TcpStream> for Socket {
     fn from(stream: std::net::TcpStream) -> Self {
         Kind::Fresh(stream.into()).into()
@@ -193,13 +193,13 @@ impl Socket {
         }
     }
 
-    /// Gives bytes back: they are read again.
+    /// Pushes bytes back, so that they are read again.
     pub fn unread(&mut self, bytes: &[u8]) {
         let kept = self.kept.get_or_insert_default();
         kept.early.splice(0..0, bytes.iter().copied());
     }
 
-    /// To set options of the socket, as long as there is one.
+    /// The OS socket, for setting options. `None` if there is none, or it is shared.
     pub fn options(&self) -> Option<socket2::SockRef<'_>> {
         Some(match &self.kind {
             Kind::Fresh(fresh) => (&fresh.stream).into(),
@@ -213,8 +213,8 @@ impl Socket {
         })
     }
 
-    /// Tries something with a socket that is not in the event loop, or takes it in. `None`: the loop
-    /// says when.
+    /// Tries an operation on a socket that is outside the event loop, and registers the socket if it would block.
+    /// `None`: the socket is in the event loop.
     fn at_once<T>(
         &mut self,
         what: impl FnMut(&mut Fresh) -> io::Result<T>,
@@ -232,7 +232,7 @@ impl Socket {
         None
     }
 
-    /// Takes it over from the event loop of another thread.
+    /// Moves the socket from another thread's event loop to this one's.
     pub fn come_here(&mut self) -> io::Result<()> {
         match &mut self.kind {
             Kind::Tcp(stream) => stream.come_here()?,
@@ -297,7 +297,7 @@ impl Socket {
         }
     }
 
-    /// The system tells of a server that is not there only once: the other direction is to know it too.
+    /// The kernel reports an unreachable server only once, but reads must fail too.
     fn or_lost(&mut self, sent: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         if matches!(sent, Poll::Ready(Err(_))) {
             self.kind = Kind::Lost;
@@ -335,10 +335,10 @@ impl Socket {
             Kind::Talk(talk) => talk.poll_read(context, buffer),
             Kind::Udp(outlet) => {
                 let before = buffer.filled().len();
-                // An empty datagram says nothing; nothing at all is the end of a stream.
+                // Skip empty datagrams: an empty read would mean the end of the stream.
                 while buffer.filled().len() == before {
                     if let Err(error) = ready!(outlet.poll_read(context, buffer)) {
-                        // Nobody is there. The next datagram of the client begins a session with somebody else.
+                        // The server is unreachable. The client's next datagram starts a session with another one.
                         self.kind = Kind::Lost;
                         return Poll::Ready(Err(error));
                     }
@@ -415,25 +415,28 @@ impl AsyncWrite for Socket {
     }
 }
 
-/// The first bytes of a connection in both directions, for who wants to know how its TLS session began.
+/// The first bytes of a connection in both directions, for inspecting its TLS handshake.
 #[derive(Debug, Default)]
 pub struct Heard {
+    /// The bytes that were received.
     pub read: Vec<u8>,
+    /// The bytes that were sent.
     pub written: Vec<u8>,
-    /// With the number of reads that it is still for.
+    /// A function that edits received bytes, and the number of reads that it still applies to.
     pub edit: Option<(Edit, u8)>,
 }
 
-/// Changes bytes before their reader gets them. It is given all that was heard, where they begin in that, and the bytes.
+/// Changes bytes before the reader gets them. The arguments are all captured input, the offset of the new bytes in it,
+/// and the new bytes.
 pub(crate) type Edit = fn(&[u8], usize, &mut [u8]);
 
 impl Heard {
     /// More than the first messages of both sides need.
     const MOST: usize = 32 * 1024;
-    /// More reads than two hellos need. An edit goes through all that was heard, and a client may send byte by byte.
+    /// More reads than two hellos need. Each edit scans the whole capture, and a client may send byte by byte.
     const MOST_EDITS: u8 = 64;
 
-    /// Keeps what was just read, and edits it.
+    /// Records the bytes that were just read, and edits them.
     pub(super) fn hear(&mut self, fresh: &mut [u8]) {
         let start = self.read.len();
         Self::note(&mut self.read, fresh);
@@ -451,21 +454,22 @@ impl Heard {
 }
 
 impl Socket {
-    /// Keeps the first bytes from now on, until [`Self::heard`] takes them.
+    /// Captures the first bytes from now on, until [`Self::take_capture`].
     pub fn listen_in(&mut self) {
         self.kept.get_or_insert_default().heard.get_or_insert_default();
     }
 
+    /// Whether a capture is running.
     pub fn listens_in(&self) -> bool {
         self.kept.as_ref().is_some_and(|kept| kept.heard.is_some())
     }
 
-    /// What was read since [`Self::listen_in`].
+    /// The bytes read since [`Self::start_capture`].
     pub fn heard_so_far(&self) -> Option<&[u8]> {
         Some(&self.kept.as_ref()?.heard.as_ref()?.read)
     }
 
-    /// What was heard is read once more. The reader gets it, and the first reads that follow, as `edit` leaves them.
+    /// Replays the captured input. `edit` is applied to it and to the first reads that follow.
     pub fn read_again(&mut self, edit: Edit) {
         let heard = self.heard().unwrap_or_default();
         self.unread(&heard.read);
@@ -473,7 +477,7 @@ impl Socket {
             Some(Heard { edit: Some((edit, Heard::MOST_EDITS)), ..Heard::default() });
     }
 
-    /// What [`Self::listen_in`] has kept.
+    /// Ends the capture and returns it.
     pub fn heard(&mut self) -> Option<Heard> {
         let heard = self.kept.as_mut()?.heard.take();
         self.kept.take_if(|kept| kept.early.is_empty());

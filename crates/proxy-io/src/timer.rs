@@ -1,6 +1,6 @@
-//! Time-outs of a connection. Each connection has one timer, which is set again only when it rings:
-//! a deadline that moves away costs nothing. All timers of a thread stand in one list, and wait with one
-//! timer of tokio's: an idle connection costs a third of what one of its own would take.
+//! Timeouts. Each connection has one timer, which is rearmed only when it fires, so postponing a deadline is free. All
+//! timers of a thread are in one list and share one tokio timer. That takes a third of the memory of a tokio timer per
+//! connection.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -39,25 +39,25 @@ impl Cancellation for Infallible {
 /// The timer of a task. Its waits also end when the session `C` that it belongs to is cancelled.
 #[derive(Debug)]
 pub struct Timer<C = Infallible> {
-    /// Its place in this thread's [`List`], with `rings`; 0: it has none.
+    /// With `fires_at`, its key in this thread's [`List`]. 0: it was never set.
     number: u32,
     /// When it wakes its task.
     rings: Millis,
-    /// Whose it is: when that session is to end, all time is over.
+    /// The session that owns it. When that is cancelled, every deadline counts as reached.
     cancellation: Option<Arc<C>>,
 }
 
-/// The time is over.
+/// The deadline has passed, or the session was cancelled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Elapsed;
 
-/// The timers of a thread, by when they ring.
+/// The timers of a thread, by firing time.
 #[derive(Debug, Default)]
 struct List {
     waiting: BTreeMap<(Millis, u32), Waker>,
-    /// The number that was given last.
+    /// The last timer number that was assigned.
     number: u32,
-    /// The task that rings, and when it looks next.
+    /// The task that fires the timers, and when it next checks them.
     ringer: Option<(Waker, Millis)>,
 }
 
@@ -65,19 +65,19 @@ thread_local! {
     static LIST: RefCell<List> = RefCell::default();
 }
 
-/// Does something with this thread's list; `None`: the thread ends, and its list is gone.
+/// Calls `operation` with this thread's list. `None`: the thread is exiting, and its list is gone.
 fn with_list<T>(what: impl FnOnce(&mut List) -> T) -> Option<T> {
     LIST.try_with(|list| what(&mut list.borrow_mut())).ok()
 }
 
 impl List {
-    /// A number that no timer has that waits for the same moment.
+    /// A number that distinguishes timers with the same firing time.
     fn new_number(&mut self) -> u32 {
         self.number = self.number.checked_add(1).unwrap_or(1);
         self.number
     }
 
-    /// Takes away who has waited until now, or else tells when the first one rings.
+    /// Removes the first timer if it is due, or else returns when it fires.
     fn due(&mut self, now: Millis) -> Result<Waker, Millis> {
         let Some(first) = self.waiting.first_entry() else { return Err(NEVER) };
         let (rings, _) = *first.key();
@@ -85,9 +85,9 @@ impl List {
     }
 }
 
-/// Wakes the tasks of this thread whose time has come, for ever.
+/// Wakes the tasks of this thread whose timers are due, and never returns.
 async fn ring() {
-    // Whoever comes after the end of the runtime needs another one.
+    // A later runtime on this thread needs a new dispatcher.
     struct Leave;
     impl Drop for Leave {
         fn drop(&mut self) {
@@ -108,7 +108,7 @@ async fn ring() {
             match next {
                 Some(Ok(waker)) => waker.wake(),
                 Some(Err(rings)) if rings < NEVER => {
-                    // The clock must be read each second, or it takes the time for lost.
+                    // The clock must be read each second, or it counts the gap as suspended time.
                     let at = clock::instant(rings.min(clock::now() + 1000));
                     sleep.as_mut().reset(at.into());
                     if sleep.as_mut().poll(context).is_pending() {
@@ -154,12 +154,12 @@ impl<C: Cancellation> Timer<C> {
         std::mem::swap(&mut self.cancellation, &mut other.cancellation);
     }
 
-    /// Why the session is to end at once: the log's letter.
+    /// Why the session was cancelled, if it was: the first character of the termination state.
     pub fn cut(&self) -> Option<u8> {
         self.cancellation.as_ref()?.cause()
     }
 
-    /// Whether it is so late. If not, the task is woken when it is.
+    /// Ready if the deadline has passed or the session is cancelled. Otherwise the task is woken when that happens.
     pub fn poll(&mut self, context: &mut Context<'_>, deadline: Millis) -> Poll<Elapsed> {
         let cut = self.cancellation.as_ref().is_some_and(|it| it.poll_cancelled(context));
         if cut || clock::now() >= deadline {
@@ -176,7 +176,7 @@ impl<C: Cancellation> Timer<C> {
         Poll::Pending
     }
 
-    /// Rings at this moment and at no other.
+    /// Sets the firing time, replacing the previous one.
     fn set(&mut self, context: &Context<'_>, rings: Millis) {
         let before = (self.rings, self.number);
         let done = with_list(|list| {
@@ -194,7 +194,7 @@ impl<C: Cancellation> Timer<C> {
                 }
                 ringer => ringer.is_none(),
             };
-            // What is dropped while the list is borrowed must not ask for it again.
+            // Drop the old waker outside the borrow: its destructor may access the list.
             (old, alone)
         });
         if let Some((_, true)) = done {
@@ -202,10 +202,10 @@ impl<C: Cancellation> Timer<C> {
         }
     }
 
-    /// Waits for something until a deadline.
+    /// Waits for a future until a deadline.
     ///
     /// # Errors
-    /// It did not happen in time.
+    /// The deadline passed, or the session was cancelled.
     pub async fn within<T>(
         &mut self,
         deadline: Millis,
@@ -219,7 +219,7 @@ impl<C: Cancellation> Timer<C> {
         .await
     }
 
-    /// Waits until then.
+    /// Sleeps until the deadline.
     pub async fn until(&mut self, deadline: Millis) {
         let _: Elapsed = poll_fn(|context| self.poll(context, deadline)).await;
     }
@@ -245,7 +245,7 @@ mod tests {
             let far = poll_fn(|context| Poll::Ready(late.poll(context, start + 60_000))).await;
             assert_eq!(far, Poll::Pending);
 
-            // The list waits for the late one already: an earlier one must move it forward.
+            // The dispatcher already waits for the late timer: an earlier one must reschedule it.
             let order = RefCell::new(Vec::new());
             let one = async |after: Millis| {
                 <Timer>::default().until(start + after).await;

@@ -17,43 +17,43 @@ use tokio::sync::mpsc;
 
 use crate::clock::{self, Millis};
 
-/// Bytes of a client that wait for its thread; more are lost. So much a socket has room for, if nobody sets
-/// anything else.
+/// The most bytes queued for a client's thread; further datagrams are dropped. This is the default size of a socket's
+/// receive buffer.
 const WAITING: usize = 212_992;
-/// What a datagram takes beside its bytes.
+/// The bytes charged for each datagram beside its payload.
 const EXTRA: usize = 64;
 
-/// What a client sends to us and we send to it.
+/// The datagrams that one client exchanges with the proxy.
 #[derive(Debug)]
 pub struct Talk {
-    /// What came from it, and how many bytes of it wait.
+    /// The client's datagrams. `queued` is their size in bytes.
     incoming: mpsc::UnboundedReceiver<Message>,
     waiting: Arc<AtomicUsize>,
-    /// The socket that it sent that to, which all clients share. It closes when nobody reads it any more: else
-    /// the system would go on giving it datagrams that others could answer.
+    /// The listening socket, which all clients share. It must close when it is no longer read, or the kernel would keep
+    /// giving it datagrams that another process could serve.
     socket: Weak<UdpSocket>,
     client: SocketAddr,
-    /// Which of our addresses it asked: that one answers.
+    /// The local address that the client sent to, and thus the source of responses.
     asked: Option<IpAddr>,
-    /// What nobody listens for any more has a socket for this client alone.
+    /// A socket for this client alone, once the listener has closed.
     own: Option<tokio::net::UdpSocket>,
-    /// When the first datagram came over that one that has no answer yet.
+    /// When the oldest datagram without a response arrived on that socket.
     unanswered: Cell<Option<Millis>>,
-    /// So long after that it ends, and its client goes to the next process: one that stops checks no server, and would
-    /// send to a dead one for ever.
+    /// The flow ends this long after that, and its client moves to the next process. A stopping process runs no health
+    /// checks, and would send to a dead server forever.
     patience: Millis,
 }
 
-/// What a session hears of the socket that listens.
+/// A message from the listener to a flow.
 #[derive(Debug)]
 enum Message {
     Datagram(Vec<u8>),
-    /// It listens no more: this one has what the client sends from now on.
+    /// The listener has closed. The client's datagrams now arrive on this socket.
     Parted(UdpSocket),
 }
 
 impl Talk {
-    /// The flow of a `client` that sent a datagram to our address `asked` on `socket`, and the way to feed it.
+    /// Creates the flow of a `client` that sent a datagram to `local_ip` on `socket`, and the sender that feeds it.
     pub fn new(
         socket: &Arc<UdpSocket>,
         client: SocketAddr,
@@ -67,7 +67,7 @@ impl Talk {
         (Self { incoming, waiting, socket, client, asked, own: None, unanswered, patience }, path)
     }
 
-    /// The next datagram. Nothing: the socket listens no more.
+    /// Reads the next datagram. Reads nothing if the listener has closed.
     pub(crate) fn poll_read(
         &mut self,
         context: &mut Context<'_>,
@@ -90,13 +90,14 @@ impl Talk {
         while let Some(own) = &self.own
             && buffer.filled().len() == before
         {
-            // An error belongs to one datagram. What came before the socket had its client may be another's.
+            // An error affects only one datagram. Datagrams that arrived before the socket was connected may be another
+            // client's.
             match ready!(own.poll_recv_from(context, buffer)) {
                 Ok(from) if from == self.client => {
                     let since = self.unanswered.get().unwrap_or_else(clock::now);
                     self.unanswered.set(Some(since));
                     if clock::now().saturating_sub(since) > self.patience {
-                        // This one is the last.
+                        // This datagram is the flow's last.
                         self.own = None;
                         self.incoming.close();
                     }
@@ -107,7 +108,7 @@ impl Talk {
         Poll::Ready(Ok(()))
     }
 
-    /// Sends one datagram. One that the system does not take is lost, as it could be on its way.
+    /// Sends one datagram. If the kernel refuses it, it is dropped, as it could be in transit.
     pub(crate) fn send(&self, parts: &[IoSlice<'_>]) -> usize {
         if let Some(own) = &self.own {
             self.unanswered.set(None);
@@ -138,7 +139,7 @@ impl Talk {
     }
 }
 
-/// The way to a session.
+/// The listener's handle for passing datagrams to a flow.
 #[derive(Debug)]
 pub struct Path {
     sender: mpsc::UnboundedSender<Message>,
@@ -170,7 +171,7 @@ impl Path {
 /// A socket for datagrams to a server.
 pub struct Outlet {
     pub(crate) socket: Arc<tokio::net::UdpSocket>,
-    /// Ends when the system has an error for it, as by ICMP. That wakes nobody who only reads.
+    /// Completes when the socket has an error, such as one from ICMP. An error does not wake a task that only reads.
     failure: Pin<Box<dyn Future<Output = io::Error> + Send + Sync>>,
 }
 
@@ -190,7 +191,7 @@ impl Outlet {
         Ok(Self { socket, failure })
     }
 
-    /// The next datagram. Not to be called again after an error.
+    /// Reads the next datagram. Must not be called again after an error.
     pub(crate) fn poll_read(
         &mut self,
         context: &mut Context<'_>,

@@ -1,4 +1,4 @@
-//! What a UDP or QUIC listener asks of the frontend that it accepts clients for.
+//! UDP and QUIC listeners, and what they need from their frontend.
 
 #[cfg(feature = "http3")]
 pub mod quic;
@@ -17,12 +17,12 @@ use haproxy_cfg::model::{Config, Proxy};
 use crate::tls;
 use crate::transport::Stream;
 
-/// A `bind` line at work.
+/// The runtime state of a `bind` line.
 #[derive(Debug)]
 pub struct BindState {
     /// The line.
     pub bind: Bind,
-    /// How TLS is spoken.
+    /// Its TLS settings, if it has `ssl`.
     pub tls: Option<Arc<tls::Acceptor>>,
 }
 

@@ -10,10 +10,10 @@ use proxy_io::lock::lock;
 use crate::mux::{Codec, Shared, Stream};
 use crate::side::Side;
 
-/// How often frames that move nothing are forgiven.
+/// How often the count of frames that make no progress is reset.
 const CALM: Millis = 10_000;
 
-/// A connection of HTTP/2.
+/// The driver of an HTTP/2, HTTP/3 or FastCGI connection.
 #[derive(Debug)]
 pub struct Carrier {
     side: Side,
@@ -22,21 +22,21 @@ pub struct Carrier {
     /// TLS may still hold what was sent.
     unflushed: bool,
     closed: bool,
-    /// The other side is a server: what it has said counts also when it takes nothing more.
+    /// Set for servers, whose responses count even if they no longer accept writes.
     hears_out: bool,
 }
 
-/// Why a [`Carrier`] is looked at again.
+/// What [`Driver::poll`] reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum News {
-    /// The other side has opened this stream.
+    /// The peer has opened this stream.
     Opened(u32),
-    /// The connection is over.
+    /// The connection has ended.
     Over,
 }
 
 impl Carrier {
-    /// Takes a connection of a client over, with what came on it already.
+    /// Takes over a client connection, with the input that it has already received.
     pub fn new(side: Side, role: Role, settings: Settings) -> Self {
         #[cfg(feature = "http3")]
         let side = match side.stream {
@@ -71,17 +71,17 @@ impl Carrier {
         Self { side, shared, calm: clock::now(), unflushed: false, closed: false, hears_out: false }
     }
 
-    /// A stream of it, which must be open.
+    /// A handle for one of its streams, which must be open.
     pub fn stream(&self, id: u32) -> Stream {
         Stream::new(Arc::clone(&self.shared), id)
     }
 
-    /// Somebody uses it or is about to.
+    /// Whether a stream is open or reserved.
     pub fn is_used(&self) -> bool {
         lock(&self.shared).is_used()
     }
 
-    /// The other side takes requests.
+    /// Whether the peer accepts another request.
     pub fn is_open(&self) -> bool {
         lock(&self.shared).connection.room_for_streams() > 0
     }
@@ -91,45 +91,45 @@ impl Carrier {
         lock(&self.shared).connection.streams()
     }
 
-    /// When bytes went last, or came while the output had room.
+    /// When bytes were last sent, or received while the output had room.
     pub fn last(&self) -> Millis {
         self.side.last
     }
 
-    /// Something waits to be sent that the other side does not take.
+    /// Whether output waits because the peer does not read.
     pub fn is_stuck(&self) -> bool {
         self.unflushed || lock(&self.shared).connection.is_stuck()
     }
 
-    /// If the system has not sent all that it got: for how long the other side has taken nothing.
+    /// For how long the peer has accepted nothing, if the kernel has unsent data.
     pub fn unsent_for(&self) -> Option<Millis> {
         self.side.backlog().filter(|it| it.has_unsent).map(|it| it.pause)
     }
 
-    /// Nothing is to be heard of the other side any more: it has closed its connection, or at least its
-    /// direction of it, or we want to hear nothing.
+    /// Whether no more input will be read: the peer has closed at least its direction, or a rule has dropped the
+    /// connection.
     pub fn is_silent(&self) -> bool {
         let shared = lock(&self.shared);
         shared.dropped.is_some() || shared.connection.is_silent()
     }
 
-    /// What has come since the last call, and was against the rules.
+    /// The protocol violations since the last call.
     pub fn take_malformed(&self) -> Malformed {
         lock(&self.shared).connection.take_malformed()
     }
 
-    /// Asks for no more streams.
+    /// Asks the peer to open no more streams.
     pub fn part(&self) {
         lock(&self.shared).connection.part();
     }
 
-    /// The client must be [asked to go](Self::part) a while before the end. The close of QUIC discards what it has not
-    /// read yet, so it may not learn that a request on its way can be sent again.
+    /// Whether the client needs [`GOAWAY`](Self::go_away) some time before the close. Closing QUIC discards what the
+    /// client has not read, so it might not learn that a request in flight can be retried.
     pub fn needs_notice(&self) -> bool {
         !matches!(lock(&self.shared).connection, Codec::Http2(_) | Codec::FastCgi(..))
     }
 
-    /// If such a client was asked: until when requests may come that it sent before it heard that.
+    /// If such a client was sent `GOAWAY`: until when requests may arrive that it sent before receiving it.
     pub fn notice_ends(&self) -> Option<Millis> {
         match &lock(&self.shared).connection {
             Codec::Http2(_) | Codec::FastCgi(..) => None,
@@ -138,7 +138,8 @@ impl Carrier {
         }
     }
 
-    /// When a client of HTTP/3 last sent data of a request that has its answer. Its connection was not idle then.
+    /// When an HTTP/3 client last sent data for a request that already has its response. The connection was not idle
+    /// then.
     pub fn last_discard(&self) -> Option<Millis> {
         match &lock(&self.shared).connection {
             Codec::Http2(_) | Codec::FastCgi(..) => None,
@@ -147,14 +148,14 @@ impl Carrier {
         }
     }
 
-    /// Ends it once what is to be said is said.
+    /// Ends the connection once the pending output is sent.
     pub fn end(&self, reason: Reason) {
         let mut shared = lock(&self.shared);
         shared.connection.end(reason);
         shared.wake_users();
     }
 
-    /// Moves what can be moved.
+    /// Reads and writes as much as possible.
     pub fn poll(&mut self, context: &mut Context<'_>) -> Poll<News> {
         let mut shared = lock(&self.shared);
         shared.carrier = None;
@@ -211,7 +212,7 @@ impl Carrier {
                         moved = true;
                     }
                     Poll::Ready(Err(_)) if self.hears_out => {
-                        // Reading finds the end, behind the answers.
+                        // Keep reading: the responses come before the end of the stream.
                         let lost = output.len();
                         shared.connection.sent(lost);
                         shared.connection.part();
@@ -238,19 +239,19 @@ impl Carrier {
                 shared.wake_users();
                 return Poll::Ready(News::Over);
             }
-            // Who does not read gets no more answers to what he sends.
+            // Stop reading from a peer that does not read its responses.
             let listens = shared.connection.is_open() && !shared.connection.is_silent();
             shared.held = shared.connection.is_full();
             if listens && !shared.held {
                 match self.side.input.poll_fill(context, &mut self.side.stream) {
                     Poll::Ready(Ok(1..)) => {
-                        // Who leaves a full output waiting gains no time by talking.
+                        // A peer that leaves the output full cannot extend its timeout by sending.
                         if !shared.is_backed_up() {
                             self.side.last = clock::now();
                         }
                         continue;
                     }
-                    // Who has said everything may still listen.
+                    // A peer that has half-closed may still read.
                     Poll::Ready(Ok(_)) => {
                         shared.connection.hang_up();
                         shared.wake_users();

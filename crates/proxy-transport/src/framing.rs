@@ -1,4 +1,4 @@
-//! Looks at the part of a body that is in an input buffer, in any HTTP/1 framing.
+//! Inspects the part of a body that is in an input buffer, in any HTTP/1 framing.
 
 use std::borrow::Cow;
 
@@ -27,18 +27,18 @@ fn look(input: &[u8], framing: Framing) -> (usize, Cow<'_, [u8]>, bool) {
     }
 }
 
-/// The data of a body that came already.
+/// The body data that has arrived.
 pub fn payload(input: &[u8], framing: Framing) -> Cow<'_, [u8]> {
     look(input, framing).1
 }
 
-/// Whether all of a body came already.
+/// Whether the whole body has arrived.
 pub fn is_complete(input: &[u8], framing: Framing) -> bool {
     look(input, framing).2
 }
 
-/// Makes one chunk of the whole ones that came. Otherwise a sender could fill the buffer with the lines of tiny chunks,
-/// and rules would not see the data behind them.
+/// Merges the complete chunks in the buffer into one. Otherwise a sender could fill the buffer with the size lines of
+/// tiny chunks, and rules would not see the data behind them.
 pub fn merge_chunks(input: &mut Buffer, framing: Framing) {
     if framing != Framing::Chunked {
         return;
@@ -63,8 +63,8 @@ pub fn merge_chunks(input: &mut Buffer, framing: Framing) {
     }
 }
 
-/// Takes a body out of its chunks, if all of it has come and a rule has given the head its length: some servers take no
-/// chunks. Trailers are lost. Returns the length.
+/// Removes the chunked encoding, if the whole body has arrived and a rule has set its `Content-Length`: some servers do
+/// not accept chunks. Trailers are lost. Returns the length.
 pub fn unchunk(head: &Head, input: &mut Buffer, framing: Framing) -> Option<u64> {
     if framing != Framing::Chunked {
         return None;
@@ -80,7 +80,7 @@ pub fn unchunk(head: &Head, input: &mut Buffer, framing: Framing) -> Option<u64>
     Some(length)
 }
 
-/// Whether what came of a body cannot be a body.
+/// Whether the body so far is malformed.
 pub fn is_broken(input: &[u8], framing: Framing) -> bool {
     let (mut body, mut at) = (Body::new(framing), 0);
     while framing == Framing::Chunked && at < input.len() && !body.is_done() {
@@ -92,13 +92,14 @@ pub fn is_broken(input: &[u8], framing: Framing) -> bool {
     false
 }
 
-/// Throws a body away. `false`: more of it is to come.
+/// Discards the buffered part of a body. `false`: more is to come.
 pub fn consume(input: &mut Buffer, framing: Framing) -> bool {
     let (length, _, complete) = look(input.bytes(), framing);
     input.consume(length);
     complete
 }
 
+/// Whether `digits` is the decimal number `wanted`.
 pub fn is_number(digits: &[u8], wanted: u64) -> bool {
     let number = digits.iter().try_fold(0_u64, |sum, digit| {
         let digit = digit.is_ascii_digit().then(|| u64::from(digit - b'0'))?;

@@ -3,30 +3,30 @@
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-/// How many places of [`Lingering`] are taken.
+/// How many [`Lingering`] slots are in use.
 static LINGERING: AtomicU64 = AtomicU64::new(0);
-/// How many there are: a quarter of the descriptors.
+/// The number of slots: a quarter of the descriptor limit.
 static MOST_LINGERING: AtomicU64 = AtomicU64::new(u64::MAX);
-/// How many of them are taken for no backend.
+/// How many of the slots in use belong to no backend.
 static LINGERING_BESIDE: AtomicU32 = AtomicU32::new(0);
 
-/// A place for a connection that stays open for its server's sake when its client has been served. The `maxconn` of
-/// process and frontend do not count it.
+/// A slot for a connection that stays open for its server's sake after its client has been served. It does not count
+/// towards the `maxconn` of the process or the frontend.
 #[derive(Debug)]
 pub struct Lingering(Option<Arc<AtomicU32>>);
 
 impl Lingering {
-    /// One of the share that belongs to no backend. `None`: that is used up.
+    /// Takes a slot from the share that belongs to no backend. `None`: that share is used up.
     pub fn begin() -> Option<Self> {
         Self::take(None)
     }
 
-    /// One of this backend's share.
+    /// Takes a slot from this backend's share.
     pub(crate) fn of(share: &Share) -> Option<Self> {
         Self::take(Some(Arc::clone(share.0.get_or_init(Arc::default))))
     }
 
-    /// A share is four fifths of what the others leave.
+    /// A share is four fifths of the slots that the other owners leave.
     fn take(owner: Option<Arc<AtomicU32>>) -> Option<Self> {
         let place = Self(owner);
         let all = LINGERING.fetch_add(1, Ordering::Relaxed);
@@ -35,7 +35,7 @@ impl Lingering {
         (u64::from(own / 4) < free).then_some(place)
     }
 
-    /// How many places its owner has.
+    /// How many slots its owner holds.
     fn share(&self) -> &AtomicU32 {
         self.0.as_deref().unwrap_or(&LINGERING_BESIDE)
     }

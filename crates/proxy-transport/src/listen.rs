@@ -1,4 +1,4 @@
-//! Listening sockets: bound before privileges go, by the addresses of `bind` and `stats socket` lines.
+//! Listening sockets for `bind` and `stats socket` lines. They are bound before privileges are dropped.
 
 pub mod dedicated;
 mod unix;
@@ -24,11 +24,11 @@ pub use self::unix::is_bound;
 /// interface or an absent neighbour: with the usual size one download there would hold up everybody else.
 const SHARED_SEND_BUFFER: usize = 4 << 20;
 
-/// Sockets that listen, each with what it was bound for.
+/// Listening sockets, each with the address that it was bound for.
 #[derive(Clone, Debug, Default)]
 pub struct Listeners(VecDeque<Listener>);
 
-/// One of them.
+/// A listening socket.
 #[derive(Clone, Debug)]
 pub struct Listener {
     /// Its address.
@@ -37,23 +37,23 @@ pub struct Listener {
     pub network: Network,
     /// The socket. Copies share it: it closes with the last.
     pub socket: Arc<OwnedFd>,
-    /// What its line says of its file. `None`: another process has bound it.
+    /// The permissions that its line sets on the socket file. `None`: another process bound it.
     permissions: Option<Permissions>,
 }
 
 impl Listener {
-    /// Whether it has an address of that line. Other lines may have the same address on other interfaces.
+    /// Whether it is bound to an address of this line. Other lines may have the same address on other interfaces.
     fn is_of(&self, bind: &Bind) -> bool {
         bind.endpoints.contains(&self.endpoint) && bind.network == self.network
     }
 
-    /// Takes it into the event loop of this thread, for [`Self::accept`].
+    /// Registers it with this thread's event loop, for [`Self::accept`].
     pub fn readiness(&self) -> io::Result<Readiness> {
         SockRef::from(&self.socket).set_nonblocking(true)?;
         Readiness::new(&self.socket)
     }
 
-    /// The next caller, and its address unless it comes by a unix socket.
+    /// Accepts the next client. The address is `None` on a Unix socket.
     pub async fn accept(
         &self,
         listening: &Readiness,
@@ -67,7 +67,7 @@ impl Listener {
         Ok((proxy_io::outbox::Tcp::new(socket.into())?.into(), Some(from)))
     }
 
-    /// Its line has other `mode`, `user` or `group` now. If the last line is not known, the file stays as it is.
+    /// Applies a changed `mode`, `user` or `group`. If the previous line is unknown, the file stays as it is.
     fn change_permissions(&self, new: Permissions) -> io::Result<()> {
         match (&self.endpoint, self.permissions) {
             (Endpoint::Unix(path), Some(old)) => unix::change_permissions(path, old, new),
@@ -76,7 +76,7 @@ impl Listener {
     }
 }
 
-/// An address cannot be listened on.
+/// An address cannot be bound.
 #[derive(Debug, thiserror::Error)]
 #[error("Starting {owner}: cannot bind socket ({}) [{address}]", reason(.error))]
 pub struct BindError {
@@ -84,7 +84,7 @@ pub struct BindError {
     pub owner: String,
     /// The address as HAProxy writes it.
     pub address: String,
-    /// Why.
+    /// The cause.
     pub error: io::Error,
 }
 
@@ -96,16 +96,16 @@ impl BindError {
     }
 }
 
-/// Whether an address that this machine does not have comes to it later, as a virtual IP does.
+/// Tells whether a missing local address will be added later, as a virtual IP is.
 pub type Expected<'a> = &'a dyn Fn(IpAddr) -> bool;
 
-/// The system's words without Rust's `(os error 98)`.
+/// The OS error text, without Rust's `(os error 98)`.
 fn reason(error: &io::Error) -> String {
     let text = error.to_string();
     text.split(" (os error").next().unwrap_or(&text).to_owned()
 }
 
-/// The network namespaces in which connections to servers begin, or which clients' PROXY headers may name.
+/// The network namespaces that server connections use, or that clients' PROXY headers may name.
 pub fn namespaces(config: &Config) -> BTreeSet<&str> {
     let servers = config.proxies.iter().flat_map(|proxy| &proxy.servers);
     let mut names: BTreeSet<_> = servers.filter_map(|server| server.namespace.as_deref()).collect();
@@ -117,11 +117,11 @@ pub fn namespaces(config: &Config) -> BTreeSet<&str> {
     names
 }
 
-/// Opens the [`namespaces`]: to be called before the root changes, and at each reload, for a name may mean another one by
-/// then. Those that cannot be found any more stay as they were.
+/// Opens the [`namespaces`]. Call it before `chroot`, and at each reload, because a name may then refer to another
+/// namespace. One that can no longer be found stays as it was.
 ///
 /// # Errors
-/// There is none of a name.
+/// A namespace does not exist.
 pub fn keep_namespaces(config: &Config) -> Result<(), String> {
     let names = namespaces(config);
     let own = (!names.is_empty()).then_some(sys::netns::HOME);
@@ -138,13 +138,13 @@ pub fn keep_namespaces(config: &Config) -> Result<(), String> {
 /// Binds everything that the configuration listens on.
 ///
 /// # Errors
-/// All addresses that cannot be had.
+/// All addresses that cannot be bound.
 pub fn bind(config: &Config) -> Result<Listeners, Vec<BindError>> {
     bind_again(config, &Listeners::default(), &|_| false)
 }
 
-/// `noreuseport`: the addresses of frontends on which somebody listens already. Our own sockets always share
-/// their ports, so that a reload and the next process can bind beside them.
+/// For `noreuseport`: the frontend addresses that already have a listener. Our own sockets always share their ports, so
+/// that a reload and the next process can bind beside them.
 pub fn taken(config: &Config) -> Vec<BindError> {
     let try_alone = |address: &SocketAddr, bind: &Bind| {
         let socket = Socket::new(Domain::for_address(*address), Type::STREAM, None)?;
@@ -173,16 +173,16 @@ pub fn taken(config: &Config) -> Vec<BindError> {
     errors
 }
 
-/// A proxy as messages on its sockets name it.
+/// The name of a proxy in messages about its sockets.
 fn owner(proxy: &haproxy_cfg::model::Proxy) -> String {
     format!("{} {}", if proxy.kind.is_backend() { "proxy" } else { "frontend" }, proxy.name)
 }
 
-/// Like [`bind`], after a reload: sockets that are open already are used again, with the options of their
-/// new lines. An address that is `expected` is listened on before the machine has it.
+/// Like [`bind`], for a reload: open sockets are reused, with the options of their new lines. An `expected` address is
+/// bound before the machine has it.
 ///
 /// # Errors
-/// All addresses that cannot be had.
+/// All addresses that cannot be bound.
 pub fn bind_again(
     config: &Config,
     before: &Listeners,
@@ -217,7 +217,7 @@ pub fn bind_again(
                     kept.push((listener.clone(), bind, backlog));
                     Ok(listener.socket)
                 }
-                // Its folder may be gone or read-only, which must not keep all else from being reloaded.
+                // Its directory may be gone or read-only, which must not fail the whole reload.
                 Some(listener) if matches!(endpoint, Endpoint::Unix(_)) => {
                     let made = anew().and_then(|(socket, file)| {
                         file.map_or(Ok(()), unix::Beside::move_in).map(|()| socket)
@@ -257,7 +257,7 @@ pub fn bind_again(
         given.filter_map(|it| Arc::into_inner(it.socket)).for_each(sys::inherited::put_back);
         return Err(errors);
     }
-    // Not before: they may replace the files of sockets that go on serving if an address cannot be had.
+    // Only now: they may replace the files of sockets that must keep serving if a bind fails.
     for (file, owner, endpoint) in files {
         let failed = |error| vec![BindError { owner, address: address(endpoint), error }];
         file.move_in().map_err(failed)?;
@@ -265,7 +265,7 @@ pub fn bind_again(
     let fronts = config.proxies.iter().flat_map(|proxy| &proxy.binds);
     let fronts: HashSet<_> = fronts.map(std::ptr::from_ref).collect();
     for (listener, bind, backlog) in kept {
-        // Our worker has made it refuse clients, and only that knows whether the reload ends this, or fails.
+        // The worker has paused this socket. Only the worker knows whether the reload succeeds and resumes it.
         let is_paused = listener.permissions.is_some()
             && fronts.contains(&std::ptr::from_ref(bind))
             && SockRef::from(&listener).is_listener().is_ok_and(|listens| !listens);
@@ -277,8 +277,8 @@ pub fn bind_again(
     Ok(bound)
 }
 
-/// Whether an open socket has what cannot be changed any more: the versions of IP that it hears, and a file.
-/// One that QUIC has used suits nobody else.
+/// Whether an open socket matches its new line in what cannot be changed: its IP versions, and its file. A socket that
+/// QUIC has used is fit only for QUIC.
 fn suits(socket: &OwnedFd, bind: &Bind, endpoint: &Endpoint) -> bool {
     let address = match endpoint {
         Endpoint::Datagram(_) if bind.quic.is_none() && is_set_for_quic(socket) => return false,
@@ -291,19 +291,19 @@ fn suits(socket: &OwnedFd, bind: &Bind, endpoint: &Endpoint) -> bool {
     !hears_both || sys::netns::within(bind.network.namespace.as_deref(), is_same).unwrap_or(false)
 }
 
-/// The library of QUIC makes a socket join datagrams that come in a row, tell more about each, and send no fragments.
+/// quinn enables GRO and more control messages on its socket, and disables fragmentation.
 fn is_set_for_quic(socket: &OwnedFd) -> bool {
     getsockopt(socket, sockopt::UdpGroSegment).unwrap_or(false)
 }
 
-/// Without `v6only` and `v4v6`, `net.ipv6.bindv6only` decides: a new socket tells it.
+/// Without `v6only` and `v4v6`, `net.ipv6.bindv6only` decides. A new socket shows its value.
 fn is_only_v6(bind: &Bind) -> bool {
     let usual = || Socket::new(Domain::IPV6, Type::STREAM, None)?.only_v6();
     bind.v6_only.unwrap_or_else(|| usual().unwrap_or(false))
 }
 
-/// `interface`: only clients that come through it are heard. One that is missing (a VLAN that comes later) does not keep
-/// all others from being served, as in HAProxy; a reload tries again.
+/// Applies `interface`, so that only clients on that interface are accepted. As in HAProxy, a missing interface (a VLAN
+/// that comes later) is not fatal. A reload tries again.
 fn bind_device(socket: &Socket, bind: &Bind, endpoint: &Endpoint) {
     let Some(interface) = &bind.network.interface else { return };
     if let Err(error) = hear_only(socket, interface) {
@@ -315,7 +315,7 @@ fn bind_device(socket: &Socket, bind: &Bind, endpoint: &Endpoint) {
     }
 }
 
-/// Without CAP_NET_RAW the kernel binds a socket once, and refuses to do it again.
+/// Without `CAP_NET_RAW` the kernel binds a socket to a device once, and refuses to do it again.
 fn hear_only(socket: &Socket, interface: &str) -> io::Result<()> {
     match socket.device() {
         Ok(Some(device)) if device == interface.as_bytes() => Ok(()),
@@ -323,7 +323,7 @@ fn hear_only(socket: &Socket, interface: &str) -> io::Result<()> {
     }
 }
 
-/// `mss`: one that the system does not take changes nothing, as in HAProxy.
+/// Applies `mss`. As in HAProxy, a value that the kernel refuses has no effect.
 fn set_mss(socket: &Socket, bind: &Bind, endpoint: &Endpoint) {
     let Some(mss) = bind.mss.filter(|&mss| mss > 0) else { return };
     if let Err(error) = socket.set_tcp_mss(mss as u32) {
@@ -353,7 +353,7 @@ fn adjust(listener: &Listener, bind: &Bind, queue: Option<i32>) -> io::Result<()
     }
 }
 
-/// `transparent`: the socket takes connections to addresses that this machine does not have. Without the
+/// Applies `transparent`: the socket accepts connections to addresses that this machine does not have. Without the
 /// privilege it can only be bound to them.
 fn set_transparent(socket: &Socket, address: SocketAddr, on: bool) -> io::Result<()> {
     let set = match address {
@@ -368,23 +368,24 @@ fn set_transparent(socket: &Socket, address: SocketAddr, on: bool) -> io::Result
     }
 }
 
-/// How many clients may wait at a line of a frontend that has no `backlog` of its own: as many as it serves at once. Nobody
-/// sees who gives up there, so each of them is served later, and behind a long queue the new ones give up too.
+/// The backlog of a line that has no `backlog` of its own: the frontend's, or else its `maxconn`. A client that aborts
+/// in the queue is not noticed and is still served later, so behind a long queue new clients abort too.
 pub fn backlog(bind: &Bind, front: &Proxy, config: &Config) -> Option<u32> {
-    // Who has made the socket may keep clients there while we start.
+    // The creator of an inherited socket may queue clients there while we start.
     let is_ours = !bind.endpoints.iter().any(|it| matches!(it, Endpoint::Descriptor(_)));
     let maxconn = bind.maxconn.or(front.maxconn).or(config.global.maxconn);
     front.backlog.or(maxconn.filter(|most| *most > 0 && is_ours))
 }
 
-/// How many connections may wait for us. Without a word of the file `net.core.somaxconn` decides, which large sites raise.
+/// The length of the accept queue. If the configuration sets none, `net.core.somaxconn` decides, which large sites
+/// raise.
 pub fn queue(bind: &Bind, backlog: Option<u32>) -> i32 {
     bind.backlog.or(backlog).and_then(|it| i32::try_from(it).ok()).unwrap_or(i32::MAX)
 }
 
 impl Listeners {
-    /// The same sockets, by the descriptors that `before` has for them: a master passes all of them with
-    /// each new configuration.
+    /// The same sockets, with the descriptors that `before` has for them. The master passes all sockets again with each
+    /// configuration.
     #[must_use]
     pub fn as_known(self, before: &Self) -> Self {
         if !self.not_in(before).contains(&true) {
@@ -401,7 +402,7 @@ impl Listeners {
         Self(listeners.collect())
     }
 
-    /// A reload is taken back: the files of unix sockets get the permissions of the lines `before` it again.
+    /// Rolls back a reload: Unix socket files get the permissions of the lines `before` it again.
     pub fn restore_permissions(&self, before: &Self) {
         let wanted: HashMap<_, _> =
             before.iter().filter_map(|it| Some((&it.endpoint, it.permissions?))).collect();
@@ -414,7 +415,7 @@ impl Listeners {
         }
     }
 
-    /// Of each, whether `other` lacks it.
+    /// For each socket, whether `other` lacks it.
     pub fn not_in(&self, other: &Self) -> Vec<bool> {
         let other: HashSet<_> = other.iter().map(|it| Arc::as_ptr(&it.socket)).collect();
         self.iter().map(|it| !other.contains(&Arc::as_ptr(&it.socket))).collect()
@@ -426,13 +427,13 @@ impl Listeners {
         self.iter().map(|it| &it.endpoint).filter(move |it| !seen.insert(*it))
     }
 
-    /// Takes the socket of an address out. Quick for who asks in their order, as the next file does.
+    /// Removes and returns the socket of an address. Fast if called in list order, as a reload usually does.
     pub fn take(&mut self, endpoint: &Endpoint, network: &Network) -> Option<Listener> {
         let same = |it: &Listener| it.endpoint == *endpoint && it.network == *network;
         self.0.iter().position(same).and_then(|at| self.0.swap_remove_front(at))
     }
 
-    /// The sockets of a frontend, with their lines. Of those with the same address each line has one, in their order.
+    /// The sockets of a frontend, with their lines. Sockets with the same address are assigned to lines in order.
     pub fn of<'a>(&self, front: &Proxy, config: &'a Config) -> Vec<(Listener, &'a Bind)> {
         let alike = self.iter().filter(|it| front.binds.iter().any(|bind| it.is_of(bind)));
         let (mut left, mut own) = (Self(alike.cloned().collect()), Vec::new());
@@ -448,7 +449,8 @@ impl Listeners {
         own
     }
 
-    /// Takes the sockets of a frontend out, or puts them last if they `stay`. Others with the same address keep theirs.
+    /// Removes the sockets of a frontend, or moves them to the end if they `stay`. Other frontends with the same
+    /// address keep theirs.
     pub fn set_aside(&mut self, front: &Proxy, config: &Config, stay: bool) {
         let own: HashSet<_> =
             self.of(front, config).iter().map(|(it, _)| Arc::as_ptr(&it.socket)).collect();
@@ -457,17 +459,17 @@ impl Listeners {
         self.0.make_contiguous().sort_by_key(is_own);
     }
 
-    /// Adds one.
+    /// Adds a listener.
     pub fn push(&mut self, listener: Listener) {
         self.0.push_back(listener);
     }
 
-    /// Adds a socket that somebody else bound: another process, or a supervisor.
+    /// Adds a socket that another process or a supervisor has bound.
     pub fn add(&mut self, endpoint: Endpoint, network: Network, socket: OwnedFd) {
         self.push(Listener { endpoint, network, socket: Arc::new(socket), permissions: None });
     }
 
-    /// All of them.
+    /// Iterates over the listeners.
     pub fn iter(&self) -> impl Iterator<Item = &Listener> {
         self.0.iter()
     }
@@ -479,7 +481,7 @@ impl AsFd for Listener {
     }
 }
 
-/// Whether a socket that somebody else bound takes datagrams.
+/// Whether an inherited socket is a datagram socket.
 pub fn takes_datagrams(socket: &OwnedFd) -> bool {
     SockRef::from(socket).r#type().is_ok_and(|it| it == Type::DGRAM)
 }
@@ -520,7 +522,7 @@ fn open(
                 true => Socket::new(domain, Type::DGRAM, Some(Protocol::UDP))?,
                 false => Socket::new(domain, Type::STREAM, Some(Protocol::TCP))?,
             };
-            // With datagrams any user could share the address then, and take them.
+            // On a UDP socket, this option would let any user share the address and steal datagrams.
             socket.set_reuse_address(!is_datagram)?;
             socket.set_reuse_port(true)?;
             if address.is_ipv6() {
@@ -564,7 +566,7 @@ fn open(
                 socket.set_nonblocking(true)?;
                 return Ok((socket, None));
             }
-            // Clients may come before anything else is set; their connections get it from here.
+            // Accepted connections inherit this, even those that arrive before other options are set.
             socket.set_tcp_nodelay(true)?;
             Ok((listening(socket, backlog)?, None))
         }
@@ -590,7 +592,7 @@ fn is_absent(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::AddrNotAvailable
 }
 
-/// Whether an interface has this IPv6 address. The kernel refuses to bind to it until it has looked for a duplicate,
+/// Whether an interface has this IPv6 address. The kernel refuses to bind to it until duplicate address detection ends,
 /// which at boot takes longer than systemd's five attempts.
 fn is_assigned(address: IpAddr) -> bool {
     assigned().is_some_and(|mut all| all.any(|it| it == address))
@@ -615,8 +617,8 @@ fn os(bytes: &[u8]) -> &std::ffi::OsStr {
     std::os::unix::ffi::OsStrExt::from_bytes(bytes)
 }
 
-/// Tries until a listening socket is in the event loop of this thread. Descriptors and memory come back, and its clients
-/// wait in the system's queue meanwhile.
+/// Retries until a listening socket is registered with this thread's event loop. A shortage of descriptors or memory
+/// passes, and clients wait in the kernel's queue meanwhile.
 pub async fn persist<T>(endpoint: &Endpoint, attempt: impl Fn() -> io::Result<T>) -> T {
     const PAUSE: Duration = Duration::from_millis(100);
     let mut is_told = false;
@@ -631,7 +633,7 @@ pub async fn persist<T>(endpoint: &Endpoint, attempt: impl Fn() -> io::Result<T>
     }
 }
 
-/// Each datagram is to say which of our addresses it was sent to. To be called before any can come.
+/// Makes the kernel report the destination address of each datagram. Must be called before any can arrive.
 fn tell_addresses(socket: &Socket, own: SocketAddr) -> io::Result<()> {
     if own.is_ipv6() {
         setsockopt(socket, sockopt::Ipv6RecvPacketInfo, &true)?;
@@ -670,7 +672,7 @@ mod tests {
         let second = again("v4v6", &first);
         drop(first);
         assert!(TcpStream::connect(("127.0.0.1", port)).is_ok());
-        // Else the socket stays, where clients may be waiting, and takes what is new.
+        // Otherwise the socket, where clients may be waiting, is kept and gets the new options.
         let third = again("v4v6 backlog 7 mss 1000", &second);
         assert_eq!(third.not_in(&second), [false]);
     }

@@ -1,15 +1,15 @@
-//! HTTP/2 on its way, and HTTP/3 and FastCGI, which are used as if they were HTTP/2: one connection carries many
-//! streams, each of which is served like a connection of its own.
+//! HTTP/2, HTTP/3 and FastCGI behind one interface: a connection carries many streams, and each is served like a
+//! connection of its own.
 //!
 //! ```text
 //!               ┌► Stream ◄─► a session with its request
-//!   Carrier ◄─► ├► Stream ◄─► …
+//!    Driver ◄─► ├► Stream ◄─► …
 //!   (a socket)  └► Stream ◄─► …
 //! ```
 //!
-//! The [`Carrier`] moves bytes between the socket and the connection's state, and wakes who waits for a
-//! stream. All of them run on one thread, so that the lock is not waited for, unless another thread has taken
-//! the stream of a waiting connection of FastCGI: its carrier stays where it is.
+//! The [`Driver`](crate::driver::Driver) moves bytes between the socket and the codec, and wakes the tasks that wait on
+//! streams. All run on one thread, so the lock is uncontended, unless another thread has taken the stream of an idle
+//! FastCGI connection: the driver does not move with it.
 
 mod codec;
 #[cfg(feature = "http3")]
@@ -33,73 +33,73 @@ use crate::sockopt::Disconnect;
 pub use self::codec::{Codec, Stderr};
 pub use self::stream::{Greeting, Stream};
 
-/// Who uses a stream.
+/// The task that uses a stream.
 #[derive(Debug, Default)]
 pub struct User {
-    /// Wakes who waits for something that comes over it.
+    /// Wakes the task when the stream has input.
     waker: Option<Waker>,
-    /// The session that serves it: it ends when the client gives the stream up, whatever it waits for.
+    /// The session that serves the stream. It is cancelled when the client resets the stream, whatever it waits for.
     served: Option<Arc<dyn Cancellation>>,
 }
 
-/// Counts the streams of a connection to a server. A turn lasts until another client joins it.
+/// Counts the streams of a server connection. An epoch lasts until another client joins the connection.
 #[derive(Debug, Default)]
 struct Turns {
-    /// The number of this turn.
+    /// The number of the current epoch.
     now: u32,
-    /// Streams of this turn.
+    /// Open streams of the current epoch.
     latest: u32,
-    /// Those that are left of the turns before it.
+    /// Open streams of earlier epochs.
     earlier: u32,
 }
 
 impl Turns {
-    /// Another client joins.
+    /// Starts a new epoch, because another client joins.
     fn pass(&mut self) {
         self.now = self.now.wrapping_add(1);
         self.earlier += std::mem::take(&mut self.latest);
     }
 
-    /// Counts a new stream, and gives its turn.
+    /// Counts a new stream, and returns its epoch.
     fn enter(&mut self) -> u32 {
         self.latest += 1;
         self.now
     }
 
-    /// A stream of this turn is over.
+    /// Records that a stream of this epoch has ended.
     fn leave(&mut self, turn: u32) {
         let count = if turn == self.now { &mut self.latest } else { &mut self.earlier };
         *count = count.saturating_sub(1);
     }
 }
 
-/// What the streams of a connection share with its [`Carrier`].
+/// The state that the streams of a connection share with its [`Driver`](crate::driver::Driver).
 #[derive(Debug)]
 pub struct Shared {
     pub(crate) connection: Codec,
-    /// Wakes the carrier; `None`: it is awake.
+    /// Wakes the driver. `None`: it is awake.
     pub(crate) carrier: Option<Waker>,
     /// `set-tos` and `set-mark`, until the socket has them.
     pub(crate) marks: (Option<u8>, Option<u32>),
     /// Requests that are about to open a stream.
     reserved: usize,
-    /// Who waits for the first settings of the other side.
+    /// Tasks that wait for the peer's first `SETTINGS`.
     greeting: Vec<Waker>,
-    /// A client has authenticated itself with the connection (NTLM): nobody else may use it.
+    /// A client has authenticated the connection (NTLM), so no other client may use it.
     pub private: bool,
-    /// Whose streams to a server it has.
+    /// Tracks whether the streams to a server belong to several clients.
     turns: Turns,
-    /// It ends without a word.
+    /// How a rule has dropped the connection, without notifying the peer.
     pub(crate) dropped: Option<Disconnect>,
-    /// When the other side said something last.
+    /// When input last arrived.
     pub(crate) heard: Millis,
     /// See [`Self::note_request`].
     asked: Millis,
-    /// When there was room for data of some stream last, or some of a full output went.
+    /// When a stream last had room for data, or part of a full output was sent.
     pub(crate) took: Millis,
-    /// The carrier reads nothing more until somebody has taken what came.
+    /// The driver has stopped reading until buffered input is consumed.
     pub(crate) held: bool,
-    /// A request was left without an answer, and none has come for another one since.
+    /// A request was abandoned without a response, and no other has had one since.
     pub is_given_up: bool,
     /// See [`Stream::linger`].
     lingering: Weak<Lingering>,
@@ -130,20 +130,20 @@ impl Shared {
         self.turns.pass();
     }
 
-    /// Whether it takes one more request.
+    /// Whether the connection accepts one more request.
     pub fn has_room(&self) -> bool {
-        // Who has made it may be gone, and cannot give it up then.
+        // The session that opened it may be gone, and then cannot retire it.
         let is_mute = !self.connection.is_greeted() && self.heard + stream::SILENCE <= clock::now();
         !is_mute && self.reserved < self.connection.room_for_streams()
     }
 
-    /// Somebody uses it or is about to.
+    /// Whether a stream is open or reserved.
     pub fn is_used(&self) -> bool {
         self.reserved > 0 || self.connection.streams() > 0
     }
 
-    /// A request goes to the server. Returns when the first one went after which it has said nothing: each may be given up
-    /// too soon to show that the connection is dead.
+    /// Records a request to the server. Returns the time of the first request since the server last sent anything. Each
+    /// single request may be abandoned too soon to show that the connection is dead.
     fn note_request(&mut self) -> Millis {
         if self.asked <= self.heard {
             self.asked = clock::now();
@@ -151,26 +151,26 @@ impl Shared {
         self.asked
     }
 
-    /// So much waits to be sent that only short answers are added.
+    /// Whether so much output is queued that only short replies are added.
     pub(crate) fn is_backed_up(&self) -> bool {
         self.connection.output().len() >= MOST_OUTPUT
     }
 
-    /// There may be something to send.
+    /// Wakes the driver, because there may be output.
     pub fn wake_carrier(&mut self) {
         if let Some(waker) = self.carrier.take() {
             waker.wake();
         }
     }
 
-    /// Somebody has taken what came: there may be something to send, or room for more.
+    /// Wakes the driver if consuming input has produced output, or room for more input.
     fn taken(&mut self) {
         if self.connection.speaks() || self.held && !self.connection.is_full() {
             self.wake_carrier();
         }
     }
 
-    /// Wakes everybody who waits for something that has come.
+    /// Wakes the tasks whose streams have changed, and cancels the sessions of reset streams.
     pub(crate) fn wake_users(&mut self) {
         if !self.greeting.is_empty() && (self.connection.is_greeted() || !self.connection.is_open())
         {
@@ -187,16 +187,16 @@ impl Shared {
     }
 }
 
-/// The log's letter of a stream that its client has given up.
+/// The first character of the termination state of a stream that its client has reset.
 pub const GIVEN_UP: u8 = b'C';
 
-/// Frames that are larger would have no room in the smallest buffer.
+/// Larger frames would not fit in the smallest buffer.
 const LARGEST: u32 = 65000;
 
-/// The window of an upload grows by so much, unless the configuration names its size: 20 MB/s at a round trip of 50 ms.
+/// The window of an upload grows by this much, unless its size is configured: 20 MB/s at a round trip of 50 ms.
 const GROWTH: u32 = 1 << 20;
 
-/// What a side asks the other one to keep to.
+/// The HTTP/2 settings that the proxy announces in this role.
 pub fn settings(tune: &Tune, role: Role) -> Settings {
     let side = usize::from(role == Role::Client);
     // A frame must fit into a buffer.
@@ -206,11 +206,11 @@ pub fn settings(tune: &Tune, role: Role) -> Settings {
     Settings {
         table: tune.h2_table,
         window: window.unwrap_or(Settings::default().window),
-        // Servers are near and fast, as a rule: a larger window would only fill up for each slow client.
+        // Servers are usually near and fast: a larger window would only fill up for each slow client.
         growth: if role == Role::Server && window.is_none() { GROWTH } else { 0 },
         streams: Some(streams).filter(|most| *most > 0).unwrap_or(u32::MAX),
         frame,
-        // Browsers send each cookie in a field of its own: twice as many fields as in HTTP/1, as in HAProxy.
+        // Browsers send each cookie in its own header, so allow twice as many headers as in HTTP/1, like HAProxy.
         head: Limits {
             head: tune.buffer.saturating_sub(tune.rewrite),
             fields: tune.header_fields * 2,
@@ -219,13 +219,13 @@ pub fn settings(tune: &Tune, role: Role) -> Settings {
     }
 }
 
-/// The head of a server's answer, as one of HTTP/1 would say it. `None`: the server has given up.
+/// Takes the head of a server's response, in HTTP/1 form. `None`: the server has aborted.
 pub fn answer(stream: &mut Stream, request: &Head, response: &mut Head) -> Option<Parsed> {
     let (head, mut parsed) = stream.take_head()?;
     std::mem::replace(response, head).give_back();
     let status = response.status();
     if stream.is_script() {
-        // They have none of their own.
+        // FastCGI responses have no version.
         response.set_version(request.version().min(Version::Http11));
     } else {
         response.set_status(status, http::reason(status).as_bytes());
@@ -238,7 +238,7 @@ pub fn answer(stream: &mut Stream, request: &Head, response: &mut Head) -> Optio
     }
     if status == 101 {
         response.set(b"upgrade", http::h2::protocol(request).unwrap_or_default());
-        // It may be the answer to a key of the next proxy's own. The client gets ours.
+        // It may match a key that the next proxy generated. The client gets our value.
         response.remove(b"sec-websocket-accept");
     }
     Some(parsed)

@@ -1,5 +1,5 @@
-//! NetScaler's Client IP header: copies of the IP and TCP headers with which the client came to it, behind a
-//! number that both sides know. No I/O.
+//! NetScaler's Client IP header: a magic number, then copies of the IP and TCP headers that NetScaler received from the
+//! client. No I/O.
 //!
 //! ```text
 //!  old:  magic:4 │ length:4 │ headers                       (a header begins with version 4 or 6)
@@ -13,22 +13,23 @@ use crate::proxy_protocol::NoHeader;
 /// Protocol number of TCP.
 const TCP: u8 = 6;
 
-/// What a header says.
+/// A parsed header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// Its bytes.
+    /// Its length in bytes.
     pub length: usize,
-    /// Client and the address that it asked.
+    /// The client's address, and the address that it connected to.
     pub addresses: (SocketAddr, SocketAddr),
 }
 
+/// The errors for an incomplete header: closed before it, closed within it, timed out.
 pub const LACKS: [NoHeader; 3] = [
     NoHeader(18, "Connection closed while waiting for NetScaler Client IP header"),
     NoHeader(21, "Truncated NetScaler Client IP header received"),
     NoHeader(20, "Timeout while waiting for a NetScaler Client IP header"),
 ];
 const WRONG_MAGIC: NoHeader = NoHeader(22, "Received an invalid NetScaler Client IP magic number");
-/// The client does not come by TCP, or what it came by is unknown.
+/// The client's protocol is unknown or not TCP.
 const PROTOCOL: NoHeader =
     NoHeader(23, "Received an unhandled protocol in the NetScaler Client IP header");
 
@@ -49,7 +50,7 @@ pub fn read(input: &[u8], magic: u32) -> Result<Option<Header>, NoHeader> {
         _ if kind >> 4 == 4 || kind >> 4 == 6 => (8, u32::from_be_bytes([a, b, c, d])),
         _ => return Err(PROTOCOL),
     };
-    // Headers of IP and TCP are no longer than this.
+    // IP and TCP headers are never longer than this.
     let length = usize::try_from(length).ok().filter(|length| *length <= 1024);
     let length = length.ok_or(PROTOCOL)?;
     let Some(headers) = input.get(before..before + length) else { return Ok(None) };
@@ -57,7 +58,7 @@ pub fn read(input: &[u8], magic: u32) -> Result<Option<Header>, NoHeader> {
     Ok(Some(Header { length: before + length, addresses }))
 }
 
-/// Both ends in the headers of IP and TCP.
+/// The source and destination in the IP and TCP headers.
 fn addresses(headers: &[u8]) -> Option<(SocketAddr, SocketAddr)> {
     let v4 = |at: usize| Some(IpAddr::from(<[u8; 4]>::try_from(headers.get(at..at + 4)?).ok()?));
     let v6 = |at: usize| Some(IpAddr::from(<[u8; 16]>::try_from(headers.get(at..at + 16)?).ok()?));

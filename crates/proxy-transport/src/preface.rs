@@ -1,5 +1,4 @@
-//! What stands before the first byte of a client whom another proxy passed on: NetScaler's header, then a PROXY
-//! header.
+//! Reads the headers that another proxy sends before a client's first byte: NetScaler's header, then a PROXY header.
 
 use std::io;
 
@@ -10,10 +9,10 @@ use tokio::io::AsyncReadExt as _;
 use crate::proxy_protocol::{self, NoHeader};
 use crate::transport::Stream;
 
-/// Passes over a PROXY header, for who does not care whom it names. `false`: there is none, and all stays to be read.
+/// Skips a PROXY header and ignores its contents. `false`: there is none, and no input was consumed.
 ///
 /// # Errors
-/// The connection has ended before that was known.
+/// The connection ended before that was known.
 pub async fn skip_proxy_header(socket: &mut Socket) -> io::Result<bool> {
     let mut input = Vec::new();
     loop {
@@ -30,7 +29,7 @@ pub async fn skip_proxy_header(socket: &mut Socket) -> io::Result<bool> {
     }
 }
 
-/// Reads a header: `parse` tells how long it is and what it says. What follows it stays to be read.
+/// Reads a header. `parse` returns its length and contents. The bytes after it remain unread.
 pub async fn header<T>(
     stream: &mut Stream,
     [closed, cut, _]: [NoHeader; 3],

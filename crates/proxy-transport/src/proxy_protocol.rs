@@ -7,21 +7,22 @@ use sample::crc32c;
 
 /// Version 2 begins with this.
 const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
-/// The longest header of version 1.
+/// The maximum length of a version 1 header.
 const LONGEST_TEXT: usize = 107;
-/// The longest name of a host, and the longest `unique-id`, in one of version 2.
+/// The maximum lengths of the host name and of the `unique-id` in version 2.
 const LONGEST_AUTHORITY: usize = 255;
 const LONGEST_ID: usize = 128;
-/// Bytes for the options that the configuration makes, each with the three before its value. The length of a header
-/// has 16 bits, and other options need some of it.
+/// The total size of the configured TLVs, including 3 bytes of type and length each. A header's length has 16 bits, and
+/// other TLVs need some of it.
 pub const ROOM: usize = 48 << 10;
 
-/// What a header says.
+/// A parsed header.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Header {
-    /// Its bytes.
+    /// Its length in bytes.
     pub length: usize,
-    /// Client and the address that it asked; `None`: `LOCAL` or `UNKNOWN`, the connection's own count.
+    /// The client's address, and the address that it connected to. `None` for `LOCAL` or `UNKNOWN`: the connection's
+    /// own addresses apply.
     pub addresses: Option<(SocketAddr, SocketAddr)>,
     /// The name that the client asked for in its TLS session.
     pub authority: Option<Vec<u8>>,
@@ -29,11 +30,11 @@ pub struct Header {
     pub unique_id: Option<Vec<u8>>,
     /// The network namespace of the client.
     pub namespace: Option<String>,
-    /// All options as they came: kind, length and value of each.
+    /// All TLVs, as received.
     pub options: Vec<u8>,
 }
 
-/// What an ended or late connection lacks: closed at once, closed in the middle, nothing in time.
+/// The errors for an incomplete header: closed before it, closed within it, timed out.
 pub const LACKS: [NoHeader; 3] = [
     NoHeader(11, "Connection closed while waiting for PROXY protocol header"),
     NoHeader(14, "Truncated PROXY protocol header received"),
@@ -43,7 +44,7 @@ pub const LACKS: [NoHeader; 3] = [
 const OTHER: NoHeader =
     NoHeader(15, "Received something which does not look like a PROXY protocol header");
 const BAD: NoHeader = NoHeader(16, "Received an invalid PROXY protocol header");
-/// The client comes by a protocol that is not TCP.
+/// The client's protocol is not TCP.
 const PROTOCOL: NoHeader =
     NoHeader(17, "Received an unhandled protocol in the PROXY protocol header");
 
@@ -69,7 +70,7 @@ pub fn read(input: &[u8]) -> Result<Option<Header>, NoHeader> {
 
 fn read_text(line: &[u8]) -> Result<Header, NoHeader> {
     let line = std::str::from_utf8(line).map_err(|_| BAD)?;
-    // A line feed alone: what follows it is not ours.
+    // A bare line feed: the bytes after it are not part of the header.
     if line.contains('\n') {
         return Err(BAD);
     }
@@ -127,7 +128,7 @@ fn read_binary(input: &[u8]) -> Result<Option<Header>, NoHeader> {
                 Some((SocketAddr::new(source, from), SocketAddr::new(destination, to)));
             36
         }
-        // Any other client would pass for the proxy before us, which rules may trust.
+        // A client of any other family would get the address of the sending proxy, which rules may trust.
         _ => return Err(BAD),
     };
     let mut options = rest.get(options..).unwrap_or_default();
@@ -136,11 +137,11 @@ fn read_binary(input: &[u8]) -> Result<Option<Header>, NoHeader> {
         let size = usize::from(u16::from_be_bytes([*high, *low]));
         let (value, next) = more.split_at_checked(size).ok_or(BAD)?;
         match kind {
-            // They may be passed on, and the length of a header has 16 bits.
+            // These may be forwarded, and a header's length has 16 bits.
             0x02 if size > LONGEST_AUTHORITY => return Err(BAD),
             0x05 if size > LONGEST_ID => return Err(BAD),
             0x02 => header.authority = Some(value.to_vec()),
-            // The sum over the whole header, with zeros in its own place.
+            // The checksum covers the whole header, with its own value zeroed.
             0x03 => {
                 let place = 16 + rest.len() - options.len() + 3;
                 let mut whole = input[..header.length].to_vec();
@@ -155,20 +156,20 @@ fn read_binary(input: &[u8]) -> Result<Option<Header>, NoHeader> {
         }
         options = next;
     }
-    // What is left is no option: somebody counted wrong.
+    // Leftover bytes are not a TLV, so a length is wrong.
     if options.is_empty() { Ok(Some(header)) } else { Err(BAD) }
 }
 
-/// What is told of the client.
+/// What an outgoing header reports about the client.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ClientInfo<'a> {
-    /// Client and the address that it asked.
+    /// The client's address, and the address that it connected to.
     pub addresses: Option<(SocketAddr, SocketAddr)>,
     /// `send-proxy-v2-ssl`, and options that go with it.
     pub tls: Option<TlsInfo<'a>>,
     /// `proxy-v2-options crc32c`
     pub checksum: bool,
-    /// What the client speaks by ALPN.
+    /// The client's ALPN protocol.
     pub alpn: Option<&'a [u8]>,
     /// `proxy-v2-options authority`
     pub authority: Option<&'a [u8]>,
@@ -176,32 +177,32 @@ pub struct ClientInfo<'a> {
     pub namespace: Option<&'a str>,
     /// `proxy-v2-options unique-id`
     pub unique_id: Option<&'a [u8]>,
-    /// `set-proxy-v2-tlv-fmt`: kinds and values, which take [`ROOM`] at most.
+    /// `set-proxy-v2-tlv-fmt`: types and values, of at most [`MAX_TLV_BYTES`] in total.
     pub values: &'a [(u8, Vec<u8>)],
 }
 
-/// What is told of the client's TLS session. All is empty of a client that speaks none.
+/// What a header reports about the client's TLS session. All fields are empty for a client without TLS.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TlsInfo<'a> {
     /// `TLSv1.3`
     pub version: Option<&'a str>,
-    /// The client has shown a certificate.
+    /// The client has presented a certificate.
     pub certified: bool,
-    /// It has done so on an earlier connection.
+    /// The session was resumed, so it did that on an earlier connection.
     pub resumed: bool,
-    /// OpenSSL's number for what is wrong with it, where `crt-ignore-err` or `ca-ignore-err` has let it in; else 0.
+    /// OpenSSL's verification error, if `crt-ignore-err` or `ca-ignore-err` admitted the certificate; otherwise 0.
     pub verdict: u32,
-    /// `cert-cn`: the common name in it.
+    /// `cert-cn`: the common name in the client's certificate.
     pub name: Option<&'a [u8]>,
     /// `cert-key`: kind and size of the key of our certificate.
     pub key: Option<&'a str>,
-    /// `cert-sig`: how it is signed.
+    /// `cert-sig`: the signature algorithm of our certificate.
     pub signature: Option<&'a str>,
     /// `ssl-cipher`
     pub cipher: Option<&'a str>,
 }
 
-/// Writes the text of version 1.
+/// Writes a version 1 header.
 pub fn write_text(info: &ClientInfo<'_>, out: &mut Vec<u8>) {
     let line = match info.addresses.map(same_family) {
         Some((from, to)) => {
@@ -213,7 +214,7 @@ pub fn write_text(info: &ClientInfo<'_>, out: &mut Vec<u8>) {
     out.extend_from_slice(line.as_bytes());
 }
 
-/// Writes the bytes of version 2.
+/// Writes a version 2 header.
 pub fn write_binary(info: &ClientInfo<'_>, out: &mut Vec<u8>) {
     let mut body = Vec::with_capacity(64);
     let family = match info.addresses.map(same_family) {
@@ -250,7 +251,7 @@ pub fn write_binary(info: &ClientInfo<'_>, out: &mut Vec<u8>) {
         option(0x30, namespace.as_bytes(), &mut body);
     }
     if let Some(info) = info.tls {
-        // The client speaks TLS (1), and has shown a certificate on this connection (2), in this session (4).
+        // The client uses TLS (1), and has presented a certificate on this connection (2), in this session (4).
         let has = u8::from(info.version.is_some())
             | u8::from(info.certified && !info.resumed) << 1
             | u8::from(info.certified) << 2;
@@ -296,7 +297,7 @@ fn same_family((from, to): (SocketAddr, SocketAddr)) -> (SocketAddr, SocketAddr)
     if from.is_ipv4() == to.is_ipv4() { (from, to) } else { (wide(from), wide(to)) }
 }
 
-/// Why there is no client behind a connection: HAProxy's number (`fc_err`) and text.
+/// Why a header could not be read: HAProxy's number (`fc_err`) and text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NoHeader(pub u8, pub &'static str);
 

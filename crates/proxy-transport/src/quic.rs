@@ -1,15 +1,15 @@
-//! HTTP/3: connections of QUIC, each of which carries many streams, as one of HTTP/2 does.
+//! QUIC connections for HTTP/3. Each carries many streams, as an HTTP/2 connection does.
 //!
 //! ```text
-//!               ┌► Connection ◄─► Client ◄─► h2::Carrier ◄─► streams
+//!               ┌► Connection ◄─► Client ◄─► Driver ◄─► streams
 //!   endpoint ─► ├► Connection ◄─► …
 //!   (a socket)  └► Connection ◄─► …
 //! ```
 //!
-//! Each address has one socket, whose thread finds out which connection a datagram is for: clients may change their
-//! addresses, so the system could not tell. A connection lives on the thread that has the fewest, like any other,
-//! and sends by itself. When nobody listens at the address any more, each connection goes on with a socket of its
-//! own: another process may listen there by then. The protocol is `quinn-proto`, which does no I/O; HTTP/3 is `http::h3`.
+//! Each address has one socket, whose thread routes datagrams to connections: clients may change their addresses, so
+//! the kernel cannot. Like any other connection, a QUIC connection runs on the thread that has the fewest, and it sends
+//! by itself. When the listener closes, each connection continues on a dedicated socket, because another process may
+//! listen on the address by then. The protocol is `quinn-proto`, which does no I/O; HTTP/3 is `http::h3`.
 
 pub(crate) mod congestion;
 pub(crate) mod shutdown;
@@ -36,21 +36,21 @@ use crate::tls::Secured;
 
 pub use self::shutdown::close_all;
 
-/// Datagrams that the system takes at once, as one.
+/// The most datagrams in one system call (GSO).
 const TOGETHER: usize = 10;
-/// So often it is asked to before somebody else has a turn.
+/// How many send calls are made before yielding to other tasks.
 const SENDS: usize = 8;
-/// Datagrams that are taken in before somebody else has a turn.
+/// How many datagrams are processed before yielding to other tasks.
 const TAKES: usize = 128;
-/// When the system had no room for a datagram it is asked again after this time.
+/// The delay before a send that would have blocked is retried.
 const AGAIN: Duration = Duration::from_millis(1);
 
 thread_local! {
-    /// Datagrams on their way out.
+    /// The buffer for outgoing datagrams.
     static OUT: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
-/// A socket, as all its connections know it.
+/// A UDP socket that its connections share.
 #[derive(Debug)]
 pub(crate) struct Gate {
     pub(crate) socket: UdpSocket,
@@ -64,7 +64,7 @@ impl Gate {
         Ok(Self { socket, state })
     }
 
-    /// Sends what was written.
+    /// Sends the datagrams in `contents`.
     pub(crate) fn send(&self, transmit: &Transmit, contents: &[u8]) -> io::Result<()> {
         let transmit = quinn_udp::Transmit {
             destination: transmit.destination,
@@ -94,40 +94,41 @@ impl Drop for Handshake {
     }
 }
 
-/// What comes for a connection.
+/// A message to a connection.
 pub(crate) enum Message {
     Event(ConnectionEvent),
-    /// Nobody listens at the address any more: this is its own socket. `None`: it can have none, and ends.
+    /// The listener has closed, and this is the connection's dedicated socket. `None`: there is none, and it must
+    /// close.
     Parted(Option<Arc<Gate>>),
-    /// The process ends, when this is dropped.
+    /// The process exits once this sender is dropped.
     Last(std::sync::mpsc::Sender<()>),
 }
 
-/// What a connection tells its socket.
+/// A message from a connection to its listener.
 pub(crate) type Told = (ConnectionHandle, EndpointEvent);
 
-/// A connection of a client.
+/// A client's QUIC connection.
 pub struct Connection {
     pub(crate) inner: quinn_proto::Connection,
     pub(crate) handle: ConnectionHandle,
     pub(crate) gate: Arc<Gate>,
-    /// See [`Message::Parted`].
+    /// See [`Message::HandOver`].
     pub(crate) has_own_gate: bool,
-    /// What came for it, and how many events of that wait.
+    /// Its messages. `queued` is the number of events among them.
     pub(crate) incoming: mpsc::UnboundedReceiver<Message>,
     pub(crate) waiting: Arc<AtomicUsize>,
     pub(crate) endpoint: mpsc::UnboundedSender<Told>,
     pub(crate) timer: Option<(Pin<Box<Sleep>>, Instant)>,
-    /// So often a client is asked whether it is still there, and when the next time is.
+    /// How often a waiting client is pinged. `ping` is the next time.
     pub(crate) rhythm: Duration,
     pub(crate) ping: Option<Instant>,
-    /// What the system had no room for.
+    /// Datagrams that the kernel had no room for.
     pub(crate) unsent: Option<(Transmit, Vec<u8>)>,
     pub(crate) window: window::Window,
     pub(crate) handshake: Option<Handshake>,
-    /// It was known before the handshake that the client is where it says.
+    /// The client's address was validated before the handshake.
     pub(crate) is_proven: bool,
-    /// What is sent now is the last.
+    /// The next transmission is the last.
     pub(crate) parts: bool,
     /// Nothing is to be sent any more.
     pub(crate) mute: AtomicBool,
@@ -142,7 +143,7 @@ impl fmt::Debug for Connection {
 }
 
 impl Connection {
-    /// Takes in what has come, and the time. Whether anything has.
+    /// Processes received messages and expired timers. Returns whether there was a message.
     pub(crate) fn take_in(&mut self, context: &mut Context<'_>) -> bool {
         let mut came = 0;
         while came < TAKES
@@ -178,7 +179,7 @@ impl Connection {
         came > 0
     }
 
-    /// A client that waits for an answer may have nothing to say for long: QUIC would take it for gone.
+    /// Pings a client that waits for a response. It may send nothing for long, and would hit the QUIC idle timeout.
     pub(crate) fn stay_in_touch(&mut self, waits: bool) {
         let now = Instant::now();
         if waits && self.ping.is_some_and(|at| at <= now) {
@@ -188,8 +189,8 @@ impl Connection {
         self.ping = waits.then(|| self.ping.unwrap_or(now + self.rhythm));
     }
 
-    /// The library tells a client of free streams only when they are more than an eighth of the limit. While the others
-    /// stay open that never happens. A limit of 0, for a moment, makes it tell of each one.
+    /// quinn announces free streams only when they exceed an eighth of the limit, which never happens while the others
+    /// stay open. Setting the limit to 0 for a moment makes it announce each one.
     fn offer_last_streams(&mut self) {
         let most = self.inner.max_concurrent_streams(Dir::Bi);
         if self.inner.streams().remote_open_streams(Dir::Bi) >= most - most / 8 {
@@ -199,7 +200,7 @@ impl Connection {
         }
     }
 
-    /// Sends what there is to say, and sets the timer.
+    /// Sends pending datagrams, and sets the timer.
     pub(crate) fn put_out(&mut self, context: &mut Context<'_>) {
         let now = Instant::now();
         if !self.is_mute() {
@@ -231,7 +232,7 @@ impl Connection {
         }
     }
 
-    /// Sends what can go at once: last words, for which nobody waits.
+    /// Sends what it can without waiting. Used for the last packets of a connection.
     pub(crate) fn send_now(&mut self) {
         let context = Context::from_waker(Waker::noop());
         OUT.with_borrow_mut(|out| self.send_all(Instant::now(), out, &context));
@@ -249,7 +250,7 @@ impl Connection {
         for _ in 0..SENDS {
             out.clear();
             let Some(transmit) = self.inner.poll_transmit(now, together, out) else { return };
-            // What the network does not take is lost, as it could be on its way.
+            // After any other error the datagram is dropped, as it could be in transit.
             if would_block(self.gate.send(&transmit, out)) {
                 self.unsent = Some((transmit, out.clone()));
                 return;
@@ -258,14 +259,14 @@ impl Connection {
         context.waker().wake_by_ref();
     }
 
-    /// Whether the client is known to be where it says that it is.
+    /// Whether the client's address was validated before the handshake.
     pub(crate) fn is_proven(&self) -> bool {
         self.is_proven
     }
 
-    /// What expressions know of its way now.
+    /// The transport data for sample fetches.
     pub fn transport(&self) -> inputs::Transport {
-        // Even a client that delays its acknowledgements on purpose gets a time that fits.
+        // Capped, so that the value fits even if a client delays its acknowledgements on purpose.
         inputs::Transport::Quic(self.inner.rtt().min(Duration::from_secs(1000)).as_micros() as u32)
     }
 
@@ -296,7 +297,7 @@ impl Connection {
         session.ok_or_else(|| io::ErrorKind::InvalidData.into())
     }
 
-    /// The client is to hear nothing more.
+    /// Stops all sending to the client.
     pub(crate) fn fall_silent(&self) {
         self.mute.store(true, Ordering::Relaxed);
     }
@@ -314,7 +315,7 @@ impl Connection {
     }
 }
 
-/// Places for connections that have ended without a word. Each takes some 10 kB, and counts for no `maxconn`.
+/// Slots for silently dropped connections. Each takes about 10 kB, and counts towards no `maxconn`.
 static SILENT: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(2048);
 
 impl Drop for Connection {
@@ -322,7 +323,7 @@ impl Drop for Connection {
         if self.inner.is_drained() {
             return;
         }
-        // Whoever is sent away before HTTP begins hears it here.
+        // Notify a client that is rejected before HTTP starts.
         if !(self.inner.is_closed() || self.is_mute()) {
             self.close(Code::RequestRejected as u32);
             self.send_now();
@@ -332,7 +333,7 @@ impl Drop for Connection {
             && let Ok(place) = SILENT.try_acquire()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
-            // Whoever is to hear nothing gets no such answer either.
+            // Stay registered, so that a silently dropped client gets no stateless reset either.
             let endpoint = self.endpoint.clone();
             runtime.spawn(async move {
                 tokio::time::sleep(Duration::from_secs(30)).await;
@@ -340,7 +341,7 @@ impl Drop for Connection {
                 drop(place);
             });
         } else {
-            // The client has heard why, or is told when it asks again.
+            // The client has received the close, or gets a stateless reset when it sends again.
             let _ = self.endpoint.send(told);
         }
     }

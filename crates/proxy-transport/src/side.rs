@@ -1,4 +1,4 @@
-//! One end of an exchange: a connection, what came over it, and since when it is silent.
+//! The client or server side of a session: a connection, its input buffer, and the time of its last activity.
 
 use std::future::poll_fn;
 use std::os::fd::AsRawFd as _;
@@ -12,37 +12,37 @@ use proxy_io::clock::{self, Millis};
 use crate::framing;
 use crate::transport::Stream;
 
-/// A connection with what came over it.
+/// A connection with its input buffer.
 #[derive(Debug)]
 pub struct Side {
     /// The connection.
     pub stream: Stream,
-    /// What came and was not used yet.
+    /// Received bytes that are not consumed yet.
     pub input: Buffer,
-    /// When bytes came or went last.
+    /// When bytes were last received or sent.
     pub last: Millis,
-    /// `option independent-streams`: only what comes counts for that.
+    /// `option independent-streams`: only received bytes count as activity.
     pub listens: bool,
-    /// With that option, when bytes went last.
+    /// With that option, when bytes were last sent.
     pub took: Millis,
-    /// It broke while rules waited for more, or before all that it had said has gone on. The system tells that once: from
-    /// then on it looks like a proper end.
+    /// The connection failed while rules waited for more input, or before all its input was forwarded. The kernel
+    /// reports that only once; afterwards it looks like a clean close.
     pub failed: bool,
 }
 
 impl Side {
-    /// A connection that has just begun.
+    /// Wraps a new connection.
     pub fn new(stream: Stream) -> Self {
         let (input, last) = (Buffer::default(), clock::now());
         Self { stream, input, last, listens: false, took: 0, failed: false }
     }
 
-    /// When bytes came or went last, whatever the options say.
+    /// When bytes were last received or sent, regardless of options.
     pub fn moved(&self) -> Millis {
         self.last.max(self.took)
     }
 
-    /// Bytes went, or have begun to wait for room.
+    /// Records that bytes were sent, or have begun to wait for room.
     pub fn note_write(&mut self) {
         match self.listens {
             true => self.took = clock::now(),
@@ -50,18 +50,19 @@ impl Side {
         }
     }
 
-    /// Since when it is waited for: to say more in this flow, or else to take more of the other one.
+    /// The start of the current timeout: for reading from this side if `is_read`, and otherwise for writing to it.
     pub fn awaited_since(&self, is_read: bool) -> Millis {
         if is_read { self.last } else { self.moved() }
     }
 
-    /// What comes from now on is an answer for this client. One with many streams can leave all of their answers
-    /// waiting, so less of each is read ahead.
+    /// Prepares to read a response for this client. A client with many streams can leave all their responses waiting,
+    /// so less of each is read ahead.
     pub fn read_for(&mut self, client: &Self) {
         self.input.keep_small(client.is_one_of_many());
     }
 
-    /// This client's body is read before any server takes it. One with many streams can leave all of them in a queue.
+    /// Prepares to read this client's body before a server takes it. A client with many streams can leave all of them
+    /// in a queue, so less of each is read.
     pub fn read_for_rules(&mut self) {
         self.input.keep_small(self.is_one_of_many());
     }
@@ -70,7 +71,8 @@ impl Side {
         matches!(&self.stream, Stream::Http2(it) if it.is_one_of_many())
     }
 
-    /// Before a body with a length goes on to another stream. `true`: trailers may follow it, so it comes in chunks.
+    /// Called before a body with a length is forwarded to another stream. `true`: trailers may follow, so it is now
+    /// chunked.
     pub fn await_trailers(&mut self) -> bool {
         let Stream::Http2(stream) = &mut self.stream else { return false };
         let may_come = stream.await_trailers(self.input.bytes());
@@ -80,7 +82,8 @@ impl Side {
         may_come
     }
 
-    /// Something came that was not used. It does not wait, and does not ask the system if the event loop knows of no news.
+    /// Whether there is unconsumed input. It does not wait, and makes no system call if the event loop has reported
+    /// nothing.
     pub fn has_said_more(&mut self) -> bool {
         if self.stream.is_fresh() {
             return !self.input.is_empty() || self.stream.has_unread();
@@ -89,23 +92,24 @@ impl Side {
         !self.input.is_empty()
     }
 
-    /// A stream gives its head apart from its body. What came with the head is to leave with it, in one packet.
+    /// Reads the data that arrived with a stream's head, which is delivered separately, so that both leave in one
+    /// packet.
     pub fn take_from_stream(&mut self, context: &mut Context<'_>) {
         if matches!(self.stream, Stream::Http2(_)) && self.input.is_empty() {
-            // It tells its end or its reset again.
+            // The next read reports an end or a reset again.
             let _ = self.input.poll_fill(context, &mut self.stream);
         }
     }
 
-    /// The same for rules that look at a body without waiting for it.
+    /// Like [`Self::take_from_stream`], for rules that inspect a body without waiting for it.
     pub fn take_what_came(&mut self) {
         self.take_from_stream(&mut Context::from_waker(Waker::noop()));
     }
 
-    /// Whether all of a body has come. It does not wait, and reads no more when `most` bytes are there.
+    /// Whether the whole body has arrived. It does not wait, and stops reading at `limit` bytes.
     pub fn has_all_of(&mut self, body: Framing, most: usize) -> bool {
         while !framing::is_complete(self.input.bytes(), body) {
-            // An end or a failure is met again by the next read.
+            // The next read reports an end or a failure again.
             if self.input.has_enough(most)
                 || !matches!(self.input.fill_now(&mut self.stream), Poll::Ready(Ok(1..)))
             {
@@ -115,7 +119,7 @@ impl Side {
         true
     }
 
-    /// Until more of an answer is there. 0: nothing more will come.
+    /// Waits for more of a response. 0: the end of the input.
     pub fn poll_answer(&mut self, context: &mut Context<'_>) -> Poll<std::io::Result<usize>> {
         match &self.stream {
             Stream::Http2(stream) => stream.poll_head(context),
@@ -123,14 +127,14 @@ impl Side {
         }
     }
 
-    /// The other side has given up its stream, which it is told as long as that goes on.
+    /// Whether the peer has reset its stream. If not, the task is woken when it does.
     pub fn is_broken(&self, context: &Context<'_>) -> bool {
         matches!(&self.stream, Stream::Http2(stream) if stream.poll_broken(context).is_ready())
     }
 
-    /// Until the other side has closed its connection. What it said before that is kept. `true`: it is broken off.
+    /// Waits until the peer closes its connection, and keeps the input before that. `true`: it was reset.
     pub fn poll_gone(&mut self, context: &mut Context<'_>) -> Poll<bool> {
-        // A stream tells that without being read: its client would be allowed to send as much again.
+        // Do not read a stream for this: that would open its client's window.
         if let Stream::Http2(stream) = &self.stream {
             return stream.poll_gone(context);
         }
@@ -144,18 +148,18 @@ impl Side {
     }
 }
 
-/// When a client that has closed its connection is not served any more.
+/// When a client's close aborts its request.
 #[derive(Clone, Copy, Debug)]
 pub enum Gone {
-    /// However it went.
+    /// On any close.
     Anyhow,
-    /// If it broke off, or has said nothing: what it said before an orderly end goes to the server all the same.
+    /// After a reset, or if it has sent nothing. Data sent before a clean close is still forwarded.
     Wordless,
     /// If a part of this body is missing.
     Within(Framing),
 }
 
-/// Waits for something, but no longer than the client does, if it is told. `None`: that one has gone.
+/// Waits for a future, and watches the client if one is given. `None`: the client has aborted.
 pub async fn unless_gone<T>(
     mut client: Option<(&mut Side, Gone)>,
     what: impl Future<Output = T>,
@@ -177,29 +181,29 @@ pub async fn unless_gone<T>(
     .await
 }
 
-/// The state of a connection in which neither side has closed its direction.
+/// The TCP state in which neither side has closed its direction.
 const ESTABLISHED: u8 = 1;
-/// The end of a direction takes so many packets at most: one of TLS, and one of TCP.
+/// Closing a direction takes at most this many packets: `close_notify` and FIN.
 const CLOSING_PACKETS: u32 = 2;
 
-/// Bytes that the system has taken, and the peer has not acknowledged.
+/// Bytes that the kernel has accepted and the peer has not acknowledged.
 #[derive(Clone, Copy, Debug)]
 pub struct Backlog {
-    /// For how long the peer has taken none of them.
+    /// For how long the peer has accepted none of them.
     pub pause: Millis,
-    /// Some are not even on their way.
+    /// Some have not been sent yet.
     pub has_unsent: bool,
-    /// It is more than the end of our direction, so the peer may still lack data.
+    /// They are more than the closing packets, so the peer may still lack data.
     pub has_data: bool,
 }
 
 impl Side {
-    /// Asks the system. `None`: everything has arrived, or it is no connection of TCP.
+    /// Queries the kernel. `None`: everything is acknowledged, or the connection is not TCP.
     pub fn backlog(&self) -> Option<Backlog> {
         let socket = self.stream.options()?;
         let state =
             sys::accept::tcp_state(socket.as_raw_fd(), sys::accept::cookie(&*socket).ok()?)?;
-        // Who has vanished gets data again and again; who reads nothing still acknowledges.
+        // A vanished peer gets retransmissions; a peer that does not read still acknowledges.
         let pause = state.tcpi_last_data_sent.max(state.tcpi_last_ack_recv).into();
         let has_unsent = state.tcpi_notsent_bytes > 0;
         let closing = if state.tcpi_state == ESTABLISHED { 0 } else { CLOSING_PACKETS };
@@ -207,7 +211,7 @@ impl Side {
         (has_unsent || state.tcpi_unacked > 0).then_some(Backlog { pause, has_unsent, has_data })
     }
 
-    /// When it last took something of its backlog, or of the streams ahead of this one. `None`: there is neither.
+    /// When the peer last accepted part of its backlog, or of the streams ahead of this one. `None`: there is neither.
     pub fn last_taken(&self) -> Option<Millis> {
         match &self.stream {
             Stream::Http2(stream) => stream.last_turn(),
@@ -215,7 +219,8 @@ impl Side {
         }
     }
 
-    /// Its time seems to be over: [what it has taken](Self::last_taken) counts as a write. `true`: that gives it more time.
+    /// Called on a timeout: counts [the peer's progress](Self::last_taken) as a write. `true`: that extends the
+    /// timeout.
     pub fn note_progress(&mut self, is_read: bool) -> bool {
         let Some(took) = self.last_taken() else { return false };
         let before = self.awaited_since(is_read);

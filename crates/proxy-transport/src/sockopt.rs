@@ -9,12 +9,12 @@ use haproxy_cfg::model::proxy::TcpProbes;
 use haproxy_cfg::model::server::Source;
 use socket2::{SockRef, TcpKeepalive};
 
-/// Whose turn it is in a range of `source`.
+/// The next port to use in a `source` range.
 static NEXT_PORT: AtomicU16 = AtomicU16::new(0);
-/// So many other ports of a range are tried, spread over all of it.
+/// How many other ports of a range are tried, spread over all of it.
 const PORT_TRIES: u16 = 256;
 
-/// Gives the packets of a socket a type of service and a mark. What the system does not allow stays as it is.
+/// Sets the TOS and the mark of a socket's packets. What the kernel refuses is ignored.
 pub fn mark(socket: &socket2::SockRef<'_>, (tos, mark): (Option<u8>, Option<u32>)) {
     if let Some(tos) = tos {
         let _ = socket.set_tos_v4(tos.into());
@@ -25,7 +25,7 @@ pub fn mark(socket: &socket2::SockRef<'_>, (tos, mark): (Option<u8>, Option<u32>
     }
 }
 
-/// `clitcpka-…` and `srvtcpka-…`: how TCP looks after a peer that is silent.
+/// Applies the TCP keepalive settings `clitcpka-…` and `srvtcpka-…`.
 pub fn probe(socket: &socket2::SockRef<'_>, probes: &TcpProbes) -> io::Result<()> {
     let mut wanted = TcpKeepalive::new();
     if !probes.idle.is_zero() {
@@ -40,7 +40,7 @@ pub fn probe(socket: &socket2::SockRef<'_>, probes: &TcpProbes) -> io::Result<()
     socket.set_tcp_keepalive(&wanted)
 }
 
-/// `source` for a connection that has no client. An address of another family than that of `to` does not count.
+/// Applies `source` to a connection that has no client. An address of another family than `to` is ignored.
 pub fn leave_from(socket: &SockRef<'_>, source: &Source, to: SocketAddr) -> io::Result<()> {
     bind_device(socket, source.interface.as_deref());
     let Some(from) = source.address.filter(|from| from.is_ipv4() == to.is_ipv4()) else {
@@ -57,30 +57,31 @@ pub struct PortTries {
 }
 
 impl PortTries {
+    /// The tries for the range from the port of `from` to `last_port`.
     pub fn new(from: Option<SocketAddr>, last_port: Option<u16>) -> Self {
         let ports = from.zip(last_port).map_or(0, |(from, last)| last.saturating_sub(from.port()));
-        // A stride that has a divisor in common with the range comes to only a part of it, say to the even ports.
-        // Servers that take turns fill just such a part first.
+        // A stride that shares a divisor with the size of the range reaches only part of it, such as the even ports.
+        // Round-robin over servers fills just such a part first.
         let all = ports.saturating_add(1);
         let reaches_all = |stride: u16| {
             !(2..=stride).any(|it| stride.is_multiple_of(it) && all.is_multiple_of(it))
         };
-        // `bind` goes on by one more.
+        // `bind` advances by one more.
         let step = (ports / PORT_TRIES..ports).find(|step| reaches_all(step + 1)).unwrap_or(0);
         Self { left: ports.min(PORT_TRIES), step }
     }
 
-    /// A port was taken. `false`: that was the last try.
+    /// Skips ahead after a port was in use. `false`: that was the last try.
     pub fn again(&mut self) -> bool {
         let Some(left) = self.left.checked_sub(1) else { return false };
         self.left = left;
-        // Connections that last have neighbouring ports.
+        // Long-lived connections have neighbouring ports.
         NEXT_PORT.fetch_add(self.step, Ordering::Relaxed);
         true
     }
 }
 
-/// Gives a socket its own address; with a port of a range, if there is one.
+/// Binds a socket to its source address, with a port from the range if there is one.
 pub fn bind(
     socket: impl Fn(SocketAddr) -> io::Result<()>,
     from: SocketAddr,
@@ -99,7 +100,7 @@ pub fn bind(
     bound
 }
 
-/// `source … interface`. As in HAProxy one that is missing keeps nobody from the servers: the routes lead there.
+/// Applies `source … interface`. As in HAProxy, a missing interface is not fatal: the routing table is used.
 pub fn bind_device(socket: &SockRef<'_>, interface: Option<&str>) {
     static SAID: Once = Once::new();
     let Some(interface) = interface else { return };
@@ -117,8 +118,8 @@ pub fn bind_device(socket: &SockRef<'_>, interface: Option<&str>) {
 pub enum Disconnect {
     /// With a reset.
     Reset,
-    /// Without a packet: the other side waits in vain.
+    /// Without a packet, so the peer keeps waiting.
     Silent,
-    /// With a reset that routers drop after so many hops.
+    /// With a reset that has this TTL.
     ResetWithin(u8),
 }

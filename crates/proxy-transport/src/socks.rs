@@ -1,4 +1,4 @@
-//! SOCKS4 (`socks4`): a connection to a server through a proxy that knows the way.
+//! Server connections through a SOCKS4 proxy (`socks4`).
 
 use std::io;
 use std::net::SocketAddr;
@@ -6,10 +6,10 @@ use std::net::SocketAddr;
 use proxy_io::socket::Socket;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-/// Asks the proxy at the other end of this socket for a connection; then the socket leads there.
+/// Asks the SOCKS4 proxy on this socket to connect to `to`.
 ///
 /// # Errors
-/// It refuses, is no such proxy, or the address is none of IPv4.
+/// The peer refuses or is not a SOCKS4 proxy, or the address is not IPv4.
 pub async fn ask(socket: &mut Socket, to: SocketAddr) -> io::Result<()> {
     let SocketAddr::V4(to) = to else {
         return Err(io::Error::new(io::ErrorKind::Unsupported, "SOCKS4 supports only IPv4"));

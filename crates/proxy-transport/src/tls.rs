@@ -1,7 +1,6 @@
-//! TLS towards clients and servers, by rustls.
+//! TLS with clients and servers, using rustls.
 //!
-//! What rustls does not speak (TLS 1.1 and older, CBC, key exchange by RSA) the reader of the
-//! configuration warns of.
+//! The configuration parser warns about what rustls does not support: TLS 1.1 and older, CBC, and RSA key exchange.
 
 pub mod acme;
 mod choice;
@@ -60,16 +59,16 @@ pub use self::choice::{is_default, only, served_names};
 
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(cipher::provider);
 
-/// Lets the library fill its pool of random numbers. That takes tens of milliseconds, in which a thread serves
-/// nobody: it is done before there is anybody to serve.
+/// Seeds the library's random number generator. That blocks a thread for tens of milliseconds, so it is done before
+/// clients are accepted.
 pub fn gather_entropy() {
-    // What fails here fails again, and is told, at the first handshake.
+    // A failure here recurs, and is reported, at the first handshake.
     let _ = PROVIDER.secure_random.fill(&mut [0]);
 }
 
 // ---- towards clients --------------------------------------------------------------------------------
 
-/// A certificate with its key. Versions of certificates do not matter here: the other side judges them.
+/// Parses a certificate chain and its key. Any X.509 version is accepted, because the peer verifies it.
 fn certified(pem: &[u8]) -> Result<CertifiedKey, String> {
     let chain = certificates(pem)?;
     if chain.iter().any(|der| x509::Certificate::parse(der).is_none()) {
@@ -77,7 +76,7 @@ fn certified(pem: &[u8]) -> Result<CertifiedKey, String> {
     }
     let key = probe::tls::plain_key(pem).ok_or("contains no private key")?;
     let key = PROVIDER.key_provider.load_private_key(key).map_err(|error| error.to_string())?;
-    // The library compares them only where it can read the certificate, which it cannot in version 1.
+    // rustls compares key and certificate only if it can parse the certificate, which it cannot for X.509 v1.
     let own = chain.first().and_then(|der| x509::Certificate::parse(der));
     if own.zip(key.public_key()).is_some_and(|(own, public)| *own.whole_key != *public) {
         return Err("the private key does not match the certificate".to_owned());
@@ -94,12 +93,12 @@ fn naming_file(error: String, ca_files: &[Option<&PemFile>], crl_file: Option<&P
     }
 }
 
-/// Certificates in use, by what was read. To check a key takes so long that a listener with thousands must not do
-/// it again whenever one of them is replaced.
+/// Certificates in use, by the hash of their PEM. Checking a key is slow, so a listener with thousands must not repeat
+/// it whenever one is replaced.
 static IN_USE: LazyLock<Mutex<HashMap<[u8; 32], Weak<CertifiedKey>>>> =
     LazyLock::new(Mutex::default);
 
-/// The same of a line, or what serves as long as an authority has made none.
+/// The parsed certificate of a line, or a temporary one until the ACME CA has issued it.
 fn held(certificate: &Certificate) -> Result<Arc<CertifiedKey>, String> {
     if let Some(managed) = &certificate.managed
         && certificate.pem.is_empty()
@@ -115,17 +114,17 @@ fn held(certificate: &Certificate) -> Result<Arc<CertifiedKey>, String> {
     Ok(made)
 }
 
-/// Forgets certificates, authorities, and who judges certificates of clients, that are not in use any more.
+/// Drops the cached certificates, CAs and client verifiers that are no longer in use.
 pub fn forget_unused() {
     lock(&IN_USE).retain(|_, it| it.strong_count() > 0);
     lock(&TRUSTED).retain(|it| Arc::strong_count(it) > 1);
     choice::forget_unused();
 }
 
-/// Whether certificate and key of a file belong together.
+/// Checks that the certificate and the key in a file match.
 ///
 /// # Errors
-/// One of them is missing or cannot be used, or they do not.
+/// One of them is missing or unusable, or they do not match.
 pub fn check_pair(pem: &[u8]) -> Result<(), String> {
     certified(pem).map(drop)
 }
@@ -150,10 +149,10 @@ pub fn failure(error: &io::Error) -> (u8, u32) {
     (34, OPENSSL | reason)
 }
 
-/// `bc_err`: the certificate of a server lacks the name that it was asked for.
+/// `bc_err`: the server's certificate does not match the SNI.
 pub const SNI_MISMATCH: u8 = 33;
 
-/// Likewise with a server, if TLS found something wrong. `named`: the server was asked for a name.
+/// Like [`failure`], for a server. `None` if it is not a TLS error. `named`: SNI was sent.
 pub fn server_failure(error: &io::Error, named: bool) -> Option<(u8, u32)> {
     use rustls::CertificateError::NotValidForName;
     let number = match error.get_ref()?.downcast_ref::<Error>()? {
@@ -169,7 +168,7 @@ pub fn peculiarity(error: &io::Error) -> Option<&'static str> {
     odd_name::is_refused(error).then_some("SNI is not a valid host name")
 }
 
-/// Why a client's handshake failed, in words for whom it calls.
+/// Describes a failed client handshake for an operator.
 pub fn complaint(error: &io::Error) -> String {
     use rustls::AlertDescription as Alert;
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
@@ -187,7 +186,7 @@ pub fn complaint(error: &io::Error) -> String {
     format!("clients refuse the certificate: {refused}")
 }
 
-/// Why there is no connection to a server, likewise.
+/// Describes a failed server connection for an operator.
 pub fn objection(error: &io::Error) -> String {
     use rustls::{AlertDescription as Alert, CertificateError as Flaw};
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
@@ -216,19 +215,19 @@ pub fn objection(error: &io::Error) -> String {
     format!("its certificate {text}")
 }
 
-/// The handshake was one of `tls-alpn-01`: the connection is over, and nothing went wrong.
+/// The handshake validated a `tls-alpn-01` challenge. The connection has ended, but nothing went wrong.
 #[derive(Debug, thiserror::Error)]
 #[error("the handshake completed a tls-alpn-01 challenge")]
 pub struct Proven;
 
 impl Proven {
-    /// Whether [`accept`] ended so.
+    /// Whether this is the error of such a handshake.
     pub fn is(error: &io::Error) -> bool {
         error.get_ref().and_then(|inner| inner.downcast_ref::<Self>()).is_some()
     }
 }
 
-/// The client has hung up after its hello, as some do that refuse the certificate: it was not silent.
+/// The client closed after its hello, as some do when they refuse the certificate. This differs from sending nothing.
 #[derive(Debug, thiserror::Error)]
 #[error("the client aborted the handshake")]
 struct Left;
@@ -239,11 +238,11 @@ impl Left {
     }
 }
 
-/// Does the handshake with a client. What a socket has heard of it, expressions can see.
-/// `known` has what is known of the session if it fails, or is given up.
+/// Does the handshake with a client. If the socket is capturing, sample fetches can see the handshake. `known` gets
+/// what is known of the session, in case the handshake fails or is cancelled.
 ///
 /// # Errors
-/// It failed.
+/// The handshake failed.
 pub(crate) async fn accept(
     acceptor: &Acceptor,
     mut socket: Socket,
@@ -257,17 +256,17 @@ pub(crate) async fn accept(
     let mut start = StartHandshake::from_parts(hello, socket);
     let quirks = start.io.heard_so_far().map(quirks::Quirks::of).unwrap_or_default();
     if secrets.is_none() && acceptor.captured == 0 && !is_hidden {
-        // Nobody asks for the rest.
+        // The rest of the handshake need not be captured.
         start.io.heard();
     }
     turn::wait().await;
     let hello = start.client_hello();
     if let Some(config) = acme::proving(&hello) {
-        // Who asks so wants to see the certificate, and nothing else.
+        // The CA only wants to see the certificate.
         start.into_stream(config).await?.shutdown().await?;
         return Err(io::Error::other(Proven));
     }
-    // The library tells no address in the place of a name. Of a very long hello we have not heard all.
+    // rustls does not report an IP address in SNI, and the capture may lack part of a very long hello.
     let name = known.sni.clone().or_else(|| hello.server_name().map(str::to_owned));
     let choice = acceptor.choose(&hello, name.as_deref());
     let mut config = acceptor.config(choice.as_deref());
@@ -275,7 +274,7 @@ pub(crate) async fn accept(
     if hello.alpn().is_some_and(|mut offered| !offered.any(is_ours))
         && !config.alpn_protocols.is_empty()
     {
-        // Without a protocol in common there is none, and the connection stands all the same.
+        // Without a common protocol, continue without ALPN.
         Arc::make_mut(&mut config).alpn_protocols.clear();
     }
     if let Some(secrets) = &secrets {
@@ -353,24 +352,24 @@ fn openssl_name(suite: &str) -> String {
 
 // ---- towards servers --------------------------------------------------------------------------------
 
-/// What a `server` line with `ssl` does.
+/// The TLS settings of a `server` line with `ssl`.
 #[derive(Debug)]
 pub struct Connector {
     config: Arc<ClientConfig>,
-    /// Those that `config` goes on with: the library does not let us at them.
+    /// The session cache of `config`, which rustls does not expose.
     sessions: Arc<ClientSessionMemoryCache>,
     verifier: Arc<Verifier>,
-    /// What [`Self::offering`] has made: a connection is used again only for the same connector.
+    /// The results of [`Self::offering`]. They are cached because a connection is reused only with the same connector.
     variants: Mutex<Vec<Arc<Self>>>,
 }
 
 impl Connector {
-    /// The library's settings.
+    /// The rustls configuration.
     pub fn config(&self) -> Arc<ClientConfig> {
         Arc::clone(&self.config)
     }
 
-    /// The same with other protocols (ALPN).
+    /// The same connector with other ALPN protocols.
     pub fn offering(&self, alpn: Vec<Vec<u8>>) -> Arc<Self> {
         let mut variants = lock(&self.variants);
         if let Some(known) = variants.iter().find(|it| it.config.alpn_protocols == alpn) {
@@ -388,8 +387,8 @@ impl Connector {
         variant
     }
 
-    /// A handshake has failed, so the next one is a whole one. Some servers break off where they cannot go on with
-    /// a session, and the library would offer it for ever.
+    /// Forgets a server's sessions after a failed handshake, so that the next is a full one. Some servers abort when
+    /// they cannot resume a session, and rustls would offer it forever.
     pub fn forget(&self, name: &ServerName<'static>) {
         self.sessions.remove_tls12_session(name);
         while self.sessions.take_tls13_ticket(name).is_some() {}
@@ -433,7 +432,7 @@ pub fn connecting(tls: &ClientTls) -> Result<Arc<Connector>, String> {
     }))
 }
 
-/// Our certificate, whatever the server says it wants.
+/// Presents our client certificate, whichever CAs the server names.
 #[derive(Debug)]
 struct Only(Arc<CertifiedKey>);
 
@@ -447,7 +446,7 @@ impl ResolvesClientCert for Only {
     }
 }
 
-/// What rustls gets for a server without a name. It wants one at any rate, and tells a server only names.
+/// The name for a server without SNI. rustls requires one, but does not send an IP address.
 fn unnamed() -> ServerName<'static> {
     IpAddr::V4(Ipv4Addr::UNSPECIFIED).into()
 }
@@ -455,18 +454,18 @@ fn unnamed() -> ServerName<'static> {
 /// See [`server_name`].
 const NO_HOST: IpAddr = IpAddr::V4(Ipv4Addr::BROADCAST);
 
-/// A server's name for rustls. What cannot be the name of a host, such as `example.com:8443`, becomes an
-/// address that no certificate has.
+/// A server's name for rustls. An invalid host name, such as `example.com:8443`, becomes an address that no certificate
+/// has.
 pub fn server_name(name: Option<&str>) -> ServerName<'static> {
     let Some(name) = name else { return unnamed() };
     let known = ServerName::try_from(name.to_owned()).ok().filter(|known| *known != unnamed());
     known.unwrap_or_else(|| NO_HOST.into())
 }
 
-/// Does the handshake with a server. `name`: what it is to be called by (SNI).
+/// Does the handshake with a server, and sends `name` as SNI.
 ///
 /// # Errors
-/// It failed.
+/// The handshake failed.
 pub(crate) async fn connect(
     connector: &Connector,
     name: Option<&str>,
@@ -479,7 +478,7 @@ pub(crate) async fn connect(
     }
     let mut called = server_name(name);
     if called == ServerName::from(NO_HOST) && connector.verifier.trusted.is_some() {
-        // A certificate may have it all the same: `*.example.com`. No session of another name may stand for that.
+        // A certificate may still match, as `*.example.com` does. A session of another name must not be resumed for it.
         let host = name.map(str::to_owned);
         let verifier = Verifier { host, ..Verifier::clone(&connector.verifier) };
         let config = Arc::make_mut(&mut config);
@@ -498,7 +497,7 @@ pub(crate) async fn connect(
     Ok((Box::new(TlsStream::Client(stream)), Secured::begin(), tls))
 }
 
-/// Authorities that are trusted, and what they have revoked.
+/// Trusted CAs and their revocation lists.
 #[derive(Debug)]
 struct Trusted {
     /// `ca-file` and `crl-file`, as they were read.
@@ -506,7 +505,7 @@ struct Trusted {
     judge: Judge,
 }
 
-/// Those in use: thousands of servers may name the file with all authorities that a system trusts.
+/// The CA sets in use. Thousands of servers may name the system's whole CA bundle.
 static TRUSTED: Mutex<Vec<Arc<Trusted>>> = Mutex::new(Vec::new());
 
 impl Trusted {
@@ -528,11 +527,11 @@ impl Trusted {
     }
 }
 
-/// Judges a server's certificate as HAProxy does: it must be for the name that the server is called by or,
-/// without one, for that of `verifyhost`; without both any name is good.
+/// Verifies a server's certificate as HAProxy does: it must match the SNI or, without one, `verifyhost`. Without both,
+/// any name is accepted.
 #[derive(Clone, Debug)]
 struct Verifier {
-    /// `None`: everybody is good.
+    /// `None`: any certificate is accepted.
     trusted: Option<Arc<Trusted>>,
     /// `verifyhost`
     host: Option<String>,
@@ -546,8 +545,8 @@ impl Verifier {
         Ok(Self { trusted, host: tls.host.clone(), signatures })
     }
 
-    /// What the server signed. With `verify none` anybody may be there: the key, which the library may not know
-    /// (1,024 bits of RSA), proves nothing.
+    /// Verifies the server's handshake signature. With `verify none` it proves nothing and is skipped, because rustls
+    /// may not support the key (1,024-bit RSA).
     fn signature(
         &self,
         message: &[u8],
@@ -589,7 +588,7 @@ impl ServerCertVerifier for Verifier {
                 Ok(ServerCertVerified::assertion())
             }
             Some(name) => match IpAddr::from_str(name).ok() {
-                // Addresses stand among the alternative names by themselves.
+                // IP addresses are a separate type of alternative name.
                 Some(address) if !address.is_unspecified() => {
                     ParsedCertificate::try_from(end_entity)
                         .and_then(|parsed| verify_server_name(&parsed, &address.into()))
@@ -625,27 +624,27 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-/// Counts a connection with TLS, to a client or to a server, until it ends.
+/// Counts a TLS connection, to a client or a server, until it is dropped.
 #[derive(Debug)]
 pub struct Secured {
     /// `tune.ssl.maxrecord`, or what the client has asked for.
     pub(crate) record: Option<u16>,
 }
 
-/// How many [`Secured`] there are now.
+/// The number of open TLS connections.
 pub static SECURED: AtomicU32 = AtomicU32::new(0);
-/// How many there were since the start.
+/// The number of TLS connections since the start.
 pub static SECURED_EVER: AtomicU64 = AtomicU64::new(0);
 
 impl Secured {
-    /// One more.
+    /// Counts one more connection.
     pub(crate) fn begin() -> Self {
         SECURED.fetch_add(1, Ordering::Relaxed);
         SECURED_EVER.fetch_add(1, Ordering::Relaxed);
         Self { record: None }
     }
 
-    /// At most so many bytes of data go into one record.
+    /// Limits the bytes of data in one record.
     pub(crate) fn with_record(mut self, record: Option<u16>) -> Self {
         self.record = record;
         self
@@ -658,7 +657,7 @@ impl Drop for Secured {
     }
 }
 
-/// A connection after its handshake, and what expressions see of its session.
+/// A connection after its handshake, and its session data for sample fetches.
 type Established = (Box<TlsStream<Socket>>, Secured, Box<inputs::Tls>);
 
 #[cfg(test)]
@@ -667,7 +666,7 @@ mod tests {
 
     use super::*;
 
-    /// A login by NTLM for a WebSocket needs its connection again.
+    /// An NTLM login for a WebSocket must be able to reuse its connection.
     #[test]
     fn the_same_offer_has_the_same_connector() {
         let connector = connecting(&ClientTls::default()).unwrap();

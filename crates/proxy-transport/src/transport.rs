@@ -1,4 +1,4 @@
-//! Connections as the proxy sees them: TCP or unix sockets, plain or with TLS.
+//! A connection of any kind: a plain socket, TLS, a multiplexed stream, or QUIC.
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
@@ -19,13 +19,13 @@ use crate::tls::{self, Secured};
 /// A connection.
 #[derive(Debug)]
 pub enum Stream {
-    /// As it is.
+    /// Without TLS.
     Plain(Socket),
     /// Through TLS.
     Tls(Box<TlsStream<Socket>>, Secured),
-    /// One of many in a connection of HTTP/2 or HTTP/3, or a request of FastCGI.
+    /// An HTTP/2 or HTTP/3 stream, or a FastCGI request.
     Http2(Box<crate::mux::Stream>),
-    /// A connection of HTTP/3, which is nothing but its streams.
+    /// An HTTP/3 connection, which carries data only on its streams.
     #[cfg(feature = "http3")]
     Quic(Box<crate::quic::Connection>),
 }
@@ -57,8 +57,8 @@ impl Stream {
         Ok((Self::Tls(stream, secured), session))
     }
 
-    /// Before a connection to a server is reset: `close_notify`, if that goes at once. Without it servers report an error.
-    /// Any thread may do this, so it goes past the event loop.
+    /// Sends `close_notify`, if it does not block, before a server connection is reset. Without it servers report an
+    /// error. Any thread may do this, so it bypasses the event loop.
     pub fn notify_server(&mut self) {
         if let Self::Tls(stream, _) = self
             && let TlsStream::Client(stream) = &mut **stream
@@ -71,11 +71,12 @@ impl Stream {
         }
     }
 
-    /// Where nobody says or hears anything.
+    /// A connection on which every read and write fails.
     pub fn nowhere() -> Self {
         Self::Plain(Socket::disconnected())
     }
 
+    /// A connection on which nothing ever arrives, for requests that have no client.
     pub fn silent() -> Self {
         Self::Plain(Socket::silent())
     }
@@ -92,7 +93,7 @@ impl Stream {
         }
     }
 
-    /// To set options of the socket underneath, if it is this connection's own.
+    /// The socket underneath, for setting options, if it is this connection's own.
     pub fn options(&self) -> Option<socket2::SockRef<'_>> {
         self.socket()?.options()
     }
@@ -134,7 +135,7 @@ impl Stream {
         }
     }
 
-    /// Sees to it that everything is on its way.
+    /// Flushes the data that TLS has buffered.
     pub fn poll_flush(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Self::Plain(_) | Self::Http2(_) => Poll::Ready(Ok(())),
@@ -144,12 +145,12 @@ impl Stream {
         }
     }
 
-    /// Until nothing of it waits in the outbox any more.
+    /// Waits until the outbox holds none of its data.
     pub fn poll_sent(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.socket().map_or(Poll::Ready(Ok(())), |socket| socket.poll_sent(context))
     }
 
-    /// Tells the other side that nothing more will come.
+    /// Closes the sending direction.
     pub fn poll_close(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Self::Plain(socket) => Pin::new(socket).poll_shutdown(context),
@@ -163,10 +164,10 @@ impl Stream {
         }
     }
 
-    /// Sends all of it.
+    /// Sends and flushes all bytes.
     ///
     /// # Errors
-    /// The other side has gone.
+    /// The connection failed.
     pub async fn send(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             let sent = poll_fn(|context| self.poll_send(context, bytes, b"")).await?;
@@ -178,20 +179,20 @@ impl Stream {
     /// See [`Self::poll_close`].
     ///
     /// # Errors
-    /// The other side has gone.
+    /// The connection failed.
     pub async fn close(&mut self) -> io::Result<()> {
         poll_fn(|context| self.poll_close(context)).await
     }
 
-    /// Before a connection that has been quiet is dropped: the farewell of TLS, if that goes at once. Without it clients
-    /// take the end for an error.
+    /// Sends `close_notify`, if it does not block, before an idle connection is dropped. Without it clients treat the
+    /// close as an error.
     pub fn say_farewell(&mut self) {
         if let Self::Tls(..) = self {
             let _ = self.poll_close(&mut Context::from_waker(Waker::noop()));
         }
     }
 
-    /// The system sends only full packets until [`Self::uncork`]. `false`: it is no connection of TCP.
+    /// Makes the kernel send only full packets until [`Self::uncork`]. `false`: the connection is not TCP.
     pub fn cork(&mut self) -> bool {
         if let Self::Plain(socket) = self
             && socket.cork_if_fresh()
@@ -201,22 +202,22 @@ impl Stream {
         self.options().is_some_and(|socket| socket.set_tcp_cork(true).is_ok())
     }
 
-    /// Sends the rest together with the end, or has [`Self::close`] do so behind the farewell of TLS. To drop the
-    /// connection is not enough: if the peer has sent more, the system throws the rest away.
+    /// Sends the rest together with the FIN; with TLS, [`Self::close`] does so after `close_notify`. Dropping the
+    /// connection is not enough: if the peer has sent more, the kernel discards the rest.
     pub fn uncork(&mut self) {
         if let Self::Plain(_) = self {
             let _ = self.poll_close(&mut Context::from_waker(Waker::noop()));
         }
     }
 
-    /// Takes it over from the event loop of another thread.
+    /// Moves the connection from another thread's event loop to this one's.
     ///
     /// # Errors
-    /// This thread cannot wait for it.
+    /// It cannot be moved, or registered with this event loop.
     pub fn come_here(&mut self) -> io::Result<()> {
         match self {
             Self::Plain(socket) => socket.come_here(),
-            // The thread of its connection serves it as well.
+            // The driver keeps serving it from its own thread.
             Self::Http2(stream) if stream.is_waiting() => Ok(()),
             Self::Http2(_) => Err(io::ErrorKind::Unsupported.into()),
             #[cfg(feature = "http3")]
@@ -228,8 +229,8 @@ impl Stream {
         }
     }
 
-    /// The other side has neither closed it nor said anything, whatever an event loop knows by now. A late ticket
-    /// of TLS counts too: unread, it looks like an answer.
+    /// Whether the peer has neither closed nor sent anything, according to the kernel rather than the event loop. A
+    /// late TLS ticket counts too: unread, it looks like a response.
     pub fn is_silent(&self) -> bool {
         if let Self::Http2(stream) = self {
             return stream.is_waiting();
@@ -239,24 +240,25 @@ impl Stream {
         peeked.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
     }
 
-    /// It is plain TCP outside of the event loop, and keeps no bytes. A read that finds nothing would take it in.
+    /// Whether it is plain TCP outside the event loop, with no bytes pushed back. A read that finds nothing would
+    /// register it.
     pub fn is_fresh(&self) -> bool {
         matches!(self, Self::Plain(socket) if socket.is_fresh())
     }
 
-    /// Something has come that nobody has read, whatever an event loop knows by now.
+    /// Whether the socket has unread data, according to the kernel rather than the event loop.
     pub fn has_unread(&self) -> bool {
         let peek = |socket: socket2::SockRef<'_>| socket.peek(&mut [MaybeUninit::uninit()]);
         self.options().is_some_and(|socket| matches!(peek(socket), Ok(1..)))
     }
 
-    /// The other side has closed it, and everything that it sent was read.
+    /// Whether the peer has closed, and all its data has been read.
     pub fn is_closed_there(&self) -> bool {
         let peek = |socket: socket2::SockRef<'_>| socket.peek(&mut [MaybeUninit::uninit()]);
         self.options().is_none_or(|socket| matches!(peek(socket), Ok(0)))
     }
 
-    /// The client is known to be where it says that it is.
+    /// Whether the client's address is known not to be spoofed.
     pub fn is_proven(&self) -> bool {
         #[cfg(feature = "http3")]
         if let Self::Quic(connection) = self {
@@ -265,14 +267,14 @@ impl Stream {
         true
     }
 
-    /// The connection ends with a reset when it is dropped, so that its port is free at once.
+    /// Makes the connection end with a reset when it is dropped, so that its port is free at once.
     pub fn reset_on_drop(&self) {
         if let Some(options) = self.options() {
             sys::closing::by_reset(&*options);
         }
     }
 
-    /// The connection ends in this way when it is dropped.
+    /// Sets how the connection ends when it is dropped.
     pub fn end_on_drop(&self, ending: Disconnect) {
         let hops = match ending {
             Disconnect::Reset => return self.reset_on_drop(),
@@ -290,7 +292,7 @@ impl Stream {
             {
                 return;
             }
-            // The family has only one of them.
+            // Only one of these applies to the address family.
             let _ = socket.set_ttl_v4(hops);
             let _ = socket.set_unicast_hops_v6(hops);
         }

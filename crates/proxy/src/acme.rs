@@ -1,22 +1,22 @@
-//! Certificates that authorities make by ACME: each is tended by a task on a thread of its own, which never
-//! waits for traffic, and traffic never waits for it.
+//! ACME certificates and OCSP updates. Each certificate has a task on a dedicated thread, so that these tasks and
+//! traffic never wait for each other.
 //!
 //! ```text
-//!  Schedule ─► due ─► Order ◄─► authority        (crate `acme` decides, `client` asks)
-//!                      │  └─► challenges: pages and handshakes that any thread answers
+//!  Schedule ─► due ─► Order ◄─► CA        (crate `acme` decides, `client` sends)
+//!                      │  └─► challenges: HTTP responses and handshakes on any thread
 //!                      ▼
-//!               chain and key ─► Keeper: the disk    ─► the running configuration, as `commit ssl cert`
+//!               chain and key ─► CertificateWriter ─► the active configuration, as `commit ssl cert`
 //! ```
 //!
-//! | file | what |
+//! | file | job |
 //! |---|---|
-//! | `managed` | what is known of each certificate, for `acme status` |
-//! | `challenges` | what proves at the moment that a name is ours |
-//! | `client` | requests to an authority |
+//! | `managed` | the state of each certificate, for `acme status` |
+//! | `challenges` | pending challenges |
+//! | `client` | requests to a CA |
 //! | `addresses` | whether this machine has gained an address |
-//! | `nodes` | other nodes with the same address |
-//! | `renewer` | the course of one certificate |
-//! | `stapling` | what authorities say of certificates (OCSP), whoever has ordered them |
+//! | `nodes` | forwards challenges to other nodes with the same address |
+//! | `renewer` | the renewal task of one certificate |
+//! | `stapling` | OCSP updates, for certificates from any source |
 
 mod addresses;
 pub(crate) mod challenges;
@@ -44,34 +44,34 @@ use crate::running::Running;
 
 pub(crate) use self::managed::ManagedCertificates;
 
-/// Writes the files of certificates and accounts, which a proxy without privileges may not.
+/// Writes certificate and account key files, which an unprivileged proxy cannot do itself.
 pub trait Keeper: std::fmt::Debug + Send + Sync {
-    /// Puts this into a file that the configuration names for it.
+    /// Writes `pem` to a file that the configuration names for this purpose.
     ///
     /// # Errors
-    /// Why it is not there now.
+    /// The reason why the file was not written.
     fn keep(&self, file: &Path, pem: &str) -> Result<(), String>;
 }
 
-/// Seconds after 1970.
+/// The Unix time, in seconds.
 fn now() -> i64 {
     i64::try_from(sys::clock::unix_now().as_secs()).unwrap_or(i64::MAX)
 }
 
-/// The thread on which certificates are tended. It ends when this is dropped.
+/// The thread for ACME and OCSP updates. Dropping this stops it.
 #[derive(Debug)]
 pub(crate) struct Authorities(Background<Arc<World>>);
 
 impl Authorities {
-    /// Begins the thread, which tends nothing yet.
+    /// Starts the thread, without certificate tasks yet.
     ///
     /// # Errors
-    /// The system has no thread or no descriptors for it.
+    /// Out of threads or descriptors.
     pub(crate) fn start(
         running: Arc<dyn Running>,
         keeper: Option<Arc<dyn Keeper>>,
     ) -> io::Result<Self> {
-        // The runtime API may be asked about them before the thread runs.
+        // The runtime API may be queried for the certificates before the thread runs.
         let world = running.world();
         world.process.extension::<ManagedCertificates>().arrange(&world);
         let work = |mut received: mpsc::UnboundedReceiver<Arc<World>>| async move {
@@ -80,7 +80,7 @@ impl Authorities {
             let mut tended: BTreeMap<PathBuf, (Arc<ManagedCertificate>, AbortHandle)> =
                 BTreeMap::new();
             while let Some(mut world) = received.recv().await {
-                // One that came while a file was written has the certificate before.
+                // Skip to the newest generation: one queued during a file write has the previous certificate.
                 while let Ok(newer) = received.try_recv() {
                     world = newer;
                 }
@@ -104,7 +104,7 @@ impl Authorities {
         Background::start("acme", work).map(Self)
     }
 
-    /// From now on the certificates of this configuration are tended.
+    /// Manages the certificates of this generation from now on.
     pub(crate) fn follow(&self, world: &Arc<World>) {
         self.0.tell(Arc::clone(world));
     }

@@ -22,7 +22,7 @@ use crate::running::Running;
 
 pub(crate) const KINDS: [Kind; 3] = [Kind::Certificate, Kind::Authorities, Kind::Revocations];
 
-/// What a file is for.
+/// The kind of a PEM file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// `crt`
@@ -33,33 +33,32 @@ pub(crate) enum Kind {
     Revocations,
 }
 
-/// Files that are in no line of the configuration, of each [`Kind`].
+/// One store for each [`Kind`], with the files that the configuration does not reference.
 #[derive(Debug, Default)]
 pub(crate) struct Shelves([Shelf; 3]);
 
 #[derive(Debug, Default)]
 pub(crate) struct Shelf {
-    /// Files that clients have brought, and those of lines that clients have removed: they stay when
-    /// nobody uses them any more.
+    /// Files that API clients created, or whose configuration lines they removed. They are kept although unused.
     pub(crate) unused: BTreeMap<String, Arc<[u8]>>,
     /// The OCSP responses of such certificates.
     pub(crate) responses: BTreeMap<String, Option<Arc<[u8]>>>,
-    /// `ocsp-update` of certificates whose lines clients have removed.
+    /// The `ocsp-update` setting of certificates whose lines API clients removed.
     pub(crate) ocsp_updates: BTreeMap<String, bool>,
-    /// What is to replace files (`set`), until `commit` or `abort`. Whoever began one and died holds up nobody who
-    /// replaces another file.
+    /// Replacements staged by `set`, until `commit` or `abort`. There is one per file, so an abandoned transaction does
+    /// not block other files.
     pub(crate) drafts: BTreeMap<String, Draft>,
 }
 
 #[derive(Debug)]
 pub(crate) struct Draft {
     pub(crate) pem: Arc<[u8]>,
-    /// What its authority says of the certificate, if that is new too (`set ssl cert ….ocsp`).
+    /// The OCSP response, if one was staged too (`set ssl cert ….ocsp`).
     pub(crate) response: Option<Arc<[u8]>>,
 }
 
 impl Shelf {
-    /// Begins to replace a file, or goes on with that.
+    /// Starts or continues a transaction on a file. Returns its draft and `created` or `updated`.
     pub(crate) fn draft(&mut self, path: &str, pem: Arc<[u8]>) -> (&mut Draft, &'static str) {
         let done = if self.drafts.contains_key(path) { "updated" } else { "created" };
         let new = || Draft { pem, response: None };
@@ -68,7 +67,7 @@ impl Shelf {
 }
 
 impl Shelves {
-    /// Locks those of the process.
+    /// Locks the stores of the process.
     pub(crate) fn lock(process: &Process) -> MutexGuard<'_, Self> {
         lock(process.extension())
     }
@@ -78,9 +77,9 @@ impl Shelves {
     }
 }
 
-/// How answers call a file.
+/// How responses refer to a kind of file.
 pub(crate) struct Words {
-    /// `new ssl ca-file`
+    /// The keyword in commands, such as `ca-file` in `new ssl ca-file`.
     pub(crate) command: &'static str,
     pub(crate) plain: &'static str,
     pub(crate) transaction: &'static str,
@@ -101,7 +100,7 @@ impl Kind {
         }
     }
 
-    /// Whether there is such a thing in it.
+    /// Whether `pem` contains an object of this kind.
     pub(crate) fn reads(self, pem: &[u8]) -> bool {
         match self {
             Self::Revocations => CertificateRevocationListDer::pem_slice_iter(pem).next(),
@@ -202,7 +201,7 @@ pub fn revocation_lists(config: &Config) -> Vec<LoadedList> {
     all
 }
 
-/// A place to read a line of a client in: it finds the files that are known here, and no others.
+/// An in-memory file system for parsing a line from an API client. It holds only the files that are already loaded.
 pub(crate) fn library(config: &Config, shelves: &mut Shelves) -> Memory {
     let mut library = Memory::new();
     for kind in KINDS {
@@ -214,14 +213,15 @@ pub(crate) fn library(config: &Config, shelves: &mut Shelves) -> Memory {
     library
 }
 
-/// What a certificate holds now. [`library`] does not tell it where the same file is a `ca-file` too: each of the two
-/// is replaced by itself.
+/// The current content of a certificate. [`memory_files`] cannot provide it if the same path is also a `ca-file`,
+/// because the two are replaced independently.
 pub(crate) fn current(config: &Config, shelves: &mut Shelves, path: &str) -> Option<Arc<[u8]>> {
     let pem = used(config, Kind::Certificate).remove(path);
     pem.or_else(|| shelves.of(Kind::Certificate).unused.get(path).cloned())
 }
 
-/// What stands before such a line, so that it means the same files as in the configuration.
+/// A `global` section with `crt-base` and `ca-base`, so that paths in an API client's line resolve as in the
+/// configuration.
 pub(crate) fn bases(global: &Global) -> String {
     let all = [("crt-base", &global.certificate_folder), ("ca-base", &global.authority_folder)];
     let lines = all.into_iter().filter_map(|(word, folder)| {
@@ -230,7 +230,7 @@ pub(crate) fn bases(global: &Global) -> String {
     format!("global\n{}", lines.collect::<String>())
 }
 
-/// The files of a server outlive it.
+/// Keeps the TLS files of a server that is being deleted.
 pub(crate) fn keep(server: &Server, shelves: &mut Shelves) {
     let Some(tls) = &server.tls else { return };
     for kind in KINDS {
@@ -240,7 +240,8 @@ pub(crate) fn keep(server: &Server, shelves: &mut Shelves) {
     }
 }
 
-/// So do those that the options of a line of a `crt-list` name: to change a line, one deletes it and adds it again.
+/// Keeps the files named by the options of a `crt-list` line, because a line is changed by deleting it and adding it
+/// again.
 pub(crate) fn keep_named(line: &Certificate, shelves: &mut Shelves) {
     let Some(own) = &line.settings else { return };
     let authorities =
@@ -251,7 +252,7 @@ pub(crate) fn keep_named(line: &Certificate, shelves: &mut Shelves) {
     }
 }
 
-/// Gives all lines that name a file another content. Returns how many there are.
+/// Replaces the content of a file in all lines that reference it. Returns the number of references.
 pub(crate) fn replace(config: &mut Config, kind: Kind, path: &str, pem: &Arc<[u8]>) -> usize {
     let file = |file: &mut Option<PemFile>| {
         if let Some(file) = file.as_mut().filter(|file| *file.path == *path) {
@@ -337,13 +338,13 @@ pub(crate) fn replace(config: &mut Config, kind: Kind, path: &str, pem: &Arc<[u8
     count
 }
 
-/// Gives all lines whose certificate an authority makes for this file the new one.
+/// Installs a newly issued ACME certificate in all lines that use `file`.
 ///
 /// # Errors
-/// It cannot be used.
+/// The certificate cannot be used.
 pub(crate) fn install(proxy: &dyn Running, file: &Path, pem: &str) -> Result<(), String> {
     let pem = Arc::from(pem.as_bytes());
-    // A line that was removed may come back.
+    // A removed line may be added again.
     let world = proxy.world();
     let mut shelves = Shelves::lock(&world.process);
     let shelf = shelves.of(Kind::Certificate);
@@ -356,18 +357,19 @@ pub(crate) fn install(proxy: &dyn Running, file: &Path, pem: &str) -> Result<(),
     }
     drop(shelves);
     proxy.amend(&mut |config| {
-        // Lines may have several names for it: by a `crt-store`, or with a slash more.
+        // Lines may refer to the file by several names: through a `crt-store`, or with an extra slash.
         let name = |it: &Certificate| it.path.to_string_lossy().into_owned();
         let names: BTreeSet<_> = in_use(config, file).map(name).collect();
         for name in &names {
             replace(config, Kind::Certificate, name, &pem);
         }
-        // What the authority said of the old one does not fit the new one.
+        // The old OCSP response does not apply to the new certificate.
         ocsp::replace(config, None, |it| names.contains(&name(it)));
     })
 }
 
-/// The certificate of this file on all `bind` and `server` lines, also on those that only name it or its folder.
+/// The uses of this certificate file on all `bind` and `server` lines, including lines that only name the file or its
+/// directory.
 pub(crate) fn in_use<'a>(
     config: &'a Config,
     file: &'a Path,

@@ -1,20 +1,17 @@
-//! Health: checks of servers, their agents, and everything that follows when a server goes up or down.
+//! Health checks, agent checks and slow start.
 //!
-//! Checks run on a thread of their own, so that they never wait for traffic, and traffic never waits for
-//! them. What they find goes through [`tell`], as do operators' orders and errors in traffic: there the
-//! health of the server decides, and the choice of servers, sessions and the log follow.
+//! Checks run on their own thread, so that checks and traffic never wait for each other. Their results go to
+//! `proxy_core::state::health`, as do operators' commands and traffic errors. There the server's health state is
+//! decided, and server selection, sessions and the log follow.
 //!
-//! | file | what |
+//! | file | job |
 //! |---|---|
-//! | `duty` | who is checked, after each change of the configuration |
+//! | `tasks` | starts and stops tasks for each generation |
 //! | `schedule` | when checks run |
 //! | `subject` | one check of one server |
-//! | `link` | its connection, and how long it may take |
+//! | `connection` | the connection of a check, and its deadline |
 //! | `script`, `expect`, `request`, `response` | `tcp-check` and `http-check` |
-//! | `external`, `agent` | commands and agents |
-//! | `names`, `tally` | servers whose names are followed by DNS, and what is counted of name servers |
-//! | `effect` | what follows |
-//! | `record` | what statistics show |
+//! | `external`, `agent` | `external-check` and `agent-check` |
 
 mod agent;
 mod duty;
@@ -52,23 +49,23 @@ use self::subject::Subject;
 
 pub(crate) use self::duty::follow_tracked;
 
-/// How often servers in a slow start get more.
+/// How often the share of a server in slow start is raised.
 const WARMER: Duration = Duration::from_millis(500);
 
-/// The thread of all checks. They end when this is dropped.
+/// The thread that runs all checks. Dropping this stops them.
 #[derive(Debug)]
 pub struct Checks(Background<Arc<World>>);
 
 impl Checks {
-    /// Begins a thread that checks nobody yet.
+    /// Starts the thread, without any checks yet.
     ///
     /// # Errors
-    /// The system has no thread or no descriptors for it.
+    /// Out of threads or descriptors.
     pub fn start() -> io::Result<Self> {
         let work = |mut received: mpsc::UnboundedReceiver<Arc<World>>| async move {
             let mut duties = Duties::new();
             while let Some(mut world) = received.recv().await {
-                // Orders come one after the other: only the last one counts.
+                // Of several queued generations only the last one counts.
                 while let Ok(later) = received.try_recv() {
                     world = later;
                 }
@@ -78,13 +75,13 @@ impl Checks {
         Background::start("health", work).map(Self)
     }
 
-    /// From now on the servers of this configuration are checked: after a reload at once, else when it is due.
+    /// Checks the servers of this generation from now on: at once after a reload, otherwise when due.
     pub fn follow(&self, world: Arc<World>) {
         self.0.tell(world);
     }
 }
 
-/// Checks a server as long as it is the same.
+/// Checks a server periodically until it is removed or changed.
 async fn follow_server(mut subject: Subject, reaper: Rc<ChildReaper>) {
     while subject.renew() {
         let checks = Arc::clone(&subject.server.checks);
@@ -94,17 +91,18 @@ async fn follow_server(mut subject: Subject, reaper: Rc<ChildReaper>) {
             let mut first_at = subject.server.address();
             let verdict = loop {
                 let lost = clock::lost();
-                // On the heap: most servers wait for their next check, and hold no room for it.
+                // Boxed, so that the many tasks that wait for their next check stay small.
                 let check = Box::pin(subject.check(&reaper));
                 let verdict = during(&checks.checking, check).await;
                 clock::tick();
-                // The machine that it has left does not count. Only once: a name may move all the time.
+                // A result for the server's previous address does not count. Retry only once: a name may move all the
+                // time.
                 let has_moved =
                     first_at.take().zip(subject.server.address()).is_some_and(|(a, b)| a != b);
                 if has_moved && lock(&subject.server.health).has_chance() {
                     continue;
                 }
-                // If we stood still meanwhile, the server may have answered in time.
+                // If this process was stalled meanwhile, the server may have responded in time.
                 let is_fair = clock::lost() == lost && !has_moved;
                 if is_fair || verdict.status.outcome() != Some(Outcome::Failed) {
                     break verdict;
@@ -126,8 +124,8 @@ async fn follow_server(mut subject: Subject, reaper: Rc<ChildReaper>) {
     }
 }
 
-/// Waits until `next`, or less long if there is reason to doubt the server. One that gets a chance meanwhile
-/// waits no longer.
+/// Waits until `next`, or at most `fastinter` once the server is suspect. A server whose next check alone decides its
+/// state (`has_chance`) is checked at once.
 async fn wait_for_check(server: &ServerState, next: Instant) {
     if timeout_at(next, server.checks.soon.notified()).await.is_ok()
         && !lock(&server.health).has_chance()
@@ -139,7 +137,7 @@ async fn wait_for_check(server: &ServerState, next: Instant) {
     }
 }
 
-/// A check ended.
+/// Records the result of a health check.
 fn checked(subject: &Subject, verdict: Verdict) {
     let server = &*subject.server;
     let was_put_off =
@@ -163,7 +161,7 @@ fn checked(subject: &Subject, verdict: Verdict) {
     report(subject, "Health", &verdict, before, Event::Check(outcome));
 }
 
-/// Asks a server's agent as long as it is the same.
+/// Queries a server's agent periodically until the server is removed or changed.
 async fn follow_agent(mut subject: Subject, agent: Agent) {
     while subject.renew() {
         let checks = Arc::clone(&subject.server.checks);
@@ -184,7 +182,7 @@ async fn follow_agent(mut subject: Subject, agent: Agent) {
     }
 }
 
-/// Passes on what was found.
+/// Passes a result to the server's health state.
 fn report(
     subject: &Subject,
     kind: &'static str,
@@ -200,7 +198,7 @@ fn report(
     happen(&subject.world, &subject.proxy, &subject.server, event, &why);
 }
 
-/// Shows that something is under way as long as it is.
+/// Sets `flag` while `work` runs.
 async fn during<T>(flag: &AtomicBool, work: impl Future<Output = T>) -> T {
     struct Shown<'a>(&'a AtomicBool);
     impl Drop for Shown<'_> {
@@ -213,7 +211,7 @@ async fn during<T>(flag: &AtomicBool, work: impl Future<Output = T>) -> T {
     work.await
 }
 
-/// `slowstart`: servers that are back get more and more.
+/// `slowstart`: gradually raises the share of servers that have come back.
 async fn warm_up(mut world: Arc<World>) {
     let starts = |server: &ServerState| {
         server.config.slow_start.is_some() && lock(&server.health).state() == State::Starting

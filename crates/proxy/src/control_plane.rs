@@ -114,7 +114,7 @@ impl Observer for Plane {
     }
 }
 
-/// A process with a control plane, as it starts.
+/// Creates the initial process state, with a control plane.
 pub fn new_process() -> Process {
     Process::new(Some(&Plane))
 }

@@ -1,8 +1,8 @@
-//! Servers whose names are followed by DNS (`resolvers`): they move with the answers, and are out of
-//! service as long as there is none for them.
+//! Runtime DNS resolution (`resolvers`). Servers follow the addresses of their names, and are out of service while they
+//! have none.
 //!
-//! Servers of a backend with the same name (`server-template`) share its addresses, one for each. A name
-//! that begins with `_` is one of SRV records, which give port and weight too.
+//! Servers of a backend with the same name (`server-template`) get one of its addresses each. A name that starts with
+//! `_` refers to SRV records, which also give port and weight.
 
 mod awaited;
 mod client;
@@ -51,19 +51,19 @@ pub(super) use self::lookup::Lookups;
 /// Targets of SRV records that are looked up at the same time. An answer has room for about 3,000.
 const TARGETS_AT_ONCE: usize = 32;
 
-/// One place that a name leads to.
+/// One address that a name resolves to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Answer {
     /// The host that an SRV record names.
     host: Option<Arc<str>>,
     ip: IpAddr,
-    /// From an SRV record, with a weight up to 256.
+    /// Port and weight (up to 256) from an SRV record.
     service: Option<(u16, u32)>,
 }
 
 impl Answer {
-    /// Where it stands among others. Name servers turn their order round, but all nodes, and the next process, are to mean
-    /// the same machine by a server. The order is HAProxy's: by a hash of the data as it is sent, seeded with its type.
+    /// The sort key. Name servers rotate their records, but a server must mean the same machine on all nodes and in the
+    /// next process. The order is HAProxy's: a hash of the wire data, seeded with the record type.
     fn rank(&self) -> (u32, Option<(u16, u32)>) {
         let label = |text: &str| [&[text.len() as u8], text.as_bytes()].concat();
         let (data, kind) = match (&self.host, self.ip) {
@@ -84,29 +84,29 @@ impl Answer {
         self.ip == at.ip() && self.service.is_none_or(|(port, _)| port == at.port())
     }
 
-    /// Whether it means the machine that was there: by its host, or by its address.
+    /// Whether this is the same machine, by host name or by address.
     fn means(&self, host: Option<&str>, at: SocketAddr) -> bool {
         self.leads_to(at) || self.is_record(host, at.port())
     }
 }
 
-/// A record, before it is known whether its place can be had.
+/// A record whose target may have failed to resolve.
 #[derive(Clone, Debug)]
 struct Record {
     /// The host that an SRV record names.
     target: String,
-    /// The best one first.
+    /// The addresses, best first.
     ips: Result<Vec<IpAddr>, Trouble>,
     /// See [`Answer::service`].
     service: Option<(u16, u32)>,
 }
 
-/// Hosts that SRV records name: their addresses, and when they were last answered.
+/// SRV targets: their addresses, and when they last resolved.
 #[derive(Debug, Default)]
 struct Targets(HashMap<String, (IpAddr, Millis)>);
 
 impl Targets {
-    /// Where the hosts of these servers are, by a state file or from before a reload.
+    /// The current addresses of these servers' targets, from a state file or from before a reload.
     fn of(servers: &[Arc<ServerState>], now: Millis) -> Self {
         let known = servers.iter().filter_map(|server| {
             let host = lock(&server.target).clone()?;
@@ -115,8 +115,8 @@ impl Targets {
         Self(known.collect())
     }
 
-    /// The places of these records. A host that is not answered just now is where it was, for as long as `hold`
-    /// says. Of several addresses one in `nets` counts, and it leaves none for another that is no better.
+    /// Picks an address for each record. A target that fails to resolve keeps its address for as long as `hold` says.
+    /// Among several addresses one in `nets` is preferred, and the current one is only left for a better one.
     fn locate(
         &mut self,
         records: Vec<Record>,
@@ -148,27 +148,27 @@ impl Targets {
     }
 }
 
-/// Why there is no answer.
+/// Why a name did not resolve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Trouble {
     /// The name does not exist.
     NoName,
-    /// It has no record of the kind.
+    /// The name has no record of this type.
     NoRecord,
     Refused,
     Timeout,
-    /// We have no descriptor, memory or port for the question.
+    /// No descriptor, memory or port was available for the query.
     Unasked,
     Other,
 }
 
 impl Trouble {
-    /// The name server knows that there is nothing.
+    /// Whether this is a negative response: the name or the record does not exist.
     fn is_denial(self) -> bool {
         matches!(self, Self::NoName | Self::NoRecord)
     }
 
-    /// How long what was known before still counts.
+    /// How long the previous result stays valid after this error.
     fn hold(self, hold: &Hold) -> Duration {
         match self {
             Self::NoName => hold.nx,
@@ -179,7 +179,7 @@ impl Trouble {
         }
     }
 
-    /// As HAProxy's log says it.
+    /// The text in HAProxy's log.
     fn text(self) -> &'static str {
         match self {
             Self::NoName => "DNS NX status",
@@ -193,9 +193,9 @@ impl Trouble {
 /// What the servers of a name prefer (`resolve-prefer`).
 #[derive(Clone, Copy, Debug)]
 struct Families {
-    /// The first of them.
+    /// The preference of the first server.
     order: Order,
-    /// Another one prefers the other family.
+    /// Another server prefers the other family.
     both: bool,
 }
 
@@ -208,7 +208,7 @@ impl Families {
     }
 }
 
-/// The families that are asked for, the preferred one first: `true` is IPv4.
+/// The families to query, the preferred one first: `true` is IPv4.
 type Order = &'static [bool];
 
 fn order(section: &Resolvers, ipv4_first: bool) -> Order {
@@ -226,12 +226,12 @@ pub(super) struct Group {
     proxy: Arc<ProxyState>,
     name: String,
     section: Resolvers,
-    /// Answers of late, and when they last came: `hold obsolete` keeps them for a while.
+    /// Recent addresses and when they were last returned. `hold obsolete` keeps them for a while.
     seen: Vec<(Answer, Instant)>,
     targets: Targets,
 }
 
-/// All names of a configuration that are to be followed.
+/// The groups of all names that a generation resolves at run time.
 pub(super) fn groups(world: &Arc<World>) -> Vec<Group> {
     let mut all = Vec::new();
     for proxy in world.proxies.iter().filter(|proxy| !proxy.config.disabled) {
@@ -259,22 +259,22 @@ pub(super) fn groups(world: &Arc<World>) -> Vec<Group> {
 }
 
 impl Group {
-    /// The backend that it is of.
+    /// The name of the group's backend.
     pub(super) fn backend(&self) -> Arc<str> {
         Arc::clone(&self.proxy.config.name)
     }
 
-    /// The name that it follows.
+    /// The DNS name to resolve.
     pub(super) fn name(&self) -> &str {
         &self.name
     }
 
-    /// Whom it asks.
+    /// The `resolvers` section to query.
     pub(super) fn section(&self) -> &Resolvers {
         &self.section
     }
 
-    /// The servers of that name in the configuration in force.
+    /// The servers with this name in the active generation.
     fn servers(&mut self) -> Vec<Arc<ServerState>> {
         if let Some(world) = self.world.process.newer(&self.world) {
             if let Some(proxy) = world.backend(&self.proxy.config.name) {
@@ -288,7 +288,7 @@ impl Group {
         self.proxy.servers.iter().filter(is_mine).cloned().collect()
     }
 
-    /// Asks again and again. `changed` rings when there is another configuration.
+    /// Resolves the name periodically. `changed` is notified when there is a new generation.
     pub(super) async fn follow(mut self, lookups: Rc<Lookups>, changed: Rc<Notify>) {
         let lookup = match lookups.of(&self.world.process, &self.section, &self.name) {
             Ok(lookup) => lookup,
@@ -299,7 +299,7 @@ impl Group {
         };
         let (mut good, mut known) = (clock::tick(), None);
         self.targets = Targets::of(&self.servers(), good);
-        // The configuration in which the last round left all of them without an address.
+        // The configuration in which the last round left all servers without an address.
         let mut lost_in: Option<u64> = None;
         let are_lost = |all: &[Arc<ServerState>]| all.iter().all(|it| it.address().is_none());
         loop {
@@ -311,7 +311,7 @@ impl Group {
             if !self.world.config.resolvers.contains(&self.section) {
                 return;
             }
-            // `hold` begins anew for an address that a reload has brought.
+            // `hold` restarts for an address that came with a reload.
             if lost_in.is_some_and(|loaded| loaded != self.world.loaded) && !are_lost(&servers) {
                 good = clock::tick();
             }
@@ -327,7 +327,7 @@ impl Group {
                     if clock::tick() - good
                         >= clock::span(Some(trouble.hold(&self.section.hold))) =>
                 {
-                    // `hold obsolete` must not bring them back with the next answer.
+                    // `hold obsolete` must not bring the addresses back with the next response.
                     self.seen.clear();
                     servers
                         .iter()
@@ -340,7 +340,7 @@ impl Group {
         }
     }
 
-    /// Adds answers that are missing only since a short time.
+    /// Adds the addresses that have been missing for less than `hold obsolete`.
     fn remember(&mut self, answers: Vec<Answer>, now: Instant) -> Vec<Answer> {
         let hold = self.section.hold.obsolete;
         let fresh = |old: &Answer| {
@@ -354,14 +354,15 @@ impl Group {
         all
     }
 
-    /// Gives each server a place.
+    /// Assigns an address to each server.
     fn assign(&self, servers: &[Arc<ServerState>], answers: &[Answer]) {
-        // A new SRV record is another machine. Health and sessions of one that is gone end, and its server is the last to
-        // get a new one: so the backend is not empty in between.
+        // A new SRV record is a different machine. The health state and sessions of a removed one end, and its server
+        // is the last to be reassigned, so that the backend is not empty in between.
         let (gone, mut servers): (Vec<_>, Vec<_>) =
             servers.iter().cloned().partition(|it| is_gone(it, answers));
         if is_service(&self.name) {
-            // Orders and clients of a machine that has left stay with its server: the one that is free longest goes first.
+            // Overrides and clients of a removed machine stay with its server, so the server that has been free longest
+            // is used first.
             servers.sort_by_cached_key(|it| {
                 let is_free = it.address().is_none();
                 let health = lock(&it.health);
@@ -390,7 +391,7 @@ impl Group {
                 None => self.lose(server, "No IP for server", true),
             }
         }
-        // Weights alone may have begun or ended an outage.
+        // Weights alone may have started or ended an outage.
         if is_service(&self.name) {
             align_backend(&self.world, &self.proxy, true);
         }
@@ -419,7 +420,7 @@ impl Group {
                 let usual = server.config.weight;
                 let was_emptied =
                     server.checks.is_emptied_by_record.swap(weight == 0, Ordering::Relaxed);
-                // A weight that is refused ends the 0 of a record, but not that of an operator or an agent.
+                // A rejected weight still clears a 0 set by a record, but not one set by an operator or an agent.
                 if pool.takes_weight(weight, usual) {
                     pool.set_weight(place, weight);
                 } else if was_emptied {
@@ -455,7 +456,8 @@ impl Group {
         }
     }
 
-    /// `is_answer`: name servers have said that there is no address; else they have failed.
+    /// Takes a server's address away. `is_negative_response`: the name servers reported that there is none, rather than
+    /// failing.
     fn lose(&self, server: &ServerState, reason: &str, is_answer: bool) {
         *lock(&server.resolution) = is_answer.then_some(Resolution::Nowhere);
         server.last_port.store(server.port(), Ordering::Relaxed);
@@ -465,8 +467,8 @@ impl Group {
         tell(&self.world, &self.proxy, server, Event::Resolved(false), reason);
     }
 
-    /// Waits until the next question is due, or its servers are other ones than these: new ones need an address now.
-    /// While one may have moved, it waits only until the last answer is older than `hold valid`.
+    /// Waits until the next query is due or the group's servers differ from `known`, since new ones need an address
+    /// now. While a server may have moved, waits only until the last response is older than `hold valid`.
     pub(super) async fn pause(
         &mut self,
         due: Instant,
@@ -497,15 +499,15 @@ fn is_gone(server: &ServerState, answers: &[Answer]) -> bool {
     !answers.iter().any(|answer| answer.means(Some(&host), at))
 }
 
-/// A name that one name server is asked for.
+/// The resolution of a name through one name server.
 struct Question {
     name: String,
     families: Families,
     source: Source,
-    /// The other name servers of the section, and how long they are waited for.
+    /// The other name servers of the section. They are awaited for `timeout`.
     others: Rc<[Rc<Client>]>,
     patience: Duration,
-    /// Hosts that are not waited for: see [`silent`].
+    /// Hosts that are not waited for: see [`unanswered`].
     silent: HashSet<String>,
 }
 
@@ -538,7 +540,7 @@ impl Question {
         for some in services.chunks(TARGETS_AT_ONCE) {
             let mut lookups = JoinSet::new();
             for service in some {
-                // 0 takes a service out, unless all have it: then there are no weights.
+                // Weight 0 disables a target, unless all have it: then there are no weights.
                 let weight = if weighs { u32::from(service.weight).div_ceil(256) } else { 1 };
                 let told = told_addresses(&found.additionals, &service.target, order);
                 let service = (service.port, weight, service.target.to_ascii());
@@ -557,7 +559,7 @@ impl Question {
                             found => found,
                         },
                     };
-                    // The same one stands for a host in whatever order they come, and IPv4 goes first.
+                    // Sort, so that a host gets the same address whatever the response order, IPv4 first.
                     let ips = ips.map(|ips| BTreeSet::from_iter(ips).into_iter().collect());
                     Record { target, ips, service: Some((port, weight)) }
                 });
@@ -565,8 +567,8 @@ impl Question {
             all.extend(lookups.join_all().await);
         }
         match all.iter().find_map(|record| record.ips.as_ref().err().copied()) {
-            // Without any address it is no answer: another name server may know more, and what is known stays for a
-            // while.
+            // Without any address the result is an error: another name server may know more, and the previous result is
+            // held for a while.
             Some(trouble) if all.iter().all(|record| record.ips.is_err()) => Err(trouble),
             _ => Ok(all),
         }
@@ -589,8 +591,8 @@ async fn ask_others(
     timeout(patience, first_answer(questions, patience, patience / 2, is_poor)).await.ok()?.ok()
 }
 
-/// The addresses of a host that came with the SRV records: then nobody need ask for them. HAProxy takes the first
-/// one whatever is preferred, and name servers put IPv4 first.
+/// The addresses of a host in the additional section, which save a query. HAProxy takes the first one regardless of
+/// preference, and name servers put IPv4 first.
 fn told_addresses(additionals: &[rr::Record], host: &Name, order: Order) -> Vec<IpAddr> {
     let records = additionals.iter().filter(|record| record.name == *host);
     let addresses = records.filter_map(|record| record.data.ip_addr());
@@ -607,19 +609,19 @@ async fn addresses(resolver: &Client, order: &[bool], name: &str) -> Result<Vec<
         if all.is_empty() { Err(Trouble::NoName) } else { Ok(all) }
     };
     let (why, other) = match (ask(order[0]).await, order.get(1)) {
-        // Silence does not say that it has none.
+        // A timeout does not show that this family has no address.
         (Err(why @ (Trouble::Timeout | Trouble::Unasked)), _) => return Err(why),
         (Err(why), Some(other)) => (why, *other),
         (first, _) => return first,
     };
     match ask(other).await {
-        // That one family does not exist says nothing if the other was not answered.
+        // A negative response for one family proves nothing if the query for the other failed.
         Err(_) if !why.is_denial() => Err(why),
         second => second,
     }
 }
 
-/// Asks the name servers of a section for an address (`do-resolve`).
+/// Resolves a name to one address through a section (`do-resolve`).
 pub(crate) async fn look_up(section: &Resolvers, ipv4_first: bool, name: &str) -> Option<IpAddr> {
     ask_all(section, ipv4_first, name).await.first().copied()
 }
@@ -632,9 +634,9 @@ pub(crate) async fn look_up_host(section: &Resolvers, ipv4_first: bool, host: &s
     }
 }
 
-/// The addresses of a host. The system's `/etc/hosts` goes first. The section is asked alone if it was chosen for this,
-/// or if `chroot` has taken the system's files away.
-/// Without `ipv4_first` the system has its own order, and name servers are asked for IPv4 first.
+/// The addresses of a host. The system's `/etc/hosts` takes precedence. Only the section is queried if it was
+/// explicitly chosen, or if `chroot` hides the system's files. Without `ipv4_first` the system uses its own order, and
+/// name servers are queried for IPv4 first.
 pub(crate) async fn look_up_anywhere(
     asker: hosts::Asker,
     section: Option<&Resolvers>,
@@ -660,14 +662,13 @@ pub(crate) async fn look_up_anywhere(
     addresses
 }
 
-/// Whether IPv4 is preferred, and these have none: then IPv6 may well be out of reach.
+/// Whether IPv4 is preferred but missing from `ips`. IPv6 may well be unreachable then.
 fn lacks_ipv4(order: Order, ips: &[IpAddr]) -> bool {
     order[0] && !ips.iter().any(IpAddr::is_ipv4)
 }
 
-/// The first good answer of name servers that were asked at once. When one has said that there is no such name, the
-/// others have `patience` to know better: a silent one is not waited for to the end. After an answer that `is_poor` they
-/// have `grace`.
+/// The first good response of concurrent queries. After a negative response the other name servers get `max_wait` to do
+/// better, so an unresponsive one is not awaited to the end. After a response that `is_incomplete` they get `grace`.
 async fn first_answer<T: 'static>(
     mut questions: JoinSet<Result<T, Trouble>>,
     patience: Duration,
@@ -679,7 +680,7 @@ async fn first_answer<T: 'static>(
         match answer.unwrap_or(Err(Trouble::Other)) {
             Ok(found) if is_poor(&found) => poor = poor.or(Some(found)),
             Ok(found) => return Ok(found),
-            // What another one has answered says more.
+            // Any other name server's response is more informative.
             Err(Trouble::Timeout) => {}
             Err(Trouble::Unasked) if trouble != Trouble::Timeout => {}
             Err(why) => trouble = why,
@@ -693,7 +694,7 @@ async fn first_answer<T: 'static>(
     poor.ok_or(trouble)
 }
 
-/// TXT records of a name, from the first name server of a section that answers.
+/// The TXT records of a name, from the first name server of the section that responds.
 pub(crate) async fn texts(section: &Resolvers, name: &str) -> Vec<String> {
     for server in &section.servers {
         let Ok(resolver) = Client::new(section, server) else { continue };
@@ -712,7 +713,7 @@ pub(crate) async fn texts(section: &Resolvers, name: &str) -> Vec<String> {
     Vec::new()
 }
 
-/// Whether a server's name is followed by this section.
+/// The server's DNS name, if this section resolves it.
 pub(super) fn follows<'a>(server: &'a Server, section: &str) -> Option<&'a str> {
     match (&server.resolvers, &server.address.host) {
         (Some(own), Host::Name(name, _)) if own == section => Some(name),
@@ -720,10 +721,10 @@ pub(super) fn follows<'a>(server: &'a Server, section: &str) -> Option<&'a str> 
     }
 }
 
-/// During a long pause the results of checks are looked at so often.
+/// How often check results are polled during a long wait between queries.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// Whether the last check of one of them got no connection. It still counts where the name has been lost since.
+/// Whether the last check of any server failed to connect. That still counts if the name has stopped resolving since.
 fn may_have_moved(servers: &[Arc<ServerState>]) -> bool {
     let is_lost = servers.iter().all(|it| it.address().is_none());
     servers.iter().any(|server| {

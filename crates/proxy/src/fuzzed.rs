@@ -1,4 +1,4 @@
-//! What the fuzz targets of the proxy do, over their seeds.
+//! Runs the proxy's fuzz targets over their seeds.
 
 #[path = "../../../fuzz/src/over_seeds.rs"]
 mod over_seeds;

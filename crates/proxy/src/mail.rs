@@ -1,4 +1,4 @@
-//! `email-alert`: what happens to servers is written to people, by a thread for each mailer.
+//! `email-alert`: sends e-mails about server state changes, on one thread per mailer.
 
 use std::collections::HashMap;
 use std::io::{self, BufRead as _, BufReader, Write as _};
@@ -15,20 +15,20 @@ use proxy_io::lock::lock;
 use proxy_transport::sockopt::leave_from;
 use socket2::{Domain, SockRef, Socket, Type};
 
-/// More letters than this do not wait for a mailer. A machine that fails may be a server of hundreds of backends.
+/// Maximum number of e-mails queued for a mailer. A failing machine may be a server in hundreds of backends.
 const WAITING: usize = 10_000;
 
-/// The ways to the threads that send letters, by mailer: one that is silent holds up nobody else, nor the one that a
-/// reload puts in its place. A thread begins with its first letter.
+/// The queue of each mailer's thread. An unresponsive mailer blocks neither the others nor its replacement after a
+/// reload. A thread starts with its first e-mail.
 #[derive(Debug, Default)]
 pub(crate) struct MailQueue(Mutex<HashMap<SocketAddr, Option<SyncSender<Box<Letter>>>>>);
 
-/// A letter and who takes it.
+/// An e-mail and the mailer that gets it.
 #[derive(Debug)]
 struct Letter {
     mailer: String,
     timeout: Duration,
-    /// `source` of the backend: a mailer may take letters from that address only.
+    /// The backend's `source`: a mailer may accept mail from that address only.
     source: Option<Source>,
     host: String,
     from: String,
@@ -36,7 +36,7 @@ struct Letter {
     text: String,
 }
 
-/// Tells the people of a proxy, if they want to know things of this level.
+/// Sends an alert to the proxy's recipients, if `email-alert level` includes this level.
 pub(crate) fn tell(world: &World, proxy: &ProxyState, level: u8, text: &str) {
     let Some(alert) = proxy.config.email.as_ref().filter(|alert| level <= alert.level) else {
         return;
@@ -52,11 +52,11 @@ pub(crate) fn tell(world: &World, proxy: &ProxyState, level: u8, text: &str) {
         host: host.clone().unwrap_or_else(|| crate::running::node(&world.config.global)),
         from: from.clone(),
         to: to.clone(),
-        // Parts of it are a server's own words.
+        // Parts of the text come from a server and are untrusted.
         text: sys::terminal::one_line(text.trim_end_matches('.')),
     };
     let mut ways = lock(&world.process.extension::<MailQueue>().0);
-    // The thread of a mailer that has left the file ends after its last letter.
+    // The thread of a mailer that is no longer configured ends after its last e-mail.
     let all = world.config.mailers.iter().flat_map(|it| &it.mailers);
     ways.retain(|known, way| way.is_some() && all.clone().any(|(_, at)| at == known));
     for (name, at) in &section.mailers {
@@ -98,7 +98,7 @@ impl Letter {
         let socket = Socket::new(Domain::for_address(mailer), Type::STREAM, None)?;
         let connected = leave_from(&SockRef::from(&socket), source, mailer)
             .and_then(|()| socket.connect_timeout(&mailer.into(), self.timeout));
-        // The loss of that address may be what the letter is about.
+        // Fall back to any source address: the alert may be about the loss of this one.
         connected.map(|()| TcpStream::from(socket)).or_else(|_| usual())
     }
 
@@ -117,7 +117,7 @@ impl Letter {
         say(&format!("MAIL FROM:<{from}>\r\n"), "250")?;
         for one in to.split(',').map(str::trim) {
             match say(&format!("RCPT TO:<{one}>\r\n"), "250") {
-                // The others still get it. If there are none, the mailer refuses DATA.
+                // The other recipients still get the e-mail. If there are none, the mailer refuses DATA.
                 Err(error) if error.kind() == io::ErrorKind::Other => {
                     log::warn!("email-alert: mailer '{}', recipient <{one}>: {error}", self.mailer);
                 }
@@ -141,8 +141,8 @@ impl Letter {
     }
 }
 
-/// Reads an answer, which may have several lines. What has come with it after its end is dropped, as by HAProxy.
-/// Another answer than the wanted one is an error of the kind `Other`.
+/// Reads an SMTP reply, which may have several lines. Bytes buffered after it are dropped, as in HAProxy. An unexpected
+/// reply is an error of kind `Other`.
 fn expect(socket: &TcpStream, wanted: &str) -> io::Result<()> {
     let mut answers = BufReader::new(socket);
     loop {

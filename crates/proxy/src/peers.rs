@@ -1,14 +1,13 @@
-//! Stick tables that other nodes share, on a thread of their own: traffic only numbers its changes, and
-//! that only where somebody wants to know them.
+//! Stick table replication, on its own thread. Traffic only numbers its changes, and only in shared tables.
 //!
-//! | file | what |
+//! | file | job |
 //! |---|---|
-//! | `section` | a `peers` section as it runs: its peers, and the tasks that call them and are called |
-//! | `plan` | what it is to do, from its settings |
-//! | `link` | one connection |
-//! | `board` | what `show peers` tells |
+//! | `section` | a running `peers` section: its peers, and the tasks that connect and accept |
+//! | `plan` | the resolved settings of a section |
+//! | `connection` | one connection |
+//! | `stats` | the state for `show peers` |
 //!
-//! The protocol itself is the crate `peers`.
+//! The protocol itself is in the crate `peers`.
 
 pub(crate) mod board;
 mod link;
@@ -36,10 +35,10 @@ use self::board::Boards;
 use self::plan::Plan;
 use self::section::Section;
 
-/// How long tables may take from one process on this machine to the next: they can have millions of entries.
+/// The timeout for handing tables to the next process on this machine. They can have millions of entries.
 const HANDOVER: Duration = Duration::from_secs(60);
 
-/// The thread of all `peers` sections. They end when this is dropped.
+/// The thread that runs all `peers` sections. Dropping this stops them.
 #[derive(Debug)]
 pub(crate) struct Peers(Background<Order>);
 
@@ -49,17 +48,17 @@ enum Order {
     HandOver(Arc<World>),
 }
 
-/// Somebody shares tables by this configuration.
+/// Whether this configuration has an active `peers` section.
 pub(crate) fn are_wanted(config: &Config) -> bool {
     config.peers.iter().any(Settings::is_active)
 }
 
 impl Peers {
-    /// Begins a thread that shares nothing yet. `succeeds`: the process takes the place of another one, which
-    /// will bring its tables.
+    /// Starts the thread, without sections yet. `has_predecessor`: this process replaces another, which will hand over
+    /// its tables.
     ///
     /// # Errors
-    /// The system has no thread or no descriptors for it.
+    /// Out of threads or descriptors.
     pub(crate) fn start(succeeds: bool) -> io::Result<Self> {
         let work = move |mut received: mpsc::UnboundedReceiver<Order>| async move {
             let mut work = Work { succeeds, ..Work::default() };
@@ -73,20 +72,20 @@ impl Peers {
         Background::start("peers", work).map(Self)
     }
 
-    /// From now on tables are shared by this configuration. A section that stays as it was notices nothing.
+    /// Shares the tables of this generation from now on. Unchanged sections are unaffected.
     pub(crate) fn follow(&self, world: &Arc<World>, listeners: Listeners) {
         self.0.tell(Order::Follow(Arc::clone(world), listeners));
     }
 
-    /// Gives all tables to the process that takes our place on this machine, if there is one.
-    /// [`Process::handing_over`](proxy_core::state::Process) says when that is over.
+    /// Sends all tables to the process that replaces this one on this machine, if any. [`PeersStats::handing_over`] is
+    /// cleared when that is done.
     pub(crate) fn hand_over(&self, world: &Arc<World>) {
         world.process.extension::<Boards>().handing_over.store(true, Ordering::Relaxed);
         self.0.tell(Order::HandOver(Arc::clone(world)));
     }
 }
 
-/// Rings when a table has changed while somebody waits for that.
+/// Wakes the waiting sessions when a table changes.
 #[derive(Debug, Default)]
 pub(crate) struct TableNotifier {
     awaited: AtomicBool,
@@ -105,7 +104,7 @@ impl Wake for TableNotifier {
     }
 }
 
-/// What the thread does.
+/// The state of the peers thread.
 #[derive(Default)]
 struct Work {
     notifier: Arc<TableNotifier>,
@@ -148,7 +147,7 @@ impl Work {
         let mut tasks = JoinSet::new();
         for (section, mut at_work) in std::mem::take(&mut self.sections) {
             tasks.spawn_local(async move {
-                // A lesson that is cut short would be handed on as it is.
+                // Let an incoming handover finish, or incomplete tables would be passed on.
                 let _ = timeout(HANDOVER, section.hear_predecessor_out()).await;
                 at_work.shutdown().await;
                 section.stop_listening();

@@ -1,4 +1,4 @@
-//! What the control plane knows of the running proxy, and how it changes that.
+//! The interface through which the control plane inspects and changes the running proxy.
 
 use std::sync::{Arc, Mutex, OnceLock};
 
@@ -8,27 +8,27 @@ use proxy_io::clock::Millis;
 use proxy_transport::listen::Listeners;
 use tokio::sync::mpsc;
 
-/// Somebody waits until all copies of it are dropped.
+/// A completion token. Its creator waits until all clones are dropped.
 pub type Token = mpsc::Sender<()>;
 
-/// What the API needs of the running proxy.
+/// The running proxy, as the runtime API uses it.
 pub trait Running: Send + Sync + 'static {
-    /// Its present configuration and state.
+    /// The active configuration and its state.
     fn world(&self) -> Arc<World>;
-    /// Everything that it listens on.
+    /// All listening sockets.
     fn listeners(&self) -> Listeners;
-    /// Goes over to a configuration with other servers or other settings of them, if the one with this
-    /// number is still in force.
+    /// Activates a configuration with different servers or server settings. Returns `false` if generation `from` is no
+    /// longer active.
     fn change(&self, config: Config, from: u64) -> bool;
     /// How many connections each thread serves.
     fn threads(&self) -> Vec<u32>;
-    /// Gives each thread, if there are any, a copy of this, which it drops when it has done what was to be done now.
+    /// Sends a clone of `token` to each thread, if there are any. A thread drops it once its pending work is done.
     fn catch_up(&self, token: Token);
-    /// Changes the configuration that is in force at that moment, also its listeners: a reload may have been
-    /// under way when the order came.
+    /// Modifies the active configuration, including its listeners. `change` sees the latest one, because a reload may
+    /// have been in progress when the command arrived.
     ///
     /// # Errors
-    /// It cannot be used with the change.
+    /// The modified configuration cannot be used.
     fn amend(&self, change: &mut dyn FnMut(&mut Config)) -> Result<(), String>;
 }
 
@@ -36,10 +36,10 @@ pub trait Running: Send + Sync + 'static {
 #[derive(Default)]
 pub(crate) struct Started(pub(crate) OnceLock<Arc<dyn Running>>);
 
-/// What operators can ask about past problems. An extension of the process.
+/// Past problems that operators can query. An extension of the process.
 #[derive(Debug, Default)]
 pub(crate) struct Notices {
-    /// The messages of the start (`show startup-logs`).
+    /// The startup messages (`show startup-logs`).
     pub(crate) startup: Mutex<String>,
     /// Why the last reload was refused.
     pub(crate) refusal: Mutex<Option<String>>,

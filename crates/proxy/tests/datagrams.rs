@@ -14,7 +14,7 @@ use standfast_proxy::run::{self, Cause, Proxy};
 /// The bound of every wait.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Answers each datagram with its own name and the datagram's length, in two datagrams. Returns its port.
+/// Responds to each datagram with its own name and the datagram's length, in two datagrams. Returns its port.
 fn server(name: &'static str) -> u16 {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
     let port = socket.local_addr().expect("an address").port();
@@ -29,13 +29,13 @@ fn server(name: &'static str) -> u16 {
     port
 }
 
-/// Begins to serve; returns the port too.
+/// Starts a proxy, and returns it with its port.
 fn proxy() -> (Proxy, u16) {
     // Sessions must outlast the pauses of a busy machine.
     proxy_for(server("a"), server("b"), "2s")
 }
 
-/// Likewise, for the servers with these ports, and sessions that end after so much silence.
+/// Likewise, with these server ports and this idle timeout.
 fn proxy_for(a: u16, b: u16, silence: &str) -> (Proxy, u16) {
     proxy_with(a, b, silence, "")
 }
@@ -57,7 +57,7 @@ fn proxy_with(a: u16, b: u16, silence: &str, lines: &str) -> (Proxy, u16) {
     (Proxy::start(config, options, listeners).expect("a proxy"), port)
 }
 
-/// A client that hears only what comes from the address that it asked.
+/// A client that receives only from the address that it sends to.
 fn client(own: &str, port: u16) -> UdpSocket {
     let socket = UdpSocket::bind((own, 0)).expect("a port");
     socket.connect(("127.0.0.2", port)).expect("an address");
@@ -83,7 +83,7 @@ fn a_client_stays_with_its_server_until_it_falls_silent() {
     let (one, two) = (client("127.0.0.1", port), client("127.0.0.1", port));
     assert_eq!(ask(&one, 5), said("a", 5));
     assert_eq!(ask(&two, 9000), said("b", 9000));
-    // Sent together they stay apart.
+    // Datagrams sent back to back stay separate.
     one.send(b"1").expect("sent");
     one.send(b"22").expect("sent");
     let mut heard: Vec<_> = (0..4).map(|_| hear(&one)).collect();
@@ -103,7 +103,7 @@ fn a_client_stays_with_its_server_until_it_falls_silent() {
         std::thread::sleep(Duration::from_millis(5));
     }
     assert_eq!(dns.front.client_aborts.load(Ordering::Relaxed), 0, "silence is no error");
-    // The same client begins anew, with the next server.
+    // The same client gets a new session, with the next server.
     assert_eq!(ask(&two, 3), said("a", 3));
 }
 
@@ -114,7 +114,7 @@ fn a_session_outlives_the_socket_that_listens() {
     let server = ask(&old, 5).0;
     proxy.soft_stop();
     let began = Instant::now();
-    // As long as somebody listens on all addresses, this one is taken.
+    // This address is taken as long as the wildcard socket is open.
     while let Err(error) = UdpSocket::bind(("127.0.0.3", port)) {
         assert!(began.elapsed() < PATIENCE, "{error}");
         std::thread::sleep(Duration::from_millis(5));
@@ -169,7 +169,7 @@ fn a_client_that_goes_on_follows_a_reload_to_another_server() {
             while heard != [name] && client.recv(&mut heard).is_ok() {}
         }
     }
-    // Nor does it outlast a ban.
+    // The session does not survive a ban either.
     let ban = format!("server two 127.0.0.1:{a}\n tcp-request connection reject");
     proxy.reload(load(&ban), listeners.clone(), None, Cause::Reload).expect("a reload");
     let began = Instant::now();
@@ -193,7 +193,7 @@ fn a_client_that_gets_no_answer_leaves_a_process_that_stops() {
     let began = Instant::now();
     while !proxy.is_idle() {
         assert!(began.elapsed() < PATIENCE, "it stays");
-        // In the end nobody listens.
+        // Sending fails once the socket is closed.
         let _ = client.send(b"x");
         std::thread::sleep(Duration::from_millis(5));
     }
@@ -295,7 +295,7 @@ fn reload_bans_one(old: &str, new: &str) {
         banned.send(b"x").expect("sent");
         std::thread::sleep(Duration::from_millis(5));
     }
-    // It is the older one: its time to be looked at has come too.
+    // This session is the older one, so its re-evaluation is due too.
     for _ in 0..3 {
         assert_eq!(ask(&stays, 1).0, "a");
     }

@@ -12,11 +12,10 @@ use proxy_core::state::health;
 use standfast_proxy::checks::Checks;
 use standfast_proxy::state::World;
 
-/// What every connection of a server is answered: `None` in the place of bytes ends it.
+/// The responses for each connection to a server. `None` closes the connection.
 type Script = fn(connection: usize) -> Vec<Option<&'static [u8]>>;
 
-/// A server that says each of its answers after it has heard something; the first one at once if the
-/// script begins with `greet`.
+/// A server that sends each response after receiving something. With `greet` it sends the first one at once.
 struct Server {
     port: u16,
     heard: Arc<Mutex<Vec<Vec<u8>>>>,
@@ -136,14 +135,14 @@ fn without_times(line: &str) -> String {
 
 struct Case {
     name: &'static str,
-    /// Lines of the backend, and words of the server.
+    /// Lines of the backend. The next field has the options of the server line.
     lines: &'static str,
     words: &'static str,
     greet: bool,
     script: Script,
-    /// What the server hears in its first connection.
+    /// What the server receives on its first connection.
     hears: &'static str,
-    /// From `succeeded` or `failed` to the duration.
+    /// The log line, from `succeeded` or `failed` to the duration.
     said: &'static str,
 }
 
@@ -186,7 +185,7 @@ fn run(cases: &[Case]) {
         let said = line.split_once("/s1 ").map_or("", |(_, said)| said);
         let said = said.split(", check duration").next().unwrap_or_default();
         assert_eq!(said, it.said, "{}: the log", it.name);
-        // A ClientHello is another one each time.
+        // A ClientHello differs each time.
         if it.name != "notls" {
             assert_eq!(server.heard(0), it.hears, "{}: what the server hears", it.name);
         }
@@ -388,7 +387,6 @@ fn scripts_and_protocols_are_haproxys() {
     ]);
 }
 
-/// The words of the log when a server goes and comes, and those who follow it.
 /// The packets are those of MySQL 9.6.0 for an account with `sha256_password`.
 #[test]
 fn a_mysql_check_finishes_its_login_and_quits() {
@@ -473,7 +471,7 @@ fn an_agent_is_obeyed() {
     assert_eq!(pool.member(0).map(|member| member.weight), Some(5));
 }
 
-/// `send-state`: a server is told how we see it.
+/// `send-state`: the check request carries the server's state.
 #[test]
 fn a_server_is_told_its_state() {
     let server = Server::start(false, |_| vec![Some(OK)]);
@@ -528,7 +526,7 @@ fn an_abstract_socket_that_accepts_nobody_holds_up_no_check() {
     let socket = Socket::new(Domain::UNIX, Type::STREAM, None).expect("a socket");
     socket.bind(&address).and_then(|()| socket.listen(0)).expect("the name is free");
     let mut stage = Stage::start(&format!("backend be\n server s abns@{name} check inter 20ms\n"));
-    // Closed before the stage ends, which waits for the thread of checks.
+    // Closed before the fixture is dropped, which joins the check thread.
     let _socket = socket;
     stage.line("be/s succeeded");
     stage.line("Server be/s is DOWN");

@@ -36,7 +36,7 @@ fn ask(port: u16, path: &str) {
     client.read_to_end(&mut Vec::new()).expect("an answer");
 }
 
-/// The next connection, when this line has come over it.
+/// Accepts the next connection, and returns it once this line has arrived.
 fn hear(server: &TcpListener, wanted: &str) -> TcpStream {
     let (connection, _) = server.accept().expect("a connection");
     connection.set_read_timeout(Some(PATIENCE)).expect("a time-out");
@@ -45,7 +45,7 @@ fn hear(server: &TcpListener, wanted: &str) -> TcpStream {
     connection
 }
 
-/// How often the socket at the other end of this connection has sent a packet again.
+/// The retransmission count of the socket at the other end of this connection.
 fn repeats(connection: &TcpStream) -> u8 {
     let sender = connection.peer_addr().expect("an address").port();
     let all = std::fs::read_to_string("/proc/net/tcp").expect("the sockets");

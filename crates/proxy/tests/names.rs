@@ -1,4 +1,4 @@
-//! Servers whose names are followed, with a name server on loopback.
+//! Runtime DNS resolution of servers, with a name server on loopback.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{Ipv4Addr, Ipv6Addr, Shutdown, TcpListener, UdpSocket};
@@ -15,7 +15,7 @@ use hickory_resolver::proto::rr::{Name, RData, Record, RecordType};
 use standfast_proxy::listen::Listeners;
 use standfast_proxy::run::{self, Proxy};
 
-/// Where all names lead; `None`: nowhere.
+/// The address that all names resolve to, if any.
 type Zone = Arc<Mutex<Option<Ipv4Addr>>>;
 
 /// Answers for all hosts with the address of the zone, and for all services with port 81 of `a_node.example`. With
@@ -43,7 +43,7 @@ fn name_server(zone: Zone) -> u16 {
             }
             let mut node = Name::from_ascii("a_node.example.").expect("a name");
             if query.name().to_ascii().starts_with("_told.") {
-                // Name servers turn the order round from one answer to the next: it must not count.
+                // Name servers rotate records between responses, so the order must not matter.
                 for last in [10, 9] {
                     let told = RData::A(Ipv4Addr::new(203, 0, 113, last).into());
                     message.add_additional(Record::from_rdata(node.clone(), 1, told));
@@ -142,7 +142,7 @@ impl Stage {
         Self::asking(|port| format!("nameserver n 127.0.0.1:{port}"), servers)
     }
 
-    /// `lines` makes those of the `resolvers` section from the port of the name server.
+    /// `lines` builds the lines of the `resolvers` section from the name server's port.
     fn asking(lines: impl FnOnce(u16) -> String, servers: &str) -> Self {
         let zone = Arc::new(Mutex::new(Some(Ipv4Addr::new(203, 0, 113, 1))));
         let lines = lines(name_server(Arc::clone(&zone)));
@@ -158,7 +158,7 @@ impl Stage {
         Self { proxy: proxy.expect("a proxy"), zone }
     }
 
-    /// Gives an order by the runtime API, and returns its answer.
+    /// Sends a runtime API command, and returns its output.
     fn say(&self, order: &str) -> String {
         let (mut ours, theirs) = UnixStream::pair().expect("sockets");
         self.proxy.answer(theirs);
@@ -167,7 +167,7 @@ impl Stage {
         io::read_to_string(ours).expect("an answer")
     }
 
-    /// Waits until the servers are there; `-`: nowhere.
+    /// Waits until the servers have these addresses; `-` means none.
     fn expect(&self, wanted: &[&str]) {
         let until = Instant::now() + Duration::from_secs(10);
         loop {
@@ -199,7 +199,7 @@ fn srv_records_change_no_weight_of_a_static_hash() {
     let stage =
         Stage::start(" balance source\n server-template s 1 _http._tcp.example weight 10\n");
     let weight_after_moves = || {
-        // The first answer has been applied whole when the second one shows.
+        // The first response has been fully applied once the second one shows.
         for last in [2, 3] {
             *stage.zone.lock().expect("not poisoned") = Some(Ipv4Addr::new(203, 0, 113, last));
             stage.expect(&[&format!("203.0.113.{last}:81")]);
@@ -251,7 +251,7 @@ fn the_address_that_an_operator_has_set_stays_until_the_name_leads_elsewhere() {
     stage.expect(&["203.0.113.1:80"]);
     stage.say("set server be/s addr 198.51.100.1; set server be/s addr 198.51.100.2");
     stage.say("set server be/s check-port 81");
-    // Many answers come meanwhile.
+    // Many responses arrive meanwhile.
     std::thread::sleep(Duration::from_millis(300));
     stage.expect(&["198.51.100.2:80"]);
     lead([203, 0, 113, 2]);
@@ -382,7 +382,7 @@ fn ipv6_is_not_asked_for_automatically_without_a_route() {
 fn that_a_name_is_gone_counts_although_another_name_server_is_silent() {
     let silent = UdpSocket::bind("127.0.0.1:0").expect("a port");
     let at = silent.local_addr().expect("an address");
-    // Nobody waits until it has been asked so often.
+    // The test would time out before all these tries are used.
     let patience = "timeout retry 200ms\n resolve_retries 1000";
     let lines = |port| format!("nameserver n 127.0.0.1:{port}\n nameserver down {at}\n {patience}");
     let stage = Stage::asking(lines, " server s a.example:80\n");
@@ -574,7 +574,7 @@ fn a_host_with_several_addresses_stays_at_that_of_the_state_file() {
         " load-server-state-from-file global\n server-template t 1 _told._tcp.example init-addr last\n\
          global\n server-state-file /state\n",
     );
-    // The port shows that an answer has come.
+    // The port shows that a response has arrived.
     stage.expect(&["203.0.113.10:81"]);
 }
 
@@ -625,7 +625,7 @@ fn all_srv_records_of_a_long_answer_count() {
     Stage::asking(lines, " server-template s 1 _many._tcp.x\n").expect(&["203.0.113.1:81"]);
 }
 
-/// How often the port changes within 20 questions to a name server whose first answer to each is changed by `spoil`.
+/// How often the source port changes in 20 queries, if `spoil` modifies the first response to each.
 fn changes_of_port(spoil: fn(&mut Message)) -> usize {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
     socket.set_read_timeout(Some(Duration::from_secs(10))).expect("a timeout");

@@ -37,7 +37,7 @@ fn who_is_let_in_without_a_certificate_by_the_old_bind_line_does_not_stay() {
     let options = run::Options { maxconn: 10, quiet: true, ..run::Options::default() };
     let proxy = Proxy::start(old, options, listeners).expect("a proxy");
 
-    // The next configuration is in force, and the thread has not got its sockets yet.
+    // The next generation is active, but the worker has not received its sockets yet.
     let before = proxy.world();
     let next = Arc::new(World::new(new.into(), Arc::clone(&before.process), Some(&before), 2));
     before.process.put_in_force(&next);
@@ -57,7 +57,7 @@ fn free_address() -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], testkit::reserve_port()))
 }
 
-/// Says this and hears an answer that ends so.
+/// Sends `request`, and reads until the response ends with `end`.
 fn ask(to: SocketAddr, request: &[u8], end: &[u8]) -> TcpStream {
     let mut client = TcpStream::connect(to).expect("it listens");
     client.set_read_timeout(Some(PATIENCE)).expect("a time-out");
@@ -71,8 +71,8 @@ fn ask(to: SocketAddr, request: &[u8], end: &[u8]) -> TcpStream {
     client
 }
 
-/// Nothing is to be left of the first proxy of this file after each of so many reloads: it has its own lists and
-/// certificates. What `before` returns stays meanwhile.
+/// Asserts that each reload frees the first proxy of the old generation, with its lists and certificates. The value
+/// that `before` returns is kept alive meanwhile.
 fn is_forgotten<T>(text: &str, reloads: usize, before: impl FnOnce() -> T) -> (Proxy, T) {
     let load = || {
         let files = Memory::new()
@@ -102,7 +102,7 @@ fn is_forgotten<T>(text: &str, reloads: usize, before: impl FnOnce() -> T) -> (P
     (proxy, stays)
 }
 
-/// A client says this, hears an answer, and stays over so many reloads.
+/// A client sends `request`, reads the response, and stays connected across the reloads.
 fn stays_over_reloads(request: &[u8], reloads: usize) {
     let free = free_address();
     let text = format!(
@@ -160,7 +160,7 @@ fn a_socket_of_quic_without_clients_does_not_keep_the_configuration() {
         "frontend f\n mode http\n bind {free}\n bind quic4@{quic} ssl strict-sni crt-list /none\n \
          http-request return status 200\n"
     );
-    // Once that is answered, the only thread has begun with both sockets.
+    // Once this request is served, the only worker has started on both sockets.
     is_forgotten(&text, 1, || drop(ask(free, b"GET / HTTP/1.0\r\n\r\n", b" 200")));
 }
 

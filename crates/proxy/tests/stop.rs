@@ -9,7 +9,7 @@ use haproxy_cfg::{Memory, Options};
 use standfast_proxy::listen;
 use standfast_proxy::run::{self, Proxy};
 
-/// A proxy with one thread that answers everything itself, once it listens at this port.
+/// Starts a proxy with one thread that responds to everything itself. Returns once it listens on the returned port.
 fn proxy(global: &str) -> (Proxy, u16) {
     let port = testkit::reserve_port();
     let text = format!(
@@ -35,7 +35,7 @@ fn who_waits_at_a_socket_that_closes_is_served() {
     let (proxy, port) = proxy("");
     let connect = || TcpStream::connect(("127.0.0.1", port));
     let began = Instant::now();
-    // More than the thread takes until it hears that it is to stop.
+    // More than the worker accepts before it gets the stop command.
     let clients: Vec<_> = (0..300).map(|_| connect().expect("a connection")).collect();
     proxy.soft_stop();
     assert!(!proxy.is_idle());
@@ -68,7 +68,7 @@ fn a_request_that_is_on_its_way_when_the_proxy_stops_is_answered() {
         String::from_utf8(answer).expect("a head")
     };
     let connect = |_| TcpStream::connect(("127.0.0.1", port)).expect("a connection");
-    // More than the thread reads until it hears that it is to stop.
+    // More than the worker reads before it gets the stop command.
     let mut clients: Vec<_> = (0..300).map(connect).collect();
     for client in &mut clients {
         ask(client);

@@ -1,8 +1,8 @@
-//! `set-bandwidth-limit`: one direction of an exchange passes on no more than its limits let through. The other side
-//! notices by its own connection, which fills up.
+//! `set-bandwidth-limit`: limits the rate of one direction of an exchange. The sender is slowed down by backpressure.
 //!
-//! A limit is like a slow line. Each portion books the time that it takes there, behind those that others have booked,
-//! and goes on when that is over. So bytes flow evenly, and those who share a limit take turns.
+//! A limit is modelled as a slow link with a schedule. Each batch of bytes reserves its transmission time after the
+//! earlier reservations, and is forwarded when that time is over. So bytes flow evenly, and transfers that share a
+//! limit take turns.
 
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock, Mutex};
@@ -20,22 +20,22 @@ use crate::state::time;
 use crate::txn::Transaction;
 use crate::txn::conditions::Received;
 
-/// A round in which each user of a limit has a portion takes so long, unless the period is short.
+/// The length of a round, in which each user of a limit sends one quota. Shorter if the limit's period is short.
 const ROUND: Duration = Duration::from_millis(50);
-/// Many users make a round longer rather than portions smaller than this.
+/// With many users, rounds get longer rather than quotas smaller than this many bytes.
 const PACKET: u64 = 1400;
 
-/// Lines that are shared, as long as somebody uses them.
+/// The shared schedules that are in use.
 static LINES: LazyLock<Mutex<HashMap<LineName, Arc<Mutex<Line>>>>> = LazyLock::new(Mutex::default);
 
 /// The address of a table, a key, and the direction.
 type LineName = (usize, Key, Data);
 
-/// Holds one direction back.
+/// Throttles one direction of an exchange.
 #[derive(Debug, Default)]
 pub(crate) struct Brake {
     limits: Vec<Limit>,
-    /// So many bytes may go at that time.
+    /// The number of bytes reserved, and when they may be forwarded.
     booked: Option<(u64, Millis)>,
     timer: Timer,
 }
@@ -44,32 +44,32 @@ pub(crate) struct Brake {
 #[derive(Default)]
 struct Brakes([Option<Box<Brake>>; 2]);
 
-/// A filter that applies.
+/// A bandwidth filter that applies to a transfer.
 #[derive(Debug)]
 struct Limit {
     filter: Arc<BandwidthLimit>,
-    /// Which file it goes by: see [`crate::state::World::loaded`].
+    /// The configuration load that the limit comes from: see [`crate::state::Generation::loaded`].
     loaded: u64,
-    /// So many bytes in each period, and no fewer at once unless there is no more.
+    /// The bytes allowed per period. At least `min_size` are forwarded at once, unless fewer are waiting.
     bytes: u64,
     least: u64,
     period: Duration,
     line: Arc<Mutex<Line>>,
-    /// Others share it: here they count what has gone.
+    /// For a shared limit: the stick table entry that counts the forwarded bytes.
     shared: Option<(Arc<Table>, Key, Data)>,
 }
 
 #[derive(Debug, Default)]
 struct Line {
-    /// When all bookings are over, by [`clock::now`]. `None`: there was none yet.
+    /// When the last reservation ends, by [`clock::now`]. `None`: there has been none.
     free: Option<Duration>,
     users: u64,
-    /// The latest file that a user has gone by, and its bytes in each period.
+    /// The newest configuration load among the users, and its bytes per period.
     newest: (u64, u64),
 }
 
 impl Brake {
-    /// Applies a filter, with another limit and another period if they are given.
+    /// Applies a filter. `limit` and `period` override those of the filter.
     pub(crate) fn set(
         txn: &mut Transaction,
         filter: &Arc<BandwidthLimit>,
@@ -83,7 +83,7 @@ impl Brake {
             Some((table, key, if filter.upload { Data::BytesInRate } else { Data::BytesOutRate }))
         });
         let rate = match &shared {
-            // Those who share a limit must have the same.
+            // All users of a shared limit must have the same rate.
             Some((table, _, data)) => {
                 let store = table.settings().store.iter().find(|store| store.data == *data);
                 (filter.limit, store.map_or(filter.period, |store| store.period))
@@ -113,13 +113,13 @@ impl Brake {
         }
     }
 
-    /// It takes the place of an earlier one of its filter.
+    /// Adds a limit, replacing an earlier one from the same filter.
     fn add(&mut self, limit: Limit) {
         self.limits.retain(|other| other.filter.place != limit.filter.place);
         self.limits.push(limit);
     }
 
-    /// How many of the bytes that wait go now. Without any, the task waits.
+    /// Returns how many of the `waiting` bytes may be forwarded now. Pending if none may.
     pub(crate) fn poll(&mut self, context: &mut Context<'_>, waiting: usize) -> Poll<usize> {
         let (bytes, due) = loop {
             if let Some(booked) = self.booked {
@@ -145,7 +145,7 @@ impl Brake {
 }
 
 impl Drop for Brake {
-    /// Requests that are given up must not keep a line busy.
+    /// Releases the reservation: an aborted request must not keep a schedule busy.
     fn drop(&mut self) {
         let Some((bytes, _)) = self.booked else { return };
         for limit in &self.limits {
@@ -177,7 +177,8 @@ impl Limit {
         Self { filter, loaded, bytes, least: least.max(1), period, line, shared }
     }
 
-    /// Takes over the limit of users from after a reload. Of two limits on one line the lower one would always be used up.
+    /// Adopts the limit of users that started after a reload. With two limits on one schedule, the lower one would
+    /// always be exhausted.
     fn follow_reload(&mut self) {
         let (loaded, bytes) = lock(&self.line).newest;
         if loaded > self.loaded {
@@ -193,29 +194,29 @@ impl Limit {
         (u128::from(self.bytes) * self.round().as_nanos() / self.period.as_nanos()) as u64
     }
 
-    /// How long so many bytes take.
+    /// The transmission time of `bytes` at this rate.
     fn time_of(&self, bytes: u64) -> Duration {
         let nanos = self.period.as_nanos() * u128::from(bytes) / u128::from(self.bytes);
         Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 
-    /// How many bytes go at once at most.
+    /// The most bytes that are forwarded at once.
     fn portion(&self) -> u64 {
         let all = self.bytes_of_round();
         (all / lock(&self.line).users).max(all.min(PACKET)).max(self.least)
     }
 
-    /// The table has counted more than the line lets through: peers and `track-sc` count there too.
+    /// Whether the table has counted more than the limit allows: peers and `track-sc` add to it too.
     fn is_used_up(&self) -> bool {
         let Some((table, key, data)) = &self.shared else { return false };
         let gone = table.get(key, *data, 0, time()).unwrap_or(0);
         gone.saturating_sub(self.bytes) / 2 > self.bytes_of_round().max(self.least)
     }
 
-    /// When so many bytes may go.
+    /// Reserves time for `bytes`, and returns when they may be forwarded.
     fn book(&self, bytes: u64, now: Millis) -> Millis {
         let (mut line, now) = (lock(&self.line), Duration::from_millis(now));
-        // Who was woken late may catch up by a round.
+        // A task that was woken late may catch up by one round.
         let begin = line.free.map_or(now, |free| free.max(now.saturating_sub(self.round())));
         line.free.insert(begin.saturating_add(self.time_of(bytes))).as_millis() as Millis
     }

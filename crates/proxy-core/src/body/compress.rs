@@ -1,9 +1,9 @@
 //! Compression of responses, under HAProxy's conditions (`compression algo`, `type`, `offload`).
 //!
-//! What came of a body is compressed and sent at once, with memory that belongs to the thread: a response
-//! on its way keeps nothing but a checksum, however many clients are slow. Pieces that follow each other
-//! refer back as in any compressed stream; where another response came in between, they begin anew.
-//! Zstandard alone needs memory for each response (`engine`), of which there is a limit.
+//! Body data is compressed and sent as it arrives, by engines that belong to the thread: a response in progress keeps
+//! only a checksum, however many clients are slow. Consecutive pieces use back-references as in any compressed stream;
+//! if another response came in between, the history is reset. Only Zstandard needs memory per response (see `engine`),
+//! and that memory is limited.
 
 mod engine;
 
@@ -24,25 +24,25 @@ use crate::state::{Process, ProxyState, count, time};
 use crate::txn::Transaction;
 
 const SECOND: Duration = Duration::from_secs(1);
-/// Megabytes for frames of Zstandard where `maxzlibmem` says nothing.
+/// Megabytes for Zstandard frames if `maxzlibmem` is not set.
 const MEMORY: u32 = 256;
 
-/// How much is compressed in this process.
+/// The compression rates and limits of the process.
 #[derive(Debug, Default)]
 pub struct CompressionLimits {
-    /// Bytes that were to be compressed in the last second.
+    /// Bytes before compression in the last second.
     input: Rate,
-    /// What became of them.
+    /// Bytes after compression in the last second.
     output: Rate,
-    /// `maxcomprate`: kilobytes of input in a second, from which on new responses are left as they are;
-    /// 0: without limit.
+    /// `maxcomprate`: the input rate, in kilobytes per second, from which new responses are not compressed. 0:
+    /// unlimited.
     pub most: AtomicU32,
-    /// Responses that are compressed with memory of their own.
+    /// The number of responses that have a Zstandard engine of their own.
     frames: AtomicU64,
 }
 
 impl CompressionLimits {
-    /// Bytes of the last second: before and after.
+    /// The bytes of the last second, before and after compression.
     pub fn read(&self) -> [u32; 2] {
         [&self.input, &self.output].map(|rate| rate.read(SECOND, time()))
     }
@@ -52,7 +52,7 @@ impl CompressionLimits {
         most > 0 && self.input.read(SECOND, time()) >= most.saturating_mul(1024)
     }
 
-    /// Counts one more frame, if there is memory for it: so many megabytes; 0: without limit.
+    /// Counts another Zstandard frame if it fits into `megabytes` (0: unlimited).
     fn claim_frame(&self, megabytes: u32) -> bool {
         let most = match megabytes {
             0 => u64::MAX,
@@ -81,8 +81,8 @@ fn name(algorithm: Algorithm) -> &'static str {
     }
 }
 
-/// What the client may get. To be asked before a server sees the request: with `offload` it shall not
-/// compress.
+/// Chooses the algorithm for this client. Call it before the request goes to a server: with `offload` it removes
+/// `Accept-Encoding`, so that the server does not compress.
 pub(crate) fn coding(front: &Proxy, back: &Proxy, request: &mut Head) -> Option<Algorithm> {
     let settings = settings(front, back);
     let algorithms = settings.clone().map(|it| &it.algorithms).find(|it| !it.is_empty())?;
@@ -95,12 +95,12 @@ pub(crate) fn coding(front: &Proxy, back: &Proxy, request: &mut Head) -> Option<
         request.remove(b"accept-encoding");
     }
     let identity = || algorithms.contains(&Algorithm::Identity).then_some(Algorithm::Identity);
-    // What is compressed goes in chunks.
+    // Compressed bodies are chunked, which HTTP/1.0 does not support.
     found.or_else(identity).filter(|_| request.version() != Version::Http10)
 }
 
-/// The algorithm that the client likes best; among equals the one that it names first, as in HAProxy.
-/// Browsers like all equally, and name gzip first: with `zstd` or `br` the order of the configuration decides.
+/// The algorithm with the highest quality value; on a tie, the one that the client lists first, as in HAProxy. Browsers
+/// give all the same quality and list gzip first, so with `zstd` or `br` the configuration's order breaks ties.
 fn preferred<'a>(
     algorithms: &[Algorithm],
     accepted: impl Iterator<Item = &'a [u8]>,
@@ -122,7 +122,7 @@ fn preferred<'a>(
         return best.1;
     }
     for (wanted, quality) in accepted {
-        // As in HAProxy the last one that is written is looked at first.
+        // As in HAProxy, the last configured algorithm is tried first.
         let fits = |it: &&Algorithm| wanted == b"*" || is(**it, wanted);
         if let Some(found) = algorithms.iter().rev().find(fits)
             && quality > best.0
@@ -133,7 +133,7 @@ fn preferred<'a>(
     best.1
 }
 
-/// A word of `Accept-Encoding`: a name, and how much it is liked.
+/// Parses an element of `Accept-Encoding` into its name and quality value.
 fn wish(word: &[u8]) -> (&[u8], f32) {
     let mut parts = word.split(|&byte| byte == b';').map(<[u8]>::trim_ascii);
     let wanted = parts.next().unwrap_or_default();
@@ -142,7 +142,7 @@ fn wish(word: &[u8]) -> (&[u8], f32) {
     (wanted, quality.unwrap_or(1.0))
 }
 
-/// Browsers of the nineties say that they can and cannot; Internet Explorer can from 6 with SP2 on.
+/// Whether this is an old browser that advertises compression but mishandles it. Internet Explorer works from 6 SP2 on.
 fn is_broken(agent: &[u8]) -> bool {
     let version = || {
         let at = agent.windows(5).position(|part| part == b"MSIE ")? + 5;
@@ -196,17 +196,17 @@ pub(crate) fn may_be(front: &Proxy, back: &Proxy, response: &Head, framing: Fram
 pub(crate) struct BodyCompressor {
     algorithm: Algorithm,
     level: u32,
-    /// Its number in its thread; 0: nothing has gone yet.
+    /// The ID of the response in its thread. 0: nothing has been compressed yet.
     number: u64,
     checksum: Checksum,
-    /// Of Zstandard, until its end.
+    /// The Zstandard frame, until it ends.
     frame: Option<Frame>,
     front: Arc<ProxyState>,
     back: Arc<ProxyState>,
     process: Arc<Process>,
 }
 
-/// What stands behind the line of the last chunk: trailers, which may also come without that line.
+/// Returns the trailers after the last-chunk line. `end` may also hold trailers without that line.
 pub(crate) fn after_last_chunk(end: &[u8]) -> &[u8] {
     let zeros = end.iter().take_while(|&&byte| byte == b'0').count();
     let is_size = zeros > 0 && matches!(end.get(zeros), Some(b'\r' | b'\n' | b';' | b' ' | b'\t'));
@@ -215,7 +215,7 @@ pub(crate) fn after_last_chunk(end: &[u8]) -> &[u8] {
 }
 
 impl BodyCompressor {
-    /// Begins to compress a response; its head says so from now on. `None`: too much is compressed.
+    /// Starts to compress a response, and updates its headers. `None`: a CPU, rate or memory limit is reached.
     pub(crate) fn begin(
         algorithm: Algorithm,
         txn: &mut Transaction,
@@ -240,7 +240,7 @@ impl BodyCompressor {
             head.remove(b"content-length");
             head.add(b"transfer-encoding", b"chunked");
         }
-        // The bytes are others now.
+        // Compression changes the bytes, so a strong ETag becomes weak.
         let strong =
             head.fields().position(|(name, tag)| name == b"etag" && !tag.starts_with(b"W/"));
         if let Some(place) = strong {
@@ -264,8 +264,8 @@ impl BodyCompressor {
         }))
     }
 
-    /// Takes what came of the body, and writes what the client gets for it. Says how many bytes it took,
-    /// and how many of them were data. `None`: the body is broken.
+    /// Compresses the body bytes in `input` and writes chunks to `out`. Returns how many bytes were consumed, and how
+    /// many of them were data. `None`: the body is invalid.
     pub(crate) fn take(
         &mut self,
         body: &mut Body,

@@ -1,5 +1,5 @@
-//! One direction of an exchange: a head, then a body as it comes, from one connection to the other.
-//! Two of them run at the same time; what was written last is never copied.
+//! One direction of an exchange: forwards a head, then a body as it arrives, from one connection to the other. Two
+//! flows run at the same time. Where possible, the body is written straight from the source's buffer.
 
 mod both;
 
@@ -21,83 +21,85 @@ use crate::txn::termination::End;
 
 pub(crate) use self::both::{Exchange, Remainder, SilenceLimits, more};
 
-/// The beginning of a body that is copied behind its head.
+/// Up to this many body bytes are copied after the head, to send both from one buffer.
 const SHORT: usize = 1024;
-/// After so many bytes other connections have their turn. The event loop counts only calls, and would let megabytes
+/// A flow yields to other connections after this many bytes. The event loop counts only calls, and would let megabytes
 /// be compressed in one go.
 const TURN: usize = 512 << 10;
-/// For so long at most the rest of a body is read that nobody wants.
+/// The longest time spent on discarding the rest of an unwanted body.
 const SKIP: Millis = 30_000;
 
-/// One direction.
+/// One direction of an exchange.
 #[derive(Debug)]
 pub(crate) struct Flow {
-    /// What is to be written before anything else, and how much of it is.
+    /// The bytes to write before anything else. `written` of them have been sent.
     pub head: Text,
     written: usize,
-    /// So many bytes at the front of the source's buffer go on as they are.
+    /// How many bytes at the front of the source's buffer are forwarded unchanged.
     pass: usize,
     /// Where the message ends.
     pub body: Body,
-    /// The end of the source is passed on as the end of the stream.
+    /// EOF from the source is forwarded as the end of the stream.
     tunnel: bool,
-    /// It is a tunnel that `Upgrade` has opened, and ends with the other direction. One of `CONNECT` goes on, as TCP does.
+    /// The tunnel was opened by `Upgrade`, and ends with the other direction. A `CONNECT` tunnel stays half-open, as
+    /// TCP does.
     is_upgrade: bool,
-    /// The end of this tunnel is not passed on: the other direction ends with it, and its owner resets the connection.
-    /// After a FIN no reset would free the port. Not so if the other side lags behind.
+    /// The end of this tunnel is not forwarded: the other direction ends with it, and the owner resets the connection.
+    /// After a FIN, a reset would no longer free the port. Does not apply if the destination has data left to receive.
     pub ends_by_reset: bool,
-    /// It is an answer after whose end nobody needs the rest of the request.
+    /// This is a response whose end makes the rest of the request unnecessary.
     pub ends_request: bool,
-    /// The body is read, but not passed on.
+    /// The body is read, but not forwarded.
     pub mute: bool,
-    /// Only the data of its chunks goes on. Not with a compressor or a sieve.
+    /// Only the data of the chunks is forwarded. Not supported with a compressor or a body filter.
     pub unchunks: bool,
-    /// Bytes of data that the body had until now.
+    /// The body's data bytes so far.
     pub data: u64,
     state: State,
-    /// Its source has been silent for too long: nothing more is expected from there.
+    /// The source has timed out: nothing more is expected from it.
     silent: bool,
-    /// It was given up.
+    /// The flow was abandoned before its end.
     cut: bool,
-    /// What went wrong. The system tells of a reset only once, and a filter of its refusal.
+    /// The failure, kept because the kernel reports a reset only once, and a filter its refusal.
     fault: Option<Fault>,
-    /// What was sent, as long as it may have to be sent again.
+    /// What was sent, as long as a retry may need it.
     kept: Option<Kept>,
-    /// The body is compressed on its way.
+    /// Compresses the body.
     pub compressor: Option<Box<BodyCompressor>>,
-    /// Scripts see the body on its way, and may change it.
+    /// Lets scripts see and change the body.
     pub sieve: Option<Box<dyn BodyFilter>>,
-    /// Who hears how much came while it goes on.
+    /// Updates byte counters during the transfer.
     pub meter: Option<Box<Meter>>,
-    /// It may not go as fast as it could.
+    /// Limits the bandwidth.
     pub brake: Option<Box<Brake>>,
-    /// The data of the body goes into caches too.
+    /// Copies of the body's data for caches.
     pub copies: Vec<Copying>,
-    /// Others may be waiting for its source: that is read on while less than this waits for the other side, and
-    /// [`Exchange::finish`] returns as soon as all has come. 0: not so.
+    /// The read-ahead limit in bytes, for a source that other requests may be waiting for. The source is read while
+    /// less than this is buffered for the destination, and [`Exchange::finish`] returns as soon as all is received. 0:
+    /// no read-ahead.
     pub ahead: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// For more from the source.
+    /// Waiting for data from the source.
     Reading,
-    /// Until [`Flow::brake`] lets more come.
+    /// Waiting for the bandwidth limiter.
     Held,
-    /// Until the other side takes more.
+    /// Waiting for the destination to accept more.
     Writing,
-    /// All has come; the last of it may still be on its way.
+    /// All is received; some of it may not be sent yet.
     Ended,
-    /// All is done.
+    /// All is sent.
     Done,
 }
 
 #[derive(Debug)]
 struct Kept {
     sent: Vec<u8>,
-    /// So much of it is the head.
+    /// How many bytes of `sent` are the head.
     head: usize,
-    /// More is not kept.
+    /// The most bytes that are kept.
     most: usize,
 }
 
@@ -109,10 +111,10 @@ enum Fault {
     Sink,
 }
 
-/// Sees the data of one direction on its way, and may change or refuse it.
+/// Inspects the data of one direction, and may change or refuse it.
 pub(crate) trait BodyFilter: std::fmt::Debug {
-    /// Takes what has arrived of the body, and writes what is forwarded for it to `out`. Returns how many bytes it took, and
-    /// how many of them were data. `None`: the body is invalid or refused.
+    /// Consumes the body bytes that have arrived, and writes the bytes to forward to `out`. Returns how many bytes it
+    /// consumed, and how many of them were data. `None`: the body is invalid or refused.
     fn take(
         &mut self,
         body: (&mut Body, &[u8]),
@@ -124,10 +126,10 @@ pub(crate) trait BodyFilter: std::fmt::Debug {
     /// Ends a body whose source has closed. `None`: it is incomplete or refused.
     fn finish(&mut self, copies: &mut [Copying], out: &mut Vec<u8>) -> Option<()>;
 
-    /// Shows it what rules have set since it was created.
+    /// Updates the filter with what rules have set since it was created.
     fn refresh(&self, txn: &Transaction);
 
-    /// Its own response, if it has refused the body of a request with one.
+    /// The filter's own response, if it has refused a request body with one.
     fn answer(&self, txn: &mut Transaction) -> Option<End>;
 }
 
@@ -160,39 +162,39 @@ impl Flow {
         }
     }
 
-    /// Everything until the source closes, which is passed on.
+    /// A flow that forwards everything until the source closes, and then the close.
     pub(crate) fn tunnel() -> Self {
         Self { tunnel: true, ..Self::message(Framing::UntilClose) }
     }
 
-    /// The other side agreed to a tunnel: what comes from now on belongs to it.
+    /// Turns the flow into a tunnel, after the other side has accepted one.
     pub(crate) fn open(&mut self, is_upgrade: bool) {
         self.body = Body::new(Framing::UntilClose);
         (self.tunnel, self.is_upgrade) = (true, is_upgrade);
         self.state = State::Reading;
     }
 
-    /// Keeps what is sent from now on, up to so many bytes, for [`Self::repeat`]. The head must be there.
+    /// Buffers what is sent from now on, up to `limit` bytes, for [`Self::replay`]. The head must be set already.
     pub(crate) fn keep(&mut self, most: usize) {
         self.kept = Some(Kept { sent: Vec::new(), head: self.head.len(), most });
     }
 
-    /// Nothing will be sent again.
+    /// Drops the replay buffer.
     pub(crate) fn forget(&mut self) {
         self.kept = None;
     }
 
-    /// Everything that was sent can be sent again.
+    /// Whether everything that was sent can be sent again.
     pub(crate) fn can_repeat(&self) -> bool {
         self.kept.is_some()
     }
 
-    /// Likewise, and that is no more than so many bytes.
+    /// Whether everything that was sent can be sent again, and is at most `limit` bytes.
     pub(crate) fn can_repeat_within(&self, most: usize) -> bool {
         self.kept.as_ref().is_some_and(|kept| kept.sent.len() <= most)
     }
 
-    /// Sends all of it again, with another head. Only if it [can be](Self::can_repeat).
+    /// Sends everything again, with a new head. Requires [`Self::can_replay`].
     pub(crate) fn repeat(&mut self, mut head: Text) {
         let Some(kept) = &mut self.kept else { return };
         kept.sent.extend_from_slice(&self.head[self.written..]);
@@ -206,7 +208,7 @@ impl Flow {
         self.cut = false;
     }
 
-    /// Nothing of it was sent: it goes another way, with this head.
+    /// Prepares a flow that has sent nothing for another destination, with this head.
     pub(crate) fn turn(&mut self, mut head: Text) {
         head.extend_from_slice(&self.head[self.written..]);
         self.head = head;
@@ -215,36 +217,35 @@ impl Flow {
         self.cut = false;
     }
 
-    /// What [`Self::meter`] has told of it already.
+    /// The bytes that [`Self::meter`] has already added to the counters.
     pub(crate) fn told(&self) -> u64 {
         self.meter.as_ref().map_or(0, |meter| meter.told())
     }
 
-    /// Everything has gone.
+    /// Whether the flow is over: all is sent, or it was abandoned.
     pub(crate) fn is_done(&self) -> bool {
         self.state == State::Done
     }
 
-    /// Gives up: nothing more goes this way.
+    /// Stops forwarding in this direction.
     pub(crate) fn abandon(&mut self) {
-        // Nobody knows where a broken body ends: it cannot even be skipped.
+        // The end of an invalid body is unknown, so it cannot even be discarded.
         self.fault = self.fault.filter(|it| *it == Fault::Broken);
         self.cut |= self.state != State::Done;
         self.state = State::Done;
     }
 
-    /// Everything has gone, and nothing was given up.
+    /// Whether everything was sent, and nothing abandoned.
     pub(crate) fn is_whole(&self) -> bool {
         self.state == State::Done && !self.cut
     }
 
-    /// It was given up: its source may still be sending.
+    /// Whether the flow was abandoned. Its source may still be sending.
     pub(crate) fn is_cut(&self) -> bool {
         self.cut
     }
 
-    /// After it [was given up](Self::is_cut): reads its body to the end, and throws that away. `false`: that end did not come
-    /// in time.
+    /// Reads and discards the rest of an [abandoned](Self::is_abandoned) body. `false`: its end did not arrive in time.
     pub(crate) async fn skip(
         &mut self,
         from: &mut Side,
@@ -274,17 +275,17 @@ impl Flow {
         true
     }
 
-    /// It waits for its source.
+    /// Whether the flow waits for its source.
     fn is_reading(&self) -> bool {
         self.state == State::Reading
     }
 
-    /// It waits for the other side.
+    /// Whether the flow waits for its destination.
     fn is_writing(&self) -> bool {
         matches!(self.state, State::Writing | State::Ended)
     }
 
-    /// Finds out how much of what came belongs to the message, and of no more than `most` bytes.
+    /// Parses up to `limit` bytes of input, and prepares those that belong to the message for sending.
     fn look(&mut self, from: &mut Side, mut most: usize) -> Result<(), Fault> {
         let end = from.input.bytes().len().min(most);
         if let Some(sieve) = &mut self.sieve {
@@ -332,12 +333,12 @@ impl Flow {
         Ok(())
     }
 
-    /// All has come: caches have it before the client does, who may ask for it again at once.
+    /// Completes the cache entries before the client has the whole body: it may request the object again at once.
     fn copied(&mut self) {
         self.copies.drain(..).for_each(Copying::finish);
     }
 
-    /// The source has closed, which is the end of this body.
+    /// Ends a body that is delimited by the source's close.
     fn end(&mut self) -> Result<(), Fault> {
         if let Some(sieve) = &mut self.sieve {
             sieve.finish(&mut self.copies, &mut self.head).ok_or(Fault::Broken)?;
@@ -347,8 +348,8 @@ impl Flow {
         Ok(())
     }
 
-    /// While it waits for the other side: reads [ahead](Self::ahead). `true`: all has come, and the source is not
-    /// needed any more.
+    /// Reads [ahead](Self::read_ahead_limit) while the destination is blocked. `true`: all is received, and the source
+    /// is no longer needed.
     fn read_ahead(&mut self, context: &mut Context<'_>, from: &mut Side) -> Result<bool, Fault> {
         if self.state == State::Ended || self.body.is_done() {
             return Ok(true);
@@ -361,13 +362,13 @@ impl Flow {
             Poll::Pending => {}
             Poll::Ready(Ok(1..)) => context.waker().wake_by_ref(),
             Poll::Ready(Ok(0)) if self.body.may_close() => self.end()?,
-            // What came before goes on first.
+            // Forward the data before the error first.
             Poll::Ready(Ok(0) | Err(_)) => from.failed = true,
         }
         Ok(self.state == State::Ended)
     }
 
-    /// The source has broken. What it has said in a tunnel may be whole, and TLS may still hold the last of it.
+    /// Handles a failure of the source. In a tunnel its data may be complete, so first flush what TLS still buffers.
     fn fail(&mut self, context: &mut Context<'_>, from: &mut Side, to: &mut Side) -> Poll<Fault> {
         if self.tunnel && to.stream.poll_flush(context).is_pending() {
             (from.failed, self.state) = (true, State::Writing);
@@ -376,7 +377,7 @@ impl Flow {
         Poll::Ready(Fault::Source)
     }
 
-    /// Moves what can be moved. Once it has failed, it moves nothing and fails again.
+    /// Forwards as much as possible. After a failure, it forwards nothing and returns the same error.
     fn poll(
         &mut self,
         context: &mut Context<'_>,
@@ -411,7 +412,7 @@ impl Flow {
                 },
             };
             if self.state == State::Held && most > 0 {
-                // We kept both waiting: that was no silence of theirs.
+                // Time spent throttled does not count as inactivity of either side.
                 (from.last, to.last) = (clock::now(), clock::now());
                 self.state = State::Reading;
             }
@@ -423,7 +424,7 @@ impl Flow {
                 self.copied();
             }
             if self.written < self.head.len() && (1..=SHORT).contains(&self.pass) {
-                // Together they need one part of memory, which the system takes faster than two.
+                // The kernel sends one buffer faster than two.
                 self.head.extend_from_slice(&from.input.bytes()[..self.pass]);
                 from.input.consume(self.pass);
                 self.pass = 0;
@@ -433,7 +434,7 @@ impl Flow {
                 let body = &from.input.bytes()[..self.pass];
                 let Poll::Ready(sent) = to.stream.poll_send(context, head, body) else {
                     if self.state == State::Reading {
-                        // However long there was nothing for it, it is waited for only from now on.
+                        // The destination's timeout starts only now, however long there was nothing to send.
                         to.note_write();
                         self.state = State::Writing;
                     }
@@ -467,7 +468,7 @@ impl Flow {
                         !self.silent && to.backlog().is_none_or(|it| !it.has_unsent);
                 }
                 if self.tunnel && !self.ends_by_reset {
-                    // Who has closed its side already needs not be told.
+                    // Ignore errors: the destination may have closed already.
                     let _ = ready!(to.stream.poll_close(context));
                 }
                 self.state = State::Done;
@@ -479,7 +480,7 @@ impl Flow {
                 return Poll::Pending;
             }
             if self.state == State::Writing {
-                // Nobody listened to it while the other side had no room.
+                // The source was not read while the destination was blocked: restart its timeout.
                 from.last = clock::now();
             }
             self.state = State::Reading;
@@ -489,7 +490,7 @@ impl Flow {
             let more = match self.silent || self.tunnel && from.failed {
                 true => Poll::Ready(Ok(0)),
                 false if came >= TURN => {
-                    // We are woken when the loop has looked for news of the others.
+                    // Resume after the event loop has polled the other connections.
                     let _ = pin!(tokio::task::yield_now()).poll(context);
                     Poll::Pending
                 }

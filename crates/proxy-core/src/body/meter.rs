@@ -1,4 +1,4 @@
-//! `option contstats`: bytes of a long transfer count while it goes on, and not only at its end.
+//! `option contstats`: counts the bytes of a long transfer while it runs, not only at its end.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -10,23 +10,23 @@ use sample::inputs::Tracked;
 use crate::state::{Counters, time};
 use crate::txn::Transaction;
 
-/// How often counters are told, in milliseconds.
+/// How often counters are updated, in milliseconds.
 const EVERY: Millis = 5000;
 
-/// Tells counters how much of one direction has come.
+/// Adds the bytes of one direction to the counters.
 #[derive(Debug)]
 pub(crate) struct Meter {
     counters: Vec<Arc<Counters>>,
-    /// Entries of stick tables, which count bytes too.
+    /// The tracked stick table entries, which count bytes too.
     tracked: Vec<Tracked>,
-    /// It goes to the client.
+    /// Whether the bytes go to the client.
     down: bool,
     told: u64,
     next: Millis,
 }
 
 impl Meter {
-    /// For a transfer of this session, if its frontend wants that.
+    /// A meter for a transfer of this session, if its frontend has `option contstats`.
     pub(crate) fn new(txn: &Transaction, down: bool) -> Option<Box<Self>> {
         if !txn.front.config.options.continuous_stats {
             return None;
@@ -40,7 +40,7 @@ impl Meter {
         Some(Box::new(Self { counters, tracked, down, told: 0, next: clock::now() + EVERY }))
     }
 
-    /// So many bytes have come until now.
+    /// Takes the total of `bytes` so far, and updates the counters if that is due.
     pub(crate) fn see(&mut self, bytes: u64) {
         let now = clock::now();
         if now < self.next {
@@ -58,7 +58,7 @@ impl Meter {
         }
     }
 
-    /// So many bytes are in the counters already.
+    /// The bytes already added to the counters.
     pub(crate) fn told(&self) -> u64 {
         self.told
     }

@@ -3,14 +3,14 @@
 //!
 //! | state | after a reload | where |
 //! |---|---|---|
-//! | listeners, client connections, idle server connections, TLS sessions | kept if their settings are equal | `Transaction::renew`, `ConnectSpec::eq`, `tls::sessions` |
+//! | listeners, client connections, idle server connections, TLS sessions | kept if their settings are equal | `txn::renew`, `ConnectSpec::eq`, `tls::sessions` |
 //! | counters | kept by name | `build` |
 //! | health and DNS results | kept by backend, name, address and check; checked again at once | `server` |
-//! | changes by the runtime API or Lua, agent verdicts | reset, unless a state file supplies them | `build`, `finish` |
+//! | changes by the runtime API or Lua, agent verdicts | reset, unless a state file supplies them | `build`, the control plane's `reload::finish` |
 //! | stick tables | kept only with `peers` | `keeps_table` |
-//! | running requests, queues, `maxconn` slots | finish in the old generation | `build`, `former` |
+//! | running requests, queues, `maxconn` slots | finish in the old generation | `build`, `state::draining` |
 //!
-//! [`changes`] lists what a reload would reset.
+//! The control plane's `reload::changes` lists what a reload would reset.
 
 #[cfg(test)]
 mod tests;
@@ -28,12 +28,12 @@ use super::{first_port, is_service, new_server, restore};
 use crate::state::health::{align_pool, tracked_view};
 use crate::state::{Entrances, ProxyState, Resolution, ServerState, World, time};
 
-/// What the servers of a new generation are built from, beside their lines.
+/// What the servers of a new generation are built from, besides their configuration.
 pub(crate) struct Reload<'a> {
     pub(crate) generation: u64,
     /// The state files of the new configuration.
     pub(crate) states: haproxy_cfg::States<'a>,
-    /// The `mode tcp` listeners of the old one.
+    /// The `mode tcp` listeners of the old generation.
     pub(crate) entrances: Entrances,
 }
 
@@ -67,7 +67,7 @@ pub(crate) fn server(
     new.awaits_name.store(health.has_chance(), Ordering::Relaxed);
     drop(health);
 
-    // Connections of FastCGI, and tunnels through our own listeners, belong to the generation that made them.
+    // FastCGI connections, and tunnels through our own listeners, belong to the generation that made them.
     let is_bound = line.protocol.as_deref() == Some("fcgi") || reload.entrances.may_include(old);
     if is_same_place && !is_bound && pooling(proxy, &new) == pooling(&old_proxy.config, old) {
         new.idle = Arc::clone(&old.idle);
@@ -85,13 +85,13 @@ fn probe<'a>(proxy: &'a Proxy, server: &'a Server) -> impl PartialEq + 'a {
     )
 }
 
-/// What decides whether a connection to the server may wait for a request. `ConnectSpec` has how it was made.
+/// The settings that decide whether a connection to the server may be kept idle. `ConnectSpec` covers how it was made.
 fn pooling(proxy: &Proxy, server: &ServerState) -> impl PartialEq + use<> {
     let line = &server.config;
     (server.socket_file, proxy.reuse, proxy.options.connection, line.pool_max, line.max_reuse)
 }
 
-/// Takes over the last DNS answer if both lines look up the same address. Returns the weight of an SRV record.
+/// Keeps the last DNS result if the old and new server do the same lookup. Returns the weight of an SRV record.
 fn keep_resolution(new: &mut ServerState, old: &ServerState) -> Option<u32> {
     fn lookup(server: &Server) -> Option<impl PartialEq> {
         let Host::Name(name, _) = &server.address.host else { return None };
@@ -108,7 +108,7 @@ fn keep_resolution(new: &mut ServerState, old: &ServerState) -> Option<u32> {
         Resolution::At(at, _) => (Some(SocketAddr::new(at.ip(), new.port())), None),
         Resolution::Nowhere => (None, None),
     };
-    // A new server whose `init-addr` is this address gives way.
+    // This gives the server priority over a new one whose `init-addr` is the same address.
     new.former = address.map(OnceLock::from).unwrap_or_default();
     *lock(&new.resolution) = Some(resolution);
     *lock(&new.target) = lock(&old.target).clone();
@@ -130,7 +130,7 @@ pub fn keeps_table(config: &Config, name: &str) -> bool {
     })
 }
 
-/// Gives servers that track others the state of these, before the generation serves. That is no event.
+/// Gives tracking servers the state of those that they track, before the generation serves. No event is reported.
 pub(crate) fn align_followers(world: &World) {
     // Each round reaches one more link of a chain.
     for _ in 0..world.followers.len() {

@@ -1,6 +1,6 @@
-//! `load-server-state-from-file`: servers begin as the process before left them. The file is the answer to
-//! `show servers state`. A worker that takes the place of another one gets the same from its master: after a death, or
-//! after an upgrade, with which the configuration may have changed.
+//! `load-server-state-from-file`: servers start as the previous process left them. The file is the output of
+//! `show servers state`. A replacement worker gets the same format from its master, after a crash or after an upgrade,
+//! in which the configuration may have changed.
 
 use std::collections::HashSet;
 use std::net::{IpAddr, SocketAddr};
@@ -32,16 +32,16 @@ const TLS: usize = 20;
 const CHECK_PORT: usize = 21;
 const CHECK_ADDRESS: usize = 22;
 
-/// The columns behind those of HAProxy, which only masters see: [`configured`], `Health::own_bits`, and the port in the
-/// file, which a server without an address has too.
+/// The columns after HAProxy's, which only masters see: [`configured`], `Health::own_bits`, and the configured port,
+/// which a server without an address has too.
 const CONFIGURED: usize = 25;
 const OWN: usize = 26;
 const CONFIGURED_PORT: usize = 27;
-/// 1: an order has said whether traffic has TLS.
+/// 1: a command has set whether traffic uses TLS.
 const ORDERED_TLS: usize = 28;
-/// One more of them: [`configured_checks`], or a dash where no order has moved the checks.
+/// [`configured_checks`], or a dash if no command has moved the checks.
 const CHECKS: usize = 30;
-/// The host in the file, or a dash where no order has given another name.
+/// The configured host, or a dash if no command has changed the name.
 const HOST: usize = 31;
 
 /// The bit of `AGENT_STATE` for a configured agent.
@@ -51,22 +51,23 @@ const STOPPED: u32 = 0;
 /// `CHECK_RESULT` of a check that has passed.
 const PASSED: u32 = 3;
 
-/// The address in the file.
+/// The configured address, or a dash.
 pub fn configured(server: &Server) -> String {
     crate::build::first_address(server).map_or_else(|| "-".to_owned(), |at| at.to_string())
 }
 
-/// `addr` and `port` in the file, as one word.
+/// The configured `addr` and `port` of the check, as one word.
 pub fn configured_checks(server: &Server) -> String {
     let check = &server.check;
     let (port, address) = check.moved_from.unwrap_or((check.port, check.address));
     format!("{}:{}", address.map(|it| it.to_string()).unwrap_or_default(), port.unwrap_or(0))
 }
 
-/// Orders that had changed the configuration of the worker before. They also count when files are read again for the new one.
+/// Reapplies the commands that had changed the previous worker's configuration. They also apply when files are read
+/// again for the new worker.
 pub fn restore_settings(config: &mut Config, states: Option<&str>) {
     let (told, version) = (States::parse(states.unwrap_or_default()), config.global.written_for);
-    // First: without its name a server would pass for another machine.
+    // Names first: without its name a server would be mistaken for another machine.
     change_servers(config, &told, ordered_name, |it, (name, ip)| it.rename(&name, ip));
     change_servers(config, &told, ordered_checks, |it, (port, ip)| {
         it.move_checks(port, ip, version);
@@ -76,7 +77,7 @@ pub fn restore_settings(config: &mut Config, states: Option<&str>) {
     haproxy_cfg::restore_publication(config, states);
 }
 
-/// Changes each server in whose saved line `find` finds an order. Only those are copied.
+/// Changes each server in whose saved line `find` finds an override. Only those servers are cloned.
 fn change_servers<T>(
     config: &mut Config,
     told: &States<'_>,
@@ -94,34 +95,35 @@ fn change_servers<T>(
     }
 }
 
-/// `set server … fqdn` counts unless the line has changed since.
+/// The override of `set server … fqdn`, unless the server's configuration has changed since.
 fn ordered_name(server: &Server, line: &[&str]) -> Option<(String, Option<IpAddr>)> {
     let &host = line.get(HOST).filter(|it| **it != "-")?;
     let is_same = server.host_in_file().as_deref() == Some(host) && !has_other_port(server, line);
-    // That of a service has a column of its own.
+    // An SRV name has its own column.
     let name = if line[SERVICE] == "-" { line[FQDN] } else { line[SERVICE] };
     (is_same && server.resolvers.is_some()).then(|| (name.to_owned(), line[ADDRESS].parse().ok()))
 }
 
-/// Checks ask where orders to the worker before had sent them, unless the line has changed since: the server keeps its
-/// ordered address too.
+/// The check port and address that commands had set in the previous worker, unless the server's configuration has
+/// changed since. The server keeps its overridden address too.
 fn ordered_checks(server: &Server, line: &[&str]) -> Option<(Option<u16>, Option<IpAddr>)> {
     let is_moved = *line.get(CHECKS)? == configured_checks(server);
     let port = line[CHECK_PORT].parse().ok().filter(|port| *port > 0);
     (is_moved && !is_of_another(server, line)).then(|| (port, line[CHECK_ADDRESS].parse().ok()))
 }
 
-/// The same for `set server … ssl off`: the port that was ordered with it speaks no TLS.
+/// The override of `set server … ssl off`: the port that was set with it does not use TLS.
 fn ordered_clear_text(server: &Server, line: &[&str]) -> Option<()> {
     let is_off = number(line, ORDERED_TLS)? == 1 && line[TLS] == "0";
     (is_off && !is_of_another(server, line)).then_some(())
 }
 
-/// Gives the servers of a configuration that has just been built their old state: `states`, or what files say.
-/// Lines that do not fit are passed over.
+/// Restores the state of a new generation's servers from `states`, or else from state files. Lines that do not match
+/// are skipped.
 pub fn restore(world: &World, states: Option<&str>) {
     let (told, files) = (States::parse(states.unwrap_or_default()), States::of(&world.config));
-    // Servers of `add server` are lost, and may have replaced those of the file: such a backend starts as the file says.
+    // Servers from `add server` are lost, and may have replaced the configured ones, so such a backend starts as
+    // configured.
     let is_lost = |[backend, name]: &[&str; 2]| {
         world.backend(backend).is_some_and(|it| it.server(name).is_none())
     };
@@ -145,31 +147,31 @@ pub fn restore(world: &World, states: Option<&str>) {
     }
 }
 
-/// Whether a master's line is about another machine than the file means by that name now.
+/// Whether a master's line describes a different machine than the configuration now means by that server name.
 fn is_of_another(server: &Server, fields: &[&str]) -> bool {
     let Some(&before) = fields.get(CONFIGURED) else { return false };
     let now = configured(server);
     let was_at = fields[ADDRESS].parse::<IpAddr>().ok().zip(fields[PORT].parse::<u16>().ok());
-    // A name that nobody follows means the machine that is found while the file is read.
+    // Without `resolvers`, a host name means the machine that it resolved to when the configuration was loaded.
     let goes_by_name = server.resolvers.is_some() || now == "-";
     (before != now || has_other_port(server, fields))
         && !(goes_by_name && has_same_name(server, fields))
         && was_at.is_none_or(|at| SocketAddr::from(at).to_string() != now)
 }
 
-/// Whether the file has the name of a host and the port of a master's line.
+/// Whether the configuration has the same host name and port as a master's line.
 fn has_same_name(server: &Server, fields: &[&str]) -> bool {
     matches!(&server.address.host, Host::Name(name, _) if fields.get(FQDN) == Some(&name.as_str()))
         && !has_other_port(server, fields)
 }
 
-/// Whether the file has changed a server's port since a master's line was made.
+/// Whether a server's configured port has changed since a master's line was written.
 fn has_other_port(server: &Server, fields: &[&str]) -> bool {
     number(fields, CONFIGURED_PORT)
         .is_some_and(|port| port != u32::from(crate::build::first_port(server)))
 }
 
-/// Whether a line has its server down although its last check passed: a command or its agent has done that.
+/// Whether a line shows its server down although its last check passed, which a command or its agent has caused.
 pub(crate) fn is_forced_down(fields: &[&str]) -> bool {
     number(fields, STATE) == Some(STOPPED)
         && number(fields, ADMIN) == Some(0)
@@ -180,9 +182,10 @@ fn number(fields: &[&str], place: usize) -> Option<u32> {
     fields.get(place)?.parse().ok()
 }
 
-/// Gives a server the address and health of one line. Returns the weight for its pool, if the line has one that applies.
+/// Restores a server's address and health from one line. Returns the weight for its pool, if the line has one that
+/// applies.
 pub(crate) fn apply(server: &ServerState, fields: &[&str]) -> Option<u32> {
-    // The address first: a server that has none is in maintenance, and would begin anew when that ends.
+    // The address first: a server without one is in maintenance, and leaving that would reset its state.
     put_back(server, fields);
     set_state(server, fields)?;
     set_target(server, fields);
@@ -203,7 +206,7 @@ fn set_state(server: &ServerState, fields: &[&str]) -> Option<()> {
     Some(())
 }
 
-/// The host of its SRV record, which may have another address by now.
+/// Restores the target host of the server's SRV record, which may have another address by now.
 fn set_target(server: &ServerState, fields: &[&str]) {
     if let Host::Name(name, _) = &server.config.address.host
         && let Some(&[host, _, service]) = fields.get(FQDN..=SERVICE)
@@ -214,7 +217,8 @@ fn set_target(server: &ServerState, fields: &[&str]) {
     }
 }
 
-/// A weight that an operator had set counts until the file has another. What an agent set goes with it.
+/// The saved weight, which applies until the configured weight changes. A weight is dropped when the server's agent is
+/// removed.
 fn saved_weight(server: &Server, fields: &[&str]) -> Option<u32> {
     let had_agent = number(fields, AGENT_STATE).unwrap_or(0) & EXISTS != 0;
     let is_unasked = had_agent && server.check.agent.is_none();
@@ -222,7 +226,8 @@ fn saved_weight(server: &Server, fields: &[&str]) -> Option<u32> {
     number(fields, WEIGHT).filter(|_| counts)
 }
 
-/// Whether the saved port is one for clear text, while the server's line has one for TLS. No state file switches that off.
+/// Whether the saved port is for cleartext while the server is now configured with a TLS port. A state file never turns
+/// TLS off.
 fn has_got_tls(server: &Server, fields: &[&str]) -> bool {
     server.tls.as_ref().is_some_and(|tls| tls.traffic)
         && matches!(server.address.port, Port::Fixed(_))
@@ -230,26 +235,27 @@ fn has_got_tls(server: &Server, fields: &[&str]) -> bool {
         && matches!(fields.get(SERVICE..=TLS), Some(&["-", "0" | "-1"]))
 }
 
-/// Where it was. What the configuration says today is right: for a name, `init-addr last` has taken the address of this
-/// file already. Masters know more.
+/// Restores a server's address. With a state file the current configuration wins: for a name, `init-addr last` has
+/// already taken the address from that file. A master's line has more columns to decide by.
 fn put_back(server: &ServerState, fields: &[&str]) {
     let saved: Option<IpAddr> = fields.get(ADDRESS).and_then(|ip| ip.parse().ok());
-    // So a server is shown that has no address of its own.
+    // A server without an address of its own is shown with the unspecified address.
     let saved =
         saved.filter(|ip| !ip.is_unspecified() || server.config.address.host != Host::AsAsked);
     let port = fields.get(PORT).and_then(|port| port.parse().ok()).filter(|port| *port > 0);
-    // For a line with `:+1` a file has the offset there.
+    // For a server with `:+1`, a state file has the offset in the port column.
     let has_offset = matches!(server.config.address.port, Port::Offset(offset) if offset != 0);
     let fits = !has_offset && !has_got_tls(&server.config, fields);
     let port = port.filter(|_| fits || fields.get(CONFIGURED).is_some());
     let mut address = server.address.write().unwrap_or_else(PoisonError::into_inner);
-    // The C library finds any of a name's addresses first; the states belong to the one that `resolvers` chose.
+    // The C library may return any of a name's addresses first; the saved state belongs to the one that `resolvers`
+    // chose.
     let is_followed = server.config.resolvers.is_some() && has_same_name(&server.config, fields);
     let ip = match fields.get(CONFIGURED) {
-        // The file has another one since.
+        // The configured address has changed since.
         Some(before) if **before != *configured(&server.config) && !is_followed => return,
         Some(_) if has_other_port(&server.config, fields) => return,
-        // Name servers have taken it away. Where it was at the start, another machine may be by now.
+        // DNS has withdrawn the address. The initial address may belong to another machine by now.
         Some(before)
             if is_followed && saved.is_none() && **before == *configured(&server.config) =>
         {
@@ -273,7 +279,7 @@ fn put_back(server: &ServerState, fields: &[&str]) {
     let port = port.or(address.map(|at| at.port()));
     let before = address.replace(SocketAddr::new(ip, port.unwrap_or(0)));
     if before.is_none() {
-        // Nobody need ask for its name before it serves again.
+        // The server can serve again without waiting for DNS.
         lock(&server.health).handle(Event::Resolved(true), time());
     }
 }

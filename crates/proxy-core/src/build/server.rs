@@ -1,4 +1,4 @@
-//! One server from its line.
+//! Builds the state of one server from its configuration.
 
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt as _;
@@ -13,7 +13,8 @@ use proxy_io::lock::lock;
 use super::new_counters;
 use crate::state::{ServerState, time};
 
-/// A server as it starts. Of a `namesake` it keeps the counters, and the TLS sessions if their settings are equal.
+/// A server in its initial state. From a `predecessor` it keeps the counters, and the TLS sessions if their settings
+/// are equal.
 pub fn new_server(line: &Arc<Server>, namesake: Option<&ServerState>) -> ServerState {
     let address = first_address(line);
     let mut health = Health::new(health_settings(line), time());
@@ -50,7 +51,7 @@ pub(super) fn continued(line: &Arc<Server>, old: &Arc<ServerState>) -> Arc<Serve
     if Arc::ptr_eq(&old.config, line) {
         return Arc::clone(old);
     }
-    // After `set server … fqdn` the answers for the former name do not apply.
+    // After `set server … fqdn` the DNS results for the old name do not apply.
     let same_name = (host_name(&old.config) == host_name(line)).then_some(old);
     Arc::new(ServerState {
         checks: Arc::clone(&old.checks),
@@ -76,11 +77,11 @@ pub fn is_service(name: &str) -> bool {
     name.starts_with('_')
 }
 
-/// Where it is at the start; port 0: the one that the client asks.
+/// The address at the start. Port 0 means the client's destination port.
 pub fn first_address(server: &Server) -> Option<SocketAddr> {
     let ip = match &server.address.host {
         Host::Ip(ip) => *ip,
-        // Its port is in the records, or in the state of the process before.
+        // The port comes from the SRV records, or from the state of the previous process.
         Host::Name(name, _) if is_service(name) => return None,
         Host::Name(_, ip) => (*ip)?,
         Host::Unix(_) | Host::Abstract(_) | Host::AsAsked => return None,
@@ -88,7 +89,7 @@ pub fn first_address(server: &Server) -> Option<SocketAddr> {
     Some(SocketAddr::new(ip, first_port(server)))
 }
 
-/// The port in the file; 0: none.
+/// The configured port; 0: none.
 pub fn first_port(server: &Server) -> u16 {
     match server.address.port {
         Port::Fixed(port) => port,
@@ -96,7 +97,7 @@ pub fn first_port(server: &Server) -> u16 {
     }
 }
 
-/// What the pool is to know of a server.
+/// A server's settings and health, as its pool needs them.
 pub(super) fn member(server: &ServerState) -> Member {
     let config = &server.config;
     Member {
@@ -104,7 +105,7 @@ pub(super) fn member(server: &ServerState) -> Member {
         key: server.ring_key(),
         weight: config.weight,
         backup: config.backup,
-        // Without a `maxconn` above it `minconn` is a fixed limit, which commands and agents move as a whole.
+        // Without a larger `maxconn`, `minconn` is a fixed limit, which commands and agents change as a whole.
         maxconn: config.maxconn.max(config.minconn),
         minconn: if config.minconn < config.maxconn { config.minconn } else { 0 },
         maxqueue: config.maxqueue,

@@ -1,4 +1,4 @@
-//! What a new state shares with the one before.
+//! Tests of what a new generation shares with the previous one.
 
 use std::path::PathBuf;
 

@@ -1,11 +1,11 @@
-//! Which requests a cache may answer, which responses it keeps, and how long: HAProxy's rules, which
-//! are stricter than those of RFC 9111. No clock, no I/O.
+//! Which requests a cache may serve, which responses it stores, and how long: HAProxy's rules, which are stricter than
+//! those of RFC 9111. No clock, no I/O.
 
 use http::cache_control::{Directive, directives, seconds};
 use http::{Head, Version, list};
 use sha2::{Digest as _, Sha256};
 
-/// What a URL is known by. Nobody can find another URL with the same one.
+/// The cache key of a URL: a collision-resistant hash.
 pub(crate) type Key = [u8; 32];
 
 /// The key of some text.
@@ -13,20 +13,20 @@ pub(crate) fn digest(parts: &[&[u8]]) -> Key {
     parts.iter().fold(Sha256::new(), Sha256::chain_update).finalize().into()
 }
 
-/// The key of a request: its URL, or what `Host` and the target make together.
+/// The key of a request: its absolute URL, or `Host` combined with the target.
 pub(crate) fn key(request: &Head) -> Key {
     let host = request.get(b"host").unwrap_or_default();
     let url = match request.target() {
         path if path.starts_with(b"/") => digest(&[b"https://", host, path]),
         url if is_url_of(host, url) => digest(&[url]),
-        // Where a rule has taken a path's first slash, the client can make the rest look like the URL of another site.
+        // If a rule has removed a path's first slash, the client can make the rest look like the URL of another site.
         other => digest(&[b"\n", host, b"\n", other]),
     };
-    // A server may go by a `Host` that a rule has added.
+    // A server may use a `Host` that a rule has added.
     request.all(b"host").skip(1).fold(url, |key, host| digest(&[&key[..], b"\n", host]))
 }
 
-/// The target is a whole URL of this very host.
+/// Whether the target is an absolute URL of exactly this host.
 fn is_url_of(host: &[u8], target: &[u8]) -> bool {
     let rest = target.strip_prefix(b"https://").or_else(|| target.strip_prefix(b"http://"));
     rest.and_then(|it| it.strip_prefix(host)).is_some_and(|path| path.starts_with(b"/"))
@@ -35,21 +35,21 @@ fn is_url_of(host: &[u8], target: &[u8]) -> bool {
 /// What a request means for a cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// It can be answered, and if `keep` its response can be kept.
+    /// The request only reads its URL.
     Read {
-        /// An answer from the cache will do.
+        /// The request may be served from the cache.
         answer: bool,
-        /// The response may be kept.
+        /// The response may be stored.
         keep: bool,
     },
-    /// It changes what the URL stands for, if it succeeds.
+    /// The request invalidates its URL if it succeeds.
     Change,
-    /// Nothing.
+    /// The request bypasses the cache.
     None,
 }
 
 impl Purpose {
-    /// What an earlier `cache-use` has ruled out stays so, also if a rule has taken `Authorization` away since.
+    /// Keeps the restrictions of an earlier `cache-use`, even if a rule has removed `Authorization` since.
     pub(crate) fn after(self, earlier: Self) -> Self {
         match (self, earlier) {
             (Self::Read { .. }, Self::None) => Self::None,
@@ -63,7 +63,7 @@ impl Purpose {
 
 /// What a request means for a cache.
 pub(crate) fn purpose(request: &Head) -> Purpose {
-    // What a rule has made a `GET` may still be answered by its body.
+    // A request that a rule has turned into a `GET` may still get a response that depends on its body.
     let method = match request.asked_method() {
         b"GET" | b"HEAD" => request.method(),
         asked => asked,
@@ -86,7 +86,7 @@ pub(crate) fn purpose(request: &Head) -> Purpose {
     }
 }
 
-/// The client wants an answer from the server, or says how old one may be.
+/// Whether the client demands a response from the server, or restricts its age.
 fn wants_news(request: &Head) -> bool {
     use Directive::{MaxAge, MaxStale, MinFresh, NoCache};
     if !request.has(b"cache-control") {
@@ -100,27 +100,28 @@ fn has_pragma(head: &Head) -> bool {
     head.all(b"pragma").any(|value| list::has(value, b"no-cache"))
 }
 
-/// The response says that it is not for other clients, or nothing that lets a cache keep it, as most personal pages do.
+/// Whether the response is marked as not for other clients, or has nothing that allows caching, like most personal
+/// pages.
 pub(crate) fn is_private(response: &Head, now: u64) -> bool {
     life(response, u64::MAX, now, false).is_none()
 }
 
-/// The response says that it is for all clients.
+/// Whether the response is marked as `public`.
 pub(crate) fn is_public(response: &Head) -> bool {
     directives(response).any(|it| it == Directive::Public)
 }
 
-/// How old a response is, and how long it can be kept.
+/// The age and remaining lifetime of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Life {
-    /// Seconds that it spent in other caches.
+    /// Seconds that the response spent in other caches.
     pub age: u64,
-    /// Seconds from now.
+    /// The remaining lifetime in seconds.
     pub left: u64,
 }
 
-/// Whether a response may be kept, and how long, but no longer than `longest` seconds. `now`: seconds since
-/// 1970. `overrules`: an `s-maxage` behind `max-age=0` does so.
+/// Whether a response may be stored, and how long, up to `max_age` seconds. `now` is in seconds since 1970.
+/// `overrules`: an `s-maxage` after `max-age=0` overrides it.
 pub(super) fn life(response: &Head, longest: u64, now: u64, overrules: bool) -> Option<Life> {
     if response.status() != 200 || has_pragma(response) {
         return None;
@@ -128,7 +129,7 @@ pub(super) fn life(response: &Head, longest: u64, now: u64, overrules: bool) -> 
     let (mut shared, mut private, mut is_forbidden) = (None, None, false);
     for directive in directives(response) {
         match directive {
-            // Also where only some fields are meant: the others are not worth a second look.
+            // Even if the directive names only some headers: storing the rest is not worth the effort.
             Directive::NoStore
             | Directive::NoCache(_)
             | Directive::Private(_)
@@ -155,19 +156,19 @@ pub(super) fn life(response: &Head, longest: u64, now: u64, overrules: bool) -> 
     };
     let age = match response.get(b"age") {
         None => 0,
-        // HAProxy keeps none that says 0.
+        // HAProxy does not store a response with `Age: 0`.
         Some(age) => seconds(age).filter(|age| (1..=told.unwrap_or(0)).contains(age))?,
     };
     Some(Life { age, left: told.unwrap_or(longest).min(longest) })
 }
 
-/// When a response was changed last, in seconds since 1970; `now` if it does not say so.
+/// When a response was last modified, in seconds since 1970; `now` if it has no date.
 pub(super) fn modified(response: &Head, now: u64) -> u64 {
     let date = |name: &[u8]| response.get(name).and_then(http::date::read);
     date(b"last-modified").or_else(|| date(b"date")).unwrap_or(now)
 }
 
-/// The client has this response already: a 304 will do.
+/// Whether the client already has this response, so that a 304 suffices.
 pub(crate) fn is_known(request: &Head, response: &Head, modified: u64) -> bool {
     if request.has(b"if-none-match") {
         let plain = |tag: &[u8]| tag.strip_prefix(b"W/").unwrap_or(tag).to_vec();

@@ -1,4 +1,4 @@
-//! What a cache keeps, in the order in which it was used.
+//! The objects of a cache, in least recently used order.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Write as _;
@@ -12,18 +12,18 @@ use super::variant::{Accepts, Variant};
 use super::way::Way;
 use super::{Cache, Object};
 
-/// So many objects that are being sent are passed over when one has to make way.
+/// The maximum number of objects that one eviction skips because they are being sent.
 const BUSY: usize = 64;
 
 #[derive(Debug, Default)]
 pub(super) struct Shelf {
-    /// With the turn in which each was used last.
+    /// The objects by key, each with the sequence number of its last use.
     objects: HashMap<Key, Vec<(u64, Arc<Object>)>>,
-    /// Turns, the oldest first.
+    /// Keys by the sequence number of a last use, the oldest first.
     turns: BTreeMap<u64, Key>,
-    /// What is being copied, and its number.
+    /// Responses that are being written, each with its number.
     expected: HashMap<Key, Vec<(Variant, u64)>>,
-    /// Counts turns and numbers.
+    /// The last sequence number, for both uses and pending responses.
     last: u64,
 }
 
@@ -33,7 +33,7 @@ impl Shelf {
         self.last
     }
 
-    /// An object that this client can have, and that was fetched by this way.
+    /// Finds an object that this client accepts and that was fetched through the same auth path.
     pub(super) fn find(
         &mut self,
         key: &Key,
@@ -66,7 +66,8 @@ impl Shelf {
         }
     }
 
-    /// Somebody begins to copy a response; `most`: so many variants there may be. `None`: it is not wanted.
+    /// Registers a response that is about to be written, and returns its number. `None`: it is already being written,
+    /// or there are too many variants.
     pub(super) fn expect(
         &mut self,
         key: Key,
@@ -90,7 +91,7 @@ impl Shelf {
         wanted.then_some(number)
     }
 
-    /// It was copied, or given up. `false`: it was not expected any more.
+    /// Removes a pending response that is complete or abandoned. `false`: it was no longer pending.
     pub(super) fn expect_no_more(&mut self, key: &Key, number: u64) -> bool {
         let Some(expected) = self.expected.get_mut(key) else { return false };
         let place = expected.iter().position(|(_, other)| *other == number);
@@ -103,7 +104,7 @@ impl Shelf {
         place.is_some()
     }
 
-    /// Puts a whole object there, unless its URL was changed since it began to come.
+    /// Inserts a complete object, unless its URL was invalidated while it was arriving.
     pub(super) fn put(&mut self, key: Key, number: u64, object: Arc<Object>) {
         if self.expect_no_more(&key, number) {
             self.drop_where(&key, |other| {
@@ -115,13 +116,13 @@ impl Shelf {
         }
     }
 
-    /// Everything that is known of a URL is out of date.
+    /// Removes all objects and pending responses of a URL.
     pub(super) fn forget(&mut self, key: &Key) {
         self.drop_where(key, |_| true);
         self.expected.remove(key);
     }
 
-    /// Takes away what was used longest ago, and is not being sent.
+    /// Removes the least recently used object that is not being sent.
     pub(super) fn pop(&mut self) -> Option<Arc<Object>> {
         for _ in 0..BUSY {
             let (turn, key) = self.turns.pop_first()?;
@@ -178,7 +179,7 @@ impl Shelf {
     }
 }
 
-/// Whether a new response takes the place of another one of the same URL. Each way past `auth-request` keeps its own.
+/// Whether a new response replaces another one of the same URL. Each auth path keeps its own.
 fn is_replaced(old: &Object, variant: Variant, way: Option<&Way>) -> bool {
     overlap(variant, old.variant) && way.zip(old.way.as_deref()).is_none_or(|(new, old)| new == old)
 }

@@ -1,4 +1,4 @@
-//! What is kept, and what makes way for it.
+//! Tests of storage and eviction.
 
 use std::time::Duration;
 
@@ -32,12 +32,12 @@ fn response(fields: &[(&str, &str)]) -> Head {
     head
 }
 
-/// Begins to copy a response for a URL.
+/// Starts to store a response for a URL.
 fn copy(cache: &Arc<Cache>, url: &str) -> Option<Copying> {
     cache.copy(digest(&[url.as_bytes()]), None, None, &response(&[]), NOW)
 }
 
-/// Puts a response with so many bytes there.
+/// Stores a response with a body of this length.
 fn put(cache: &Arc<Cache>, url: &str, length: usize) {
     let mut copying = copy(cache, url).unwrap();
     copying.begin(Framing::Length(length as u64));
@@ -115,7 +115,7 @@ fn what_is_being_sent_keeps_its_room() {
     let sent = [find(&cache, "a"), find(&cache, "b")];
     put(&cache, "c", 3000);
     assert!(find(&cache, "c").is_none());
-    // Nobody finds it any more, but its bytes are still there.
+    // The object can no longer be found, but it still occupies its blocks.
     cache.forget(&digest(&[b"a"]));
     assert_eq!(taken(&cache), 8);
     drop(sent);
@@ -132,7 +132,7 @@ fn large_responses_are_not_kept() {
         cache.forget(&digest(&[b"a"]));
         put(&cache, "a", length);
         assert_eq!(find(&cache, "a").is_some(), kept, "{length}");
-        // Of unknown length, in pieces.
+        // With unknown length, in chunks.
         cache.forget(&digest(&[b"a"]));
         let mut copying = copy(&cache, "a").unwrap();
         copying.begin(Framing::UntilClose);
@@ -160,7 +160,7 @@ fn a_url_has_so_many_variants_and_no_more() {
     assert_eq!(["1", "2", "3", "2"].map(put), [true, true, false, true]);
     let found = |referer| cache.find(&key, accepts(referer), None).is_some();
     assert_eq!(["1", "2", "3"].map(found), [true, true, false]);
-    // One that is for everybody takes the place of all.
+    // A response without `Vary` replaces all variants.
     cache.copy(key, accepts("1"), None, &response(&[]), NOW).unwrap().finish();
     assert!(found("3"));
 }

@@ -1,4 +1,4 @@
-//! `Vary`: one URL with several responses, of which each client gets one that it can take.
+//! `Vary`: a URL has several responses, and each client gets one that it accepts.
 
 use http::{Head, list};
 
@@ -25,7 +25,7 @@ fn coding(name: &[u8]) -> Option<u16> {
     CODINGS.iter().position(|names| is(names)).map(|place| 1 << place)
 }
 
-/// What a request says that a response may depend on.
+/// The request headers that a response may vary on.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Accepts {
     codings: u16,
@@ -33,13 +33,13 @@ pub(crate) struct Accepts {
     origin: Key,
 }
 
-/// The key of all fields of a name: nobody knows which one the server goes by. An empty one is not the same as none.
+/// A digest of all headers of this name, since the server may use any of them. An empty header differs from none.
 fn fields(request: &Head, name: &[u8]) -> Key {
     request.all(name).fold(Key::default(), |before, next| digest(&[&before, next]))
 }
 
 impl Accepts {
-    /// Of this request.
+    /// Reads these headers from a request.
     pub(crate) fn of(request: &Head) -> Self {
         let (referer, origin) = (fields(request, b"referer"), fields(request, b"origin"));
         if !request.has(b"accept-encoding") {
@@ -69,18 +69,17 @@ impl Accepts {
     }
 }
 
-/// For which requests a response is; nothing that is `None` counts.
+/// The requests that a response is valid for. A field that is `None` matches any request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Variant {
-    /// The codings of its body: the client must know them all.
+    /// The codings of the body. The client must accept them all.
     codings: Option<u16>,
     referer: Option<Key>,
     origin: Option<Key>,
 }
 
 impl Variant {
-    /// Of the response to a request. `None`: it depends on something that is not looked at, or is in an
-    /// unknown coding.
+    /// The variant of the response to a request. `None`: it varies on an unsupported header, or has an unknown coding.
     pub(super) fn of(response: &Head, accepts: Option<Accepts>) -> Option<Self> {
         let mut variant = Self::default();
         if !response.has(b"vary") {
@@ -103,17 +102,17 @@ impl Variant {
         (variant != Self::default()).then_some(variant)
     }
 
-    /// It is for everybody.
+    /// Whether the variant matches every request.
     pub(super) fn is_for_all(self) -> bool {
         self == Self::default()
     }
 
-    /// It depends on `Origin`.
+    /// Whether the variant depends on `Origin`.
     pub(super) fn has_origin(self) -> bool {
         self.origin.is_some()
     }
 
-    /// Whether it is for this client.
+    /// Whether the variant matches this request.
     pub(super) fn fits(self, accepts: Option<Accepts>) -> bool {
         let Some(accepts) = accepts else { return self.is_for_all() };
         self.codings.is_none_or(|codings| codings & !accepts.codings == 0)
@@ -121,7 +120,7 @@ impl Variant {
             && self.origin.is_none_or(|origin| origin == accepts.origin)
     }
 
-    /// As `show cache` tells it.
+    /// The variant as `show cache` prints it.
     pub(super) fn number(self) -> u64 {
         let [referer, origin] = [self.referer, self.origin]
             .map(|key| key.map_or(0, |it| u32::from_be_bytes([it[0], it[1], it[2], it[3]])));

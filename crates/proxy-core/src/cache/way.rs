@@ -1,11 +1,11 @@
-//! A cache must not lead around `auth-request`. A page from behind such a rule answers only requests that take the same
-//! way as the one that fetched it, whatever the conditions of the rules look at.
+//! A cache must not bypass `auth-request`. A page from behind such a rule is served only to requests that took the same
+//! path as the one that fetched it, whatever the rules' conditions test.
 
 use std::sync::Arc;
 
 use super::policy::Key;
 
-/// How a request has come past `auth-request`.
+/// How a request has passed the `auth-request` rules.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Way {
     pub(crate) guards: Guards,
@@ -16,6 +16,6 @@ pub(crate) struct Way {
     pub(crate) backend: Arc<str>,
 }
 
-/// The names of the frontend and of the backend, if they have such a rule and the request has reached them. The rule's
-/// condition does not count: it may spare one client and not the next.
+/// The names of the frontend and the backend, if they have such a rule and the request has reached them. The rule's
+/// condition is ignored: it may exempt one client and not the next.
 pub(crate) type Guards = [Option<Arc<str>>; 2];

@@ -1,5 +1,5 @@
-//! `http-request auth-request`: a service of another backend decides whether a request may go on. It is
-//! asked with the request's head, as single sign-on services expect it of their proxy.
+//! `http-request auth-request`: a service in another backend decides whether a request is allowed. It gets a subrequest
+//! with the request's head, in the form that single sign-on services expect from a proxy.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::txn::conditions::set_variable;
 use crate::txn::local_response::Body;
 use crate::txn::termination::End;
 
-/// What concerns the body or the connection of one message alone.
+/// Headers that concern only the body or the connection of one message.
 const OWN: &[&[u8]] = &[
     b"connection",
     b"content-length",
@@ -31,7 +31,8 @@ const OWN: &[&[u8]] = &[
     b"upgrade",
 ];
 
-/// What describes a resource, or asks for a part of it or for a newer one: the service has another one.
+/// Headers that describe a resource, or make a request partial or conditional. They do not apply to the service's
+/// resource.
 const OF_RESOURCE: &[&[u8]] = &[
     b"content-encoding",
     b"content-type",
@@ -43,8 +44,7 @@ const OF_RESOURCE: &[&[u8]] = &[
     b"range",
 ];
 
-/// What says where a request came from or what it asks for, in ways that services know beside those that we
-/// speak.
+/// Other headers from which services learn the origin or target of a request. The proxy does not set these.
 const ELSEWHERE: &[&[u8]] = &[
     b"forwarded",
     b"x-forwarded-port",
@@ -54,7 +54,7 @@ const ELSEWHERE: &[&[u8]] = &[
     b"x-forwarded-ssl",
 ];
 
-/// What only we may say of a request.
+/// Headers about a request's origin and target that only the proxy may set.
 const TOLD: &[&[u8]] = &[
     b"x-forwarded-for",
     b"x-forwarded-host",
@@ -68,7 +68,7 @@ const TOLD: &[&[u8]] = &[
     b"x-rewrite-url",
 ];
 
-/// The answer of a service.
+/// The response of an authentication service.
 pub(crate) struct Judgement {
     head: Head,
     body: Body,
@@ -83,10 +83,10 @@ impl Judgement {
     }
 }
 
-/// What the subrequests of a request have left. An extension of the transaction.
+/// The results of a request's subrequests. An extension of the transaction.
 #[derive(Default)]
 struct Subrequests {
-    /// `give`: headers for the response, whoever makes it.
+    /// `give`: headers to add to the response, whatever produces it.
     given: Head,
     /// `take`: servers trust some headers, which the client must not send as trailers.
     drops_trailers: bool,
@@ -94,7 +94,7 @@ struct Subrequests {
     verdicts: u64,
 }
 
-/// Checks that the service can judge the request, and returns its backend. `None`: no subrequest is sent.
+/// Checks that the service can authorize the request, and returns its backend. `None`: no subrequest is sent.
 ///
 /// # Errors
 /// The request is refused without a subrequest.
@@ -102,19 +102,19 @@ pub(crate) fn begin(
     txn: &mut Transaction,
     service: &AuthRequest,
 ) -> Result<Option<Arc<ProxyState>>, End> {
-    // Requests within a tunnel would go on unasked.
+    // Requests inside a tunnel would bypass the service.
     if txn.request.method() == b"CONNECT" {
         txn.letters(b"PR");
         return Err(txn.error(405));
     }
-    // The service would judge another page than the server sends.
+    // The service could authorize a different resource than the server sends.
     if !h1::is_unequivocal(&txn.request) {
         txn.letters(b"PR");
         return Err(txn.error(400));
     }
     txn.extensions.get_or_default::<Subrequests>().drops_trailers |= !service.taken.is_empty();
     let world = Arc::clone(&txn.world);
-    // Who only tries a configuration asks nobody.
+    // A dry run sends no subrequest.
     let Some(back) = world.backend(&service.backend).filter(|_| !txn.leaves_out()) else {
         take(&service.taken, &Head::default(), &mut txn.request);
         return Ok(None);
@@ -136,7 +136,7 @@ pub(crate) fn apply(
     let allowed = (200..300).contains(&status);
     let verdicts = &mut txn.extensions.get_or_default::<Subrequests>().verdicts;
     *verdicts = digest((*verdicts, &service.backend, service.path.text(), status));
-    // Nothing is left of what another service has said.
+    // Clear the variables from an earlier service.
     txn.variables.get_mut().unset_all(Scope::Transaction, "auth_response_");
     tell(txn, "successful", Value::Bool(allowed));
     tell(txn, "code", Value::Int(status.into()));
@@ -194,13 +194,13 @@ pub(super) fn verdicts(txn: &Transaction) -> u64 {
     txn.extensions.get::<Subrequests>().map_or(0, |it| it.verdicts)
 }
 
-/// What later rules can see, also those for the response.
+/// Sets a `txn.auth_response_*` variable for later request and response rules.
 fn tell(txn: &mut Transaction, what: &str, value: Value<'static>) {
     let name = format!("auth_response_{what}").into();
     set_variable(txn, &Name { scope: Scope::Transaction, name }, Some(value));
 }
 
-/// The head that the service gets: that of the request, and where it came from.
+/// Builds the subrequest: the request's head, with headers about its origin and target.
 pub(crate) fn question(txn: &Transaction, service: &AuthRequest) -> Head {
     let request = &txn.request;
     let mut path = Vec::new();
@@ -209,7 +209,7 @@ pub(crate) fn question(txn: &Transaction, service: &AuthRequest) -> Head {
     head.set_version(Version::Http11);
     head.set_method(service.method.as_bytes());
     head.set_target(&path);
-    // Services refuse a question without it. A server of HTTP/2 would get that of the URL.
+    // Services refuse a request without `Host`. An HTTP/2 server would get the host of the URL.
     if !head.has(b"host") {
         head.add(b"host", &url::host(request).unwrap_or_default());
     }
@@ -225,7 +225,7 @@ pub(crate) fn question(txn: &Transaction, service: &AuthRequest) -> Head {
         }
     };
     let scheme: &[u8] = if txn.client.tls.is_some() { b"https" } else { b"http" };
-    // For servers a URL that ends with its host means `/`.
+    // Servers treat a URL without a path as `/`.
     let uri: &[u8] = if url::implies_root(request) { b"/" } else { request.path_and_query() };
     say(b"x-forwarded-proto", scheme);
     say(b"x-forwarded-host", host);
@@ -233,7 +233,7 @@ pub(crate) fn question(txn: &Transaction, service: &AuthRequest) -> Head {
     let scheme = head.get(b"x-forwarded-proto").unwrap_or(scheme);
     let host = head.get(b"x-forwarded-host").unwrap_or(host);
     let url = [scheme, b"://", host, uri].concat();
-    // Always of this request: whoever could choose them would choose what is allowed.
+    // Always overwrite these: a client that could choose them would choose what is allowed.
     head.set(b"x-forwarded-method", request.method());
     head.set(b"x-forwarded-uri", uri);
     head.set(b"x-original-method", request.method());
@@ -242,15 +242,15 @@ pub(crate) fn question(txn: &Transaction, service: &AuthRequest) -> Head {
     head
 }
 
-/// Tells the client's address. Where a trusted proxy has told it, `source` is that proxy, whose network the service may
-/// let in without a login.
+/// Sets the headers with the client's address. If a trusted proxy has set them, they are kept: `source` is then that
+/// proxy, whose network the service may admit without a login.
 fn name_client(head: &mut Head, source: Option<SocketAddr>, trusts: bool) {
     if !trusts {
         // Also for a client of a unix socket, which has no address.
         head.remove(b"x-forwarded-for");
         head.remove(b"x-real-ip");
     }
-    // Only the service knows how much of such a list it believes.
+    // Do not append to an existing list: only the service knows how much of it to trust.
     if let Some(client) = source.filter(|_| !head.has(b"x-forwarded-for")) {
         let client = client.ip().to_string();
         head.add(b"x-forwarded-for", client.as_bytes());
@@ -260,18 +260,18 @@ fn name_client(head: &mut Head, source: Option<SocketAddr>, trusts: bool) {
     }
 }
 
-/// The name as many servers see it: they make one variable of `x-user`, `x_user` and, with PHP, `x.user`.
+/// A header name as many servers see it: they map `x-user`, `x_user` and, with PHP, `x.user` to one variable.
 fn plain(name: &[u8]) -> impl Iterator<Item = u8> {
     name.iter()
         .map(|byte| if matches!(byte, b'_' | b'.') { b'-' } else { byte.to_ascii_lowercase() })
 }
 
-/// It is another spelling of a field that tells where a request came from, or what it asks for.
+/// Whether `name` is another spelling of a header about a request's origin or target.
 fn passes_for_ours(name: &[u8]) -> bool {
     TOLD.iter().chain(ELSEWHERE).any(|ours| name != *ours && plain(name).eq(plain(ours)))
 }
 
-/// It is one of these names, or begins like one that ends with `*`.
+/// Whether `name` matches one of `names`. A trailing `*` matches any suffix.
 fn is_among(names: &[String], name: &[u8]) -> bool {
     let name: Vec<u8> = plain(name).collect();
     names.iter().any(|wanted| match wanted.strip_suffix('*') {
@@ -280,12 +280,12 @@ fn is_among(names: &[String], name: &[u8]) -> bool {
     })
 }
 
-/// Gives the request these headers of the answer, and none that the client has made up.
+/// Copies these headers from the service's response to the request, and removes those that the client has sent.
 fn take(names: &[String], answer: &Head, request: &mut Head) {
     let wanted = |name: &[u8]| is_among(names, name);
     request.retain(|name, _| !wanted(name));
     for index in 0..request.len() {
-        // Another proxy on the way would take out what this names.
+        // A later proxy would remove the headers that `Connection` lists.
         let Some((b"connection", value)) = request.fields().nth(index) else { continue };
         let named: Vec<_> = list::words(value).filter(|word| wanted(word)).collect();
         if !named.is_empty() {

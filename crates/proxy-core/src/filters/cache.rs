@@ -1,5 +1,4 @@
-//! A request on its way past the cache: `cache-use` looks for an answer, `cache-store` keeps the one that a
-//! server gave.
+//! The cache actions: `cache-use` looks up a response, and `cache-store` stores the response of a server.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -31,13 +30,14 @@ struct Visit {
     site: Option<Key>,
     accepts: Option<Accepts>,
     purpose: Purpose,
-    /// The answer.
+    /// The cached response.
     found: Option<Found>,
-    /// Caches that may have an answer from behind `auth-request`. They are asked when the request's [`Way`] is known.
+    /// Caches that may hold a response protected by `auth-request`. They are searched once the request's [`AuthPath`]
+    /// is known.
     guarded: Vec<(Arc<Cache>, Option<Accepts>)>,
     /// An earlier `cache-store` has refused the response as private.
     is_private: bool,
-    /// What is to be copied of the response.
+    /// The copies to make of the response.
     copies: Vec<Copying>,
 }
 
@@ -46,7 +46,8 @@ struct Visit {
 struct Found {
     cache: Arc<Cache>,
     object: Arc<Object>,
-    /// The client has it already. Later rules may remove the fields that say so, to get whole answers from servers.
+    /// The client's copy is current. Decided now, because later rules may remove the conditional headers to get full
+    /// responses from servers.
     known: bool,
 }
 
@@ -72,7 +73,7 @@ pub(crate) fn visit(txn: &mut Transaction, name: &str) {
     let accepts = cache.settings.varies.then(|| Accepts::of(request));
     let (mut found, mut guarded) = (None, Vec::new());
     if matches!(purpose, Purpose::Read { answer: true, .. }) {
-        // What another cache has for the same request still counts.
+        // A hit in another cache for the same request remains valid.
         if let Some(before) = before.filter(|it| it.key == key) {
             (found, guarded) = (before.found, before.guarded);
         }
@@ -92,7 +93,7 @@ pub(crate) fn visit(txn: &mut Transaction, name: &str) {
     txn.extensions.insert(Box::new(visit));
 }
 
-/// Of lookups and of hits.
+/// The lookup and hit counters.
 fn counters(txn: &Transaction) -> &[AtomicU64; 2] {
     txn.back.as_ref().map_or(&txn.front.front.cache, |back| &back.back.cache)
 }
@@ -108,11 +109,11 @@ pub(crate) fn store(txn: &mut Transaction, name: &str) {
     let Some(cache) = txn.world.caches.get(name) else { return };
     match visit.purpose {
         Purpose::Change if matches!(txn.response.status(), 200..=399) => cache.forget(&visit.key),
-        // A rule behind `cache-use` has changed the method.
+        // A rule after `cache-use` has changed the method.
         Purpose::Read { .. } if txn.request.method() != b"GET" => {}
-        // A rule that has replaced the fields since must say `public` to overrule that, as in HAProxy.
+        // A rule that has since replaced the headers must set `public` to override the refusal, as in HAProxy.
         Purpose::Read { .. } if visit.is_private && !policy::is_public(&txn.response) => {}
-        // `set-status 200` does not make a page for everybody of a 304, a 401 or a 503.
+        // `set-status 200` does not make a 304, 401 or 503 cacheable.
         Purpose::Read { keep: true, .. } if is_lasting(txn.record.server_status) => {
             let now = seconds_since_1970();
             let copy = cache.copy(visit.key, visit.accepts, way, &txn.response, now);
@@ -123,14 +124,14 @@ pub(crate) fn store(txn: &mut Transaction, name: &str) {
     }
 }
 
-/// It has a `cache-store` for this cache.
+/// Whether the proxy has a `cache-store` rule for this cache.
 fn stores_in(proxy: &Proxy, cache: &Cache) -> bool {
     let mut actions = proxy.response_rules.iter().map(|rule| &rule.action);
     actions.any(|it| matches!(it, Action::StoreInCache(name) if *name == cache.settings.name))
 }
 
-/// The rules of a proxy have run, and the request would go to `backend`. A guarded page in one of their caches becomes the
-/// answer if it came the same way.
+/// Called when a proxy's rules have run and the request would go to `backend`. An object protected by `auth-request`
+/// becomes a hit if it was stored with the same [`AuthPath`].
 pub(crate) fn admit_to_cache(txn: &mut Transaction, backend: &Proxy) {
     let Some(visit) = txn.extensions.get::<Visit>().filter(|it| !it.guarded.is_empty()) else {
         return;
@@ -149,12 +150,12 @@ pub(crate) fn admit_to_cache(txn: &mut Transaction, backend: &Proxy) {
     txn.extensions.insert(visit);
 }
 
-/// A cache has the answer.
+/// Whether a cache has the response.
 pub(crate) fn is_cached(txn: &Transaction) -> bool {
     txn.extensions.get::<Visit>().is_some_and(|visit| visit.found.is_some())
 }
 
-/// What is to be copied of a response whose body came marked in one way, and is sent in another.
+/// Starts the cache copies of a response whose body is received with the framing `came`, and forwarded with `sent`.
 pub(crate) fn copies(txn: &mut Transaction, came: Framing, sent: Framing) -> Vec<Copying> {
     let Some(visit) = txn.extensions.get_mut::<Visit>() else { return Vec::new() };
     let mut copies = std::mem::take(&mut visit.copies);
@@ -167,7 +168,7 @@ pub(crate) fn copies(txn: &mut Transaction, came: Framing, sent: Framing) -> Vec
     let scripted = proxies.map(|it| &it.config).find(|it| !it.script_filters.is_empty());
     let before = scripted.map_or(&[][..], |it| &it.caches_before_scripts);
     for copy in &mut copies {
-        // Filters behind a cache see each of its answers: they must not find their own work there.
+        // Filters declared after a cache run on each of its hits, so it must store the unfiltered body.
         copy.is_unfiltered = before.contains(&copy.cache.settings.name);
         copy.begin(if copy.is_unfiltered { came } else { sent });
     }
@@ -188,7 +189,7 @@ fn reader(object: Arc<Object>, framing: Framing) -> Reader {
     Reader::new(begin, object, end)
 }
 
-/// The answer that a cache has, as if a server had given it.
+/// Returns the cached response as if it came from a server.
 pub(crate) fn recall(
     txn: &mut Transaction,
     client: &Side,
@@ -212,21 +213,21 @@ pub(crate) fn recall(
     txn.letters(b"LR");
 
     let framing = if known || head_only { Framing::None } else { object.framing };
-    // A rule before `cache-store` may have taken the field away. It decides anew for each client.
+    // A rule before `cache-store` may have removed the header. That rule runs again for each client.
     if framing == Framing::Chunked && !txn.response.has(b"transfer-encoding") {
         txn.response.add(b"transfer-encoding", b"chunked");
     }
     let mut side = Side::new(Stream::Plain(reader(object, framing).into()));
     side.read_for(client);
     if framing != Framing::None {
-        // Its beginning is there at once, and leaves together with the head.
+        // Buffer the start of the body, so that it is sent together with the head.
         let mut context = Context::from_waker(Waker::noop());
         let _ = side.input.poll_fill(&mut context, &mut side.stream);
     }
     Some((side, framing))
 }
 
-/// Of a request that goes to `backend`. `None`: it has met no guard.
+/// The [`AuthPath`] of a request that goes to `backend`. `None`: its proxies have no `auth-request`.
 fn way_of(txn: &Transaction, site: Option<Key>, backend: &Proxy) -> Option<Way> {
     let guards = guards(txn)?;
     Some(Way {
@@ -237,7 +238,8 @@ fn way_of(txn: &Transaction, site: Option<Key>, backend: &Proxy) -> Option<Way> 
     })
 }
 
-/// Behind a guard: a digest of `Host` and SNI. Servers may go by them, and no key holds SNI.
+/// With `auth-request`: a digest of `Host` and SNI. Servers may select a site by them, and the cache key does not
+/// include SNI.
 fn site(txn: &Transaction) -> Option<Key> {
     guards(txn)?;
     let host = txn.request.get(b"host").unwrap_or_default();
@@ -246,7 +248,7 @@ fn site(txn: &Transaction) -> Option<Key> {
 }
 
 fn guards(txn: &Transaction) -> Option<Guards> {
-    // A `listen` section that serves itself is passed once.
+    // A `listen` section that is its own backend counts once.
     let back = txn.back.as_ref().filter(|back| !Arc::ptr_eq(back, &txn.front));
     let guards = [Some(&txn.front), back].map(|proxy| {
         let config = &proxy?.config;

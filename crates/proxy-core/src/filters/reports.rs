@@ -1,5 +1,5 @@
-//! Services of our own that answer requests: the statistics page and the metrics. What they report goes the way of a
-//! server's answer, with compression, limits of bandwidth and time-outs.
+//! Built-in services: the statistics page and the metrics. Their reports are forwarded like a server's response, with
+//! compression, bandwidth limits and timeouts.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::txn::conditions::{self, Received};
 use crate::txn::termination::End;
 use crate::txn::{Transaction, local_response};
 
-/// A report that answers a request, with the head of that answer.
+/// A report that is to be sent as the response, with its head.
 #[derive(Debug)]
 struct Reporting {
     head: Head,
@@ -36,7 +36,7 @@ pub(crate) fn page_for<'a>(config: &'a Proxy, request: &Head) -> Option<&'a Stat
     config.stats.as_ref().filter(|settings| is_wanted(settings, request))
 }
 
-/// Whether the statistics wait for the body of this request. Who has no password is refused at once.
+/// Whether the statistics page waits for the body of this request. An unauthorized request is refused at once.
 pub(crate) fn reads_body(settings: &Stats, txn: &Transaction) -> bool {
     txn.request.method() == b"POST" && is_authorized(settings, txn)
 }
@@ -48,7 +48,7 @@ fn is_authorized(settings: &Stats, txn: &Transaction) -> bool {
 /// `use-service prometheus-exporter`
 ///
 /// # Errors
-/// The answer is no report.
+/// The response is not a streamed report.
 pub(crate) fn metrics(txn: &mut Transaction) -> Result<(), End> {
     txn.record.server = Some("<PROMEX>".into());
     let control = txn.world.process.control.ok_or(End::Close)?;
@@ -72,14 +72,15 @@ fn take(txn: &mut Transaction, LocalResponse { mut head, body }: LocalResponse) 
     }
 }
 
-/// Whether a request is for the statistics: its target begins with `stats uri`, and it reads them or gives an
-/// order.
+/// Whether a request is for the statistics page: it reads it or posts a command, and its target starts with
+/// `stats uri`.
 pub(crate) fn is_wanted(settings: &Stats, head: &Head) -> bool {
     matches!(head.method(), b"GET" | b"HEAD" | b"POST")
         && head.path_and_query().starts_with(settings.uri.as_bytes())
 }
 
-/// Whether the request names one of the users of `stats auth`, if there are any. `login`: the value of its field for that.
+/// Whether the credentials match a user of `stats auth`, or there are no users. `login` is the value of the
+/// authorization header.
 pub(crate) fn knows_user(settings: &Stats, login: Option<&[u8]>) -> bool {
     let given = login.and_then(|value| {
         let (scheme, token) = http::list::values(value).next()?.split_at_checked(6)?;
@@ -92,10 +93,10 @@ pub(crate) fn knows_user(settings: &Stats, login: Option<&[u8]>) -> bool {
     settings.users.is_empty() || settings.users.iter().any(is_given)
 }
 
-/// Answers a request that the rules of that page have let in. `body`: that of the request, if all of it came.
+/// Responds to a request that the page's rules have allowed. `body` is the request body, if it is complete.
 ///
 /// # Errors
-/// The answer is no report.
+/// The response is not a streamed report.
 pub(crate) async fn statistics(
     txn: &mut Transaction,
     timer: &mut Timer,
@@ -112,7 +113,8 @@ pub(crate) async fn statistics(
         .iter()
         .any(|when| conditions::holds(when.as_ref(), txn, Received::default()));
     unless_rule_failed(txn)?;
-    // An order is carried out at once, as it came. Filters see other requests on the way to their report.
+    // A command runs at once, as it was received, so filters see it here. They see other requests on the way to the
+    // report.
     let is_shown = filter::are_active(txn) && txn.request.method() == b"POST";
     let order = is_shown.then(|| txn.request.clone());
     if is_shown {
@@ -125,7 +127,7 @@ pub(crate) async fn statistics(
     take(txn, answer.ok_or(End::Close)?)
 }
 
-/// The report that answers the request, as if a server had given it.
+/// Returns the report as if it came from a server.
 pub(crate) fn report(txn: &mut Transaction, head_only: bool) -> Option<(Side, Framing)> {
     let reporting = Rc::clone(txn.extensions.get::<Rc<Reporting>>()?);
     txn.response.clone_from(&reporting.head);
@@ -134,11 +136,11 @@ pub(crate) fn report(txn: &mut Transaction, head_only: bool) -> Option<(Side, Fr
         Version::Http10 => Framing::UntilClose,
         _ => Framing::Chunked,
     };
-    // A piece ends with the object that has filled it.
+    // A piece can exceed `PIECE` by the object that has filled it.
     let (ours, theirs) = Socket::pair(PIECE + PIECE / 4);
     if framing != Framing::None {
         let world = Arc::clone(&txn.world);
-        // It ends when our end of the pipe is dropped.
+        // The task ends when our end of the pipe is dropped.
         let writing = async move { reporting.report.send(&world, theirs, framing).await };
         tokio::task::spawn_local(guarded(writing));
     }

@@ -1,4 +1,4 @@
-//! `http-request do-resolve`: an address for a name, into a variable.
+//! `http-request do-resolve`: resolves a name and stores the address in a variable.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::state::sessions::Timer;
 use crate::txn::Transaction;
 use crate::txn::conditions::set_variable;
 
-/// Looks the name up. Without an answer in time the variable stays as it was. A session that is cut waits for none.
+/// Resolves the name. Without a response in time, the variable is unchanged. A cancelled session does not wait.
 pub(crate) async fn name(
     action: &Action,
     name: String,
@@ -20,7 +20,7 @@ pub(crate) async fn name(
 ) {
     let Action::Resolve { variable, resolvers, v6, .. } = action else { return };
     if txn.leaves_out() {
-        // Who only tries a configuration sends nothing.
+        // A dry run sends no query.
         return;
     }
     let world = Arc::clone(&txn.world);

@@ -1,16 +1,17 @@
-//! Scripts in Lua at work. A script that waits is a rule that waits: it runs on the connection's thread, and
-//! others have their turn meanwhile.
+//! Runs Lua scripts. A script runs on the connection's thread. While it waits, its rule waits and other connections
+//! run.
 //!
-//! | file | what it holds |
+//! | file | contents |
 //! |---|---|
-//! | `host` | what scripts ask and change |
+//! | `host` | the calls with which scripts read and change the proxy's state |
 //! | `table` | stick tables as scripts see them |
-//! | `action` | `http-request lua.name` and its like |
-//! | `filter` | `filter lua.name`: messages on their way |
-//! | `service` | `use-service lua.name`: a server inside of the proxy |
-//! | `command` | commands of the runtime API that scripts answer |
-//! | `wait` | what scripts wait for: time, sockets, answers of other servers |
-//! | `socket` | connections that scripts make, keep and share |
+//! | `action` | `http-request lua.name` and the other actions |
+//! | `filter` | `filter lua.name`: inspects and changes messages in transit |
+//! | `service` | `use-service lua.name`: a server inside the proxy |
+//! | `command` | runtime API commands that scripts implement |
+//! | `wait` | what scripts wait for: timers, sockets, HTTP responses |
+//! | `client` | `core.httpclient` |
+//! | `socket` | connections that scripts open, keep and share |
 //! | `task` | scripts that belong to no connection |
 
 pub(crate) mod action;
@@ -62,7 +63,7 @@ pub(crate) fn look(world: &World, call: Call<'_>, inputs: &Inputs<'_>) -> Option
     let args = args.chain(call.args.into_iter().map(Datum::from)).collect();
     let mut kept = kept(inputs);
     let mut stage = Stage::new(world, About::Look(inputs));
-    // Once there is a server, what is inspected comes from there.
+    // Once a server is connected, the inspected data is the response.
     stage.of_response = inputs.record.connect >= 0;
     let step = run.go(&mut stage, &mut kept, args);
     keep(inputs, kept);
@@ -82,12 +83,13 @@ pub(crate) fn look(world: &World, call: Call<'_>, inputs: &Inputs<'_>) -> Option
     None
 }
 
-/// What scripts have left with a request.
+/// The state that scripts keep with a request.
 #[derive(Default)]
 struct Private {
-    /// `set_priv`; a service shares it.
+    /// The value of `set_priv`; shared with a service.
     kept: Rc<Cell<Option<Kept>>>,
-    /// Calls of fetches that change the request or the response: expressions cannot, so they wait for [`catch_up`].
+    /// Calls by which fetches change the request or the response. Expressions cannot do that, so the calls wait for
+    /// [`apply_deferred_changes`].
     changes: Vec<(String, Vec<Datum>)>,
 }
 
@@ -102,7 +104,7 @@ impl Private {
     }
 }
 
-/// What scripts keep with the request, while one of them has it.
+/// Takes the request's `set_priv` value while a script runs.
 fn kept(inputs: &Inputs<'_>) -> Option<Kept> {
     inputs.private.borrow_mut().as_mut()?.downcast_mut::<Private>()?.kept.take()
 }
@@ -113,7 +115,7 @@ fn keep(inputs: &Inputs<'_>, kept: Option<Kept>) {
     }
 }
 
-/// Makes the changes that fetches have asked for.
+/// Applies the changes that fetches have requested.
 #[inline]
 fn catch_up(txn: &mut Transaction) {
     let Some(private) = txn.private.get_mut() else { return };
@@ -126,19 +128,19 @@ fn catch_up(txn: &mut Transaction) {
     }
 }
 
-/// Whether no reload lies between two configurations, but only orders of the runtime API.
+/// Whether two generations share their scripts: they differ only by runtime API commands, not by a reload.
 fn have_same_scripts(one: &World, other: &World) -> bool {
     let scripts = |world: &World| world.config.global.scripts.as_ref().map(Arc::as_ptr);
     scripts(one) == scripts(other)
 }
 
-/// A script failed: the log hears of it.
+/// Logs the failure of a script.
 fn complain(world: &World, text: &str) {
     log::error!("{text}");
     world.logger().process_event(&world.config.global, 3, text);
 }
 
-/// A value of a script for expressions. As in HAProxy `nil` is false.
+/// Converts a Lua value for expressions. As in HAProxy, `nil` is false.
 fn value(datum: Datum) -> Value<'static> {
     match datum {
         Datum::Nil | Datum::Table(_) | Datum::Handle(_) => Value::Bool(false),
@@ -149,7 +151,7 @@ fn value(datum: Datum) -> Value<'static> {
     }
 }
 
-/// A value of an expression for scripts. As in HAProxy true is 1.
+/// Converts an expression's value for Lua. As in HAProxy, true is 1.
 fn datum(value: Value<'_>) -> Datum {
     match value.kind() {
         Type::Bool | Type::Int => value.to_int().into(),
@@ -157,7 +159,7 @@ fn datum(value: Value<'_>) -> Datum {
     }
 }
 
-/// Makes the changes that Lua fetches have left to do, and refuses the message if an error has occurred, such as in `rule`.
+/// Applies the deferred changes of Lua fetches, and refuses the message if an error has occurred, such as in `rule`.
 #[inline]
 pub(crate) fn refusal(
     txn: &mut Transaction,
@@ -171,19 +173,19 @@ pub(crate) fn refusal(
 /// What actions have sent on a TCP stream. An extension of the transaction.
 #[derive(Default)]
 struct Sent {
-    /// For the server, before there was one.
+    /// Bytes for the server, sent before it was connected.
     to_server: Vec<u8>,
     has_responded: bool,
 }
 
-/// Keeps what an action has sent to the server until there is a connection.
+/// Buffers what an action has sent to the server until there is a connection.
 pub(crate) fn keep_for_server(txn: &mut Transaction, bytes: Vec<u8>) {
     if !bytes.is_empty() {
         txn.extensions.get_or_default::<Sent>().to_server.extend(bytes);
     }
 }
 
-/// Takes what [`keep_for_server`] has kept.
+/// Takes what [`buffer_for_server`] has buffered.
 pub(crate) fn take_for_server(txn: &mut Transaction) -> Vec<u8> {
     txn.extensions
         .get_mut::<Sent>()

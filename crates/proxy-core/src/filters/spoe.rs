@@ -1,7 +1,8 @@
-//! Agents that are told of sessions and requests, and answer with variables (`filter spoe`).
+//! `filter spoe`: notifies agents of sessions and requests, and sets the variables that they return.
 //!
-//! A connection to an agent has one question at a time and waits for the next one as connections to other
-//! servers do (`idle`), unless the agent takes more (`line`). Who is asked is the choice of the agent's backend.
+//! A query is a NOTIFY frame and its ACK. A connection to an agent carries one query at a time and waits in the
+//! server's idle pool in between, unless the agent supports pipelining (`pipeline`). The agents' backend selects the
+//! agent (`acquire`).
 
 pub(crate) mod frame;
 mod line;
@@ -45,39 +46,39 @@ use crate::upstream::connect;
 pub use self::frame::frames;
 pub use self::line::end_former;
 
-/// An answer whose client has given its stream up is awaited no longer than this.
+/// The longest wait for an ACK after the client has aborted its stream.
 const LONGEST_IN_VAIN: Millis = 5000;
 
-/// An engine of a proxy at work.
+/// The runtime state of a proxy's SPOE engine.
 #[derive(Debug)]
 pub(crate) struct EngineState {
     config: Arc<Engine>,
-    /// No other one calls itself so.
+    /// The unique `engine-id`.
     id: String,
-    /// The configuration in force has other engines.
+    /// The active generation no longer has this engine.
     is_retired: AtomicBool,
-    /// New connections in the last second, by thread: `maxconnrate` is for each.
+    /// New connections in the last second, by thread: `maxconnrate` applies per thread.
     connections: Mutex<HashMap<u32, Rate>>,
-    /// Rings for one of the questions that wait for a connection, when one has become free.
+    /// Wakes a query that waits for a connection when one becomes free.
     freed: Notify,
-    /// See [`SPARES`].
+    /// See [`MAX_SPARES`].
     spares: Semaphore,
-    /// Until then questions that could reach no agent do not try again: another one has just tried in vain.
+    /// Until this time, queries that could reach no agent do not retry: another query has just failed.
     next_try: AtomicU64,
-    /// Questions that have a connection for themselves now.
+    /// The number of queries that have an exclusive connection now.
     alone: AtomicU32,
     /// Errors in the last second.
     errors: Rate,
-    /// Answers in the last second.
+    /// ACKs in the last second.
     answers: Rate,
-    /// Questions now, all, and those that went wrong.
+    /// The queries in progress. `total` and `failed` count all queries and the failed ones.
     busy: AtomicU32,
     asked: AtomicU64,
     failed: AtomicU64,
 }
 
 impl EngineState {
-    /// Nobody was asked yet.
+    /// An engine that has sent no query yet.
     pub(crate) fn new(config: Arc<Engine>) -> Self {
         Self {
             config,
@@ -98,13 +99,13 @@ impl EngineState {
 }
 
 impl EngineState {
-    /// More questions wait than were answered in the last second: another connection may help.
+    /// Whether more queries are waiting than were acknowledged in the last second, so that another connection may help.
     fn needs_more(&self) -> bool {
         let busy = self.busy.load(Ordering::Relaxed);
         busy > 1 && busy >= self.answers.read()
     }
 
-    /// Counts a new connection of this thread. `false`: it has made enough for now.
+    /// Counts a new connection of this thread. `false`: `maxconnrate` is reached.
     fn may_connect(&self) -> bool {
         let Some(most) = self.config.connection_rate else { return true };
         let mut all = lock(&self.connections);
@@ -116,11 +117,11 @@ impl EngineState {
         may
     }
 
-    /// Keeps a connection for the next question.
+    /// Keeps a connection for the next query.
     fn keep(&self, link: Held, server: &ServerState) {
         if !self.is_retired.load(Ordering::Relaxed) {
-            // Engines cannot use each other's: together they need more than there are questions at once. None makes a
-            // connection while one of its own waits.
+            // Engines cannot share connections, so together they need more than there are concurrent queries. No engine
+            // opens a connection while it has an idle one.
             let maxconn = server.config.maxconn;
             server.idle.needed(if maxconn > 0 { maxconn } else { u32::MAX });
             connect::keep(link, server);
@@ -128,21 +129,21 @@ impl EngineState {
         }
     }
 
-    /// Its configuration has been replaced. No other engine can use its connections, which would take the places of
-    /// their own, here and at the agent.
+    /// Closes the idle connections after the engine's configuration is replaced. No other engine can use them, and they
+    /// would crowd out the new engines' connections, here and at the agent.
     pub(crate) fn retire(&self, world: &World) {
         self.is_retired.store(true, Ordering::Relaxed);
         let servers = world.backend(&self.config.backend).into_iter().flat_map(|it| &it.servers);
         servers.for_each(|server| server.idle.empty());
     }
 
-    /// Questions of the last second went wrong, and none was answered.
+    /// Whether queries have failed in the last second, and none has succeeded.
     fn is_away(&self) -> bool {
         self.errors.read() > 0 && self.answers.read() == 0
     }
 }
 
-/// Counts a question until it is answered, or nobody waits any more.
+/// Counts a query until it is acknowledged or cancelled.
 struct Busy<'a>(&'a AtomicU32);
 
 impl<'a> Busy<'a> {
@@ -158,28 +159,28 @@ impl Drop for Busy<'_> {
     }
 }
 
-/// What an engine did for a request until now.
+/// The state of one engine for one request.
 #[derive(Clone, Copy, Debug)]
 struct EngineRun {
-    /// The place of its [`EngineState`] in memory.
+    /// The address of the [`EngineState`], as its identity.
     engine: usize,
-    /// It went wrong, and is not asked again.
+    /// A query has failed, so the engine is not queried again.
     failed: bool,
-    /// How long everybody waited.
+    /// The total time of the queries.
     took: Millis,
 }
 
-/// What an agent is told.
+/// What triggers a query.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum News<'a> {
-    /// Something happened.
+    /// An event.
     Event(Event),
     /// `send-spoe-group`: the group.
     Group(&'a str),
 }
 
 impl News<'_> {
-    /// Whether this is an occasion for a message. In a group its event does not count.
+    /// Whether this trigger sends the message. In a group, the message's event is ignored.
     fn concerns(self, message: &Message) -> bool {
         match self {
             Self::Event(now) => message.event.as_ref().is_some_and(|(event, _)| *event == now),
@@ -188,19 +189,19 @@ impl News<'_> {
     }
 }
 
-/// Why there is no answer, as `option set-on-error` tells it.
+/// Why a query has failed: the value for `option set-on-error`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Code(u32);
 
 impl Code {
-    /// Time was over, or no agent could be reached.
+    /// The query has timed out, or no agent could be reached.
     const TIME: Self = Self(1);
     /// No connection is free, and `maxconnrate` allows no other.
     const NONE_FREE: Self = Self(2);
-    /// More than the agent takes.
+    /// The payload is larger than the agent accepts.
     const TOO_BIG: Self = Self(3);
 
-    /// The agent has ended the connection, and has no complaint about what it was sent.
+    /// Whether the agent has closed the connection without reporting a protocol error.
     fn is_closing(self) -> bool {
         [Status::NORMAL, Status::IO, Status::TIMEOUT].map(Self::from).contains(&self)
     }
@@ -212,29 +213,29 @@ impl From<Status> for Code {
     }
 }
 
-/// When the question had been sent, and when the answer was there; in milliseconds from the beginning.
+/// When the query was sent, and when the ACK arrived, by [`clock::now`].
 #[derive(Debug, Default)]
 struct Times {
     sent: Cell<Option<Millis>>,
     answered: Cell<Option<Millis>>,
 }
 
-/// The agents of a session, as they are asked about one message.
+/// The parts of a session that are needed to query agents about one HTTP message or TCP stream.
 pub(crate) struct Agents<'a> {
     pub(crate) txn: &'a mut Transaction,
     pub(crate) timer: &'a mut Timer,
     /// Where the message comes from: the client for a request, the server for a response.
     pub(crate) source: &'a mut Side,
-    /// Of its body.
+    /// The framing of the message's body.
     pub(crate) framing: Framing,
     pub(crate) is_response: bool,
 }
 
 impl Agents<'_> {
-    /// Tells the agents of the filters that hear of an event on the way to this backend.
+    /// Sends an event to the engines of the frontend and of this backend.
     ///
     /// # Errors
-    /// See [`Self::consult`].
+    /// See [`Self::query_engine`].
     pub(crate) async fn announce(
         &mut self,
         back: Option<&Arc<ProxyState>>,
@@ -255,10 +256,11 @@ impl Agents<'_> {
         Ok(())
     }
 
-    /// Tells the agents of a `listen` that serves as another proxy's backend of an event that they have missed.
+    /// Sends an event that they have missed to the engines of a `listen` section that serves as another proxy's
+    /// backend.
     ///
     /// # Errors
-    /// See [`Self::consult`].
+    /// See [`Self::query_engine`].
     pub(crate) async fn catch_up(&mut self, back: &ProxyState, event: Event) -> Result<(), End> {
         for engine in engines(back) {
             Box::pin(self.consult(engine, News::Event(event))).await?;
@@ -269,7 +271,7 @@ impl Agents<'_> {
     /// `send-spoe-group` in a rule of this proxy. Another proxy may have another engine of the same name.
     ///
     /// # Errors
-    /// See [`Self::consult`].
+    /// See [`Self::query_engine`].
     pub(crate) async fn send_group(
         &mut self,
         proxy: &ProxyState,
@@ -282,12 +284,12 @@ impl Agents<'_> {
         Ok(())
     }
 
-    /// Asks an agent, and does what it says.
+    /// Queries an agent, and applies its actions.
     ///
     /// # Errors
-    /// The session was cut, or its stream given up, before the agent had answered. No later rule is run: it would take
-    /// the message for a harmless one, and may put it into a cache. Or the message was too large, and the agent's
-    /// section does not handle errors.
+    /// The session was cancelled, or its stream aborted, before the agent responded. No later rule runs: it would treat
+    /// the message as harmless, and might cache it. Or the message was too large, and the agent's section does not
+    /// handle errors.
     async fn consult(&mut self, engine: &Arc<EngineState>, news: News<'_>) -> Result<(), End> {
         let config = &engine.config;
         let place = Arc::as_ptr(engine).addr();
@@ -298,7 +300,7 @@ impl Agents<'_> {
             .and_then(|runs| runs.iter().find(|run| run.engine == place).copied());
         let mut run = run.unwrap_or(EngineRun { engine: place, failed: false, took: 0 });
         let hurried = config.error_rate.is_some_and(|most| engine.errors.read() >= most);
-        // Who only tries a configuration asks nobody.
+        // A dry run queries no agent.
         if run.failed && !config.goes_on || hurried || self.txn.leaves_out() {
             return Ok(());
         }
@@ -314,7 +316,8 @@ impl Agents<'_> {
         let answer = {
             let mut asking = pin!(ask(self.txn, engine, &payload, &times));
             let mut heard = self.timer.within(began.saturating_add(limit), asking.as_mut()).await;
-            // A question that is dropped costs its connection. A client could use up `maxconnrate` so, and pass unjudged.
+            // Dropping a query closes its connection. A client could exhaust `maxconnrate` that way, and bypass the
+            // agent.
             if heard.is_err() && self.txn.is_given_up() && times.sent.get().is_some() {
                 let deadline = began.saturating_add(limit).min(clock::now() + LONGEST_IN_VAIN);
                 heard = Timer::default().within(deadline, asking).await;
@@ -322,7 +325,7 @@ impl Agents<'_> {
             heard.unwrap_or(Err(Code::TIME))
         };
         drop(busy);
-        // That is no failure of the agent: with `maxerrrate` it would not be asked about others.
+        // This is not the agent's failure: counted for `maxerrrate`, it would stop the queries for other requests.
         if answer.is_err() && self.timer.cut().is_some() {
             let (phase, status) = if self.is_response { (b'H', 502) } else { (b'R', 503) };
             self.txn.halted(Halt::Client, phase);
@@ -338,7 +341,7 @@ impl Agents<'_> {
             }
             Err(code) => {
                 count(&engine.failed);
-                // That is the client's doing, who must not switch the agent off by `maxerrrate`.
+                // The client causes this error, and must not be able to disable the agent through `maxerrrate`.
                 if code != Code::TOO_BIG && code != Status::TOO_BIG.into() {
                     engine.errors.count();
                 } else if config.error.is_none() && !config.goes_on {
@@ -381,12 +384,12 @@ impl Agents<'_> {
         let data = framing::payload(input, framing);
         let head = if is_response { &self.txn.response } else { &self.txn.request };
         let which = usize::from(is_response);
-        // It never grows: `req.body_len` must hold for each agent that was asked.
+        // The limit never grows: `req.body_len` must be valid for each agent that was queried.
         let before = self.txn.overrides.body_rooms[which].unwrap_or(usize::MAX);
         let room = self.txn.world.body_room(head).min(before);
         let complete = data.len() <= room && framing::is_complete(input, framing);
         let received = Received {
-            // Nobody waits for more of it: a condition must hold or not.
+            // No more data is awaited, so each condition must be decided now.
             payload: Some(Bytes { data: &input[..input.len().min(room)], complete: true }),
             body: Bytes { data: &data[..data.len().min(room)], complete },
         };
@@ -397,7 +400,7 @@ impl Agents<'_> {
             _ => true,
         };
         let mut inputs = received.inputs(self.txn);
-        // What the transaction has kept stands in for no bytes at all, and must fit too.
+        // Without new bytes, the data that the transaction has kept is used, and must fit too.
         for bytes in [&mut inputs.body, &mut inputs.payload] {
             bytes.data = &bytes.data[..bytes.data.len().min(room)];
         }
@@ -420,7 +423,7 @@ impl Agents<'_> {
         (!payload.is_empty()).then_some(payload)
     }
 
-    /// Does what an agent says. Names that no variable can have are passed over.
+    /// Applies an agent's actions. Invalid variable names are ignored.
     fn obey(&mut self, engine: &Engine, actions: Vec<Action>) {
         for Action { scope, name, value } in actions {
             let fits =
@@ -487,15 +490,16 @@ impl Agents<'_> {
     }
 }
 
-/// One of its arguments looks at a body.
+/// Whether an argument of the message reads a body.
 fn tells_of_body(message: &Message) -> bool {
     message.arguments.iter().any(|(_, it)| it.needs().contains(Needs::BODY))
 }
 
-/// After so many used connections have closed, a question gets a last, new one: it may be what crashes the agents.
+/// After this many reused connections have closed, a query gets one last, new connection: the query may be what crashes
+/// the agents.
 const MOST_CLOSED: u8 = 2;
 
-/// Asks an agent. A connection that it closed just now is nobody's fault: another one is taken.
+/// Queries an agent. If the agent has just closed a reused connection, that is not an error: another one is used.
 async fn ask(
     txn: &Transaction,
     engine: &Arc<EngineState>,
@@ -535,7 +539,7 @@ async fn ask(
     }
 }
 
-/// Asks over a connection that takes one question at a time.
+/// Sends a query over a connection without pipelining.
 async fn ask_alone(
     engine: &EngineState,
     mut link: Held,
@@ -556,14 +560,14 @@ async fn ask_alone(
             Ok(actions)
         }
         Err(status) => {
-            // It may have gone already.
+            // The agent may have closed already.
             let _ = link.side.stream.send(&frame::disconnect(status)).await;
             Err(status.into())
         }
     }
 }
 
-/// The answer to the question of these numbers.
+/// Reads the ACK with these stream and frame IDs.
 async fn answer(link: &mut Held, question: (u64, u64)) -> Result<Vec<Action>, Status> {
     loop {
         match next(link).await? {
@@ -600,7 +604,7 @@ pub(crate) fn engines(proxy: &ProxyState) -> &[Arc<EngineState>] {
     proxy.extensions.get::<OnceLock<Vec<Arc<EngineState>>>>().get_or_init(start)
 }
 
-/// Whether the head of the request takes more than in HAProxy's buffer. It might not fit into a frame then.
+/// Whether the request's head would exceed HAProxy's buffer. It might then not fit into a frame.
 pub(crate) fn is_too_large(txn: &Transaction) -> bool {
     txn.world.features.has_agents && taken_by(&txn.request) > txn.limits().head
 }

@@ -10,38 +10,38 @@ use sample::inputs::Connection;
 
 use super::spec::ConnectSpec;
 
-/// A connection that goes from hand to hand, without its bytes being moved.
+/// A boxed server connection, which is cheap to move.
 pub(crate) type Held = Box<Link>;
 
 /// A connection to a server.
 #[derive(Debug)]
 pub(crate) struct Link {
-    /// The connection.
+    /// The transport and its buffers.
     pub side: Side,
-    /// What expressions see of it.
+    /// What expressions see of the connection.
     pub connection: Arc<Connection>,
-    /// What it was made with.
+    /// The settings that the connection was made with.
     pub spec: ConnectSpec,
-    /// It carried requests before this one.
+    /// The connection carried requests before this one.
     pub reused: bool,
-    /// The client has authenticated itself with the connection (NTLM): nobody else may use it.
+    /// The client has authenticated the connection (NTLM), so no other client may use it.
     pub private: bool,
-    /// How many requests it carried.
+    /// The number of requests that the connection has carried.
     pub uses: u32,
-    /// When it is closed if nobody has used it again.
+    /// When the connection is closed unless it is reused.
     pub kept_until: Millis,
-    /// What an agent said in its hello (`filter spoe`).
+    /// The capabilities from an agent's hello (`filter spoe`).
     pub agreed: Agreed,
-    /// How long it may wait; `None`: as the server's settings say.
+    /// How long the connection may stay idle. `None`: the server's settings apply.
     pub patience: Option<Millis>,
-    /// Its last exchange has carried data to the server, and ended well. The server may still be reading them.
+    /// The last exchange sent data to the server and succeeded. The server may still be reading that data.
     pub has_uploaded: bool,
-    /// While it waits for one client only: the pool of its server, with which it is closed.
+    /// While the connection is idle and private to one client: its server's pool, with which it is closed.
     pub pool: Option<std::sync::Weak<crate::pool::idle::Idle>>,
 }
 
 impl Link {
-    /// One that has just begun.
+    /// Wraps a newly established connection.
     pub(crate) fn new(side: Side, connection: Arc<Connection>, spec: ConnectSpec) -> Self {
         Self {
             side,
@@ -65,7 +65,7 @@ impl Link {
         Box::new(link)
     }
 
-    /// Nobody but this client may use it any more.
+    /// Reserves the connection for its current client.
     pub(crate) fn keep_private(&mut self) {
         self.private = true;
         if let Stream::Http2(stream) = &self.side.stream {
@@ -73,7 +73,7 @@ impl Link {
         }
     }
 
-    /// The server has neither closed it nor said anything unasked.
+    /// Whether the server has neither closed the connection nor sent unsolicited data.
     pub(crate) fn is_alive(&mut self) -> bool {
         let silent = self.side.input.is_empty()
             && self.side.input.fill_now(&mut self.side.stream).is_pending();
@@ -85,13 +85,13 @@ impl Link {
 }
 
 impl Drop for Link {
-    /// Whoever closes a connection first keeps its port for a minute: under load there would be none left to this
-    /// server. A reset frees it at once, but throws away what has not arrived yet: the rest of an upload
-    /// that the server has answered early.
+    /// The side that closes first holds its port in TIME_WAIT for a minute, so under load the ports to this server
+    /// would run out. A reset frees the port at once, but discards undelivered data, such as the rest of an upload to
+    /// which the server responded early.
     fn drop(&mut self) {
         let is_sending = || self.has_uploaded && self.side.backlog().is_some_and(|it| it.has_data);
         if !self.side.stream.is_closed_there() && !is_sending() {
-            // Not in `mode tcp`, where a stream that was cut would look whole.
+            // Not in `mode tcp`, where a truncated stream would look complete.
             if self.uses > 0 {
                 self.side.stream.notify_server();
             }
@@ -100,12 +100,12 @@ impl Drop for Link {
     }
 }
 
-/// Why there is no connection.
+/// Why a connection attempt failed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum NoLink {
-    /// The other side refused, or cannot be reached.
+    /// The server refused the connection or is unreachable.
     Refused,
-    /// TLS found something wrong: the numbers of `bc_err` and `ssl_bc_err`.
+    /// The TLS handshake failed, with these values of `bc_err` and `ssl_bc_err`.
     Handshake(u8, u32),
     /// `timeout connect`
     Timeout,
@@ -113,11 +113,11 @@ pub(crate) enum NoLink {
     Exhausted,
 }
 
-/// A try that has brought no connection.
+/// A failed connection attempt.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Failure {
     pub why: NoLink,
-    /// It was the connection of another request too, which holds it against the server: that has failed only once.
+    /// Another request shared the attempt and counts it against the server, which has failed only once.
     pub is_shared: bool,
 }
 
@@ -138,13 +138,13 @@ impl From<io::Error> for NoLink {
     }
 }
 
-/// What an agent said in its hello.
+/// The capabilities from an SPOE agent's hello.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Agreed {
-    /// The largest frame.
+    /// The maximum frame size.
     pub largest: usize,
-    /// It takes payloads in parts.
+    /// The agent accepts fragmented payloads.
     pub fragments: bool,
-    /// It takes the next notification before it has answered.
+    /// The agent accepts the next notification before it has responded to the last.
     pub pipelines: bool,
 }

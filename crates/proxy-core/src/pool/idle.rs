@@ -1,5 +1,5 @@
-//! Connections to a server that wait for later requests. Each thread has its own; when it has none it
-//! takes one of another thread's (`tune.idle-pool.shared`, `pool-low-conn`).
+//! Idle server connections, kept for later requests. Each thread has its own list; if that has none, the thread takes
+//! one from another (`tune.idle-pool.shared`, `pool-low-conn`).
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -12,47 +12,47 @@ use proxy_io::thread::here;
 use super::connection::Held;
 use super::spec::{ConnectSpec, Protocol};
 
-/// So many lists a server has; where there are more threads, some share one.
+/// The number of lists per server. If there are more threads, some share a list.
 const LISTS: usize = 64;
-/// What was needed at once counts for at least so long.
+/// A peak in demand counts for at least this long.
 const PERIOD: Millis = 5000;
 
-/// For each list, the servers at which something may wait in it: no thread has to look at all servers.
+/// For each list, the servers that may have idle connections in it, so that no thread has to scan all servers.
 static OCCUPIED: [Mutex<Vec<Weak<Idle>>>; LISTS] = [const { Mutex::new(Vec::new()) }; LISTS];
 
-/// Closes this thread's connections whose time is over, and those that their servers closed. To be called once a second.
+/// Closes this thread's idle connections that have expired or that their servers closed. Call it once a second.
 pub fn purge() {
     let mut servers = std::mem::take(&mut *lock(&OCCUPIED[own()]));
     servers.retain(|idle| idle.upgrade().is_some_and(|idle| idle.purge()));
     lock(&OCCUPIED[own()]).append(&mut servers);
 }
 
-/// What waits at one server.
+/// The idle connections of one server.
 #[derive(Debug, Default)]
 pub struct Idle {
     count: AtomicU32,
-    /// The server has gone: nothing waits for it any more.
+    /// The server was removed: no more connections are kept.
     closed: AtomicBool,
-    /// How many times all of them ended at once.
+    /// How many times the pool was cleared.
     emptied: AtomicU32,
-    /// How many connections of HTTP/2 wait besides the first of each thread.
+    /// The number of idle HTTP/2 connections beyond the first of each thread.
     further: AtomicU32,
-    /// See [`Self::agrees_on_http2`].
+    /// See [`Self::negotiated_http2`].
     http2: AtomicBool,
     need: Need,
-    /// Made with the first connection that waits: most servers of a large file never have one.
+    /// Allocated for the first idle connection: most servers of a large configuration never have one.
     lists: OnceLock<Box<[List]>>,
 }
 
-/// How many connections a server needs at once. More are not kept: clients that ask once each would leave one
-/// behind for each request, and with them all processes of a server that has one for each connection.
+/// How many concurrent connections a server needs. No more are kept: clients that send one request each would leave a
+/// connection behind per request, and tie up all processes of a server that has one per connection.
 #[derive(Debug, Default)]
 struct Need {
-    /// The most requests at once in this period.
+    /// The peak of concurrent requests in this period.
     now: AtomicU32,
-    /// In those before it; half as much after each that needed less.
+    /// The peak of earlier periods, halved after each period that needed less.
     before: AtomicU32,
-    /// When this period began.
+    /// When this period started.
     since: AtomicU64,
 }
 
@@ -76,12 +76,12 @@ impl Need {
     }
 }
 
-/// A connection of HTTP/2 that waits, until its thread drops this. It is counted unless it waits for one client.
+/// Stands for an idle HTTP/2 connection until its thread drops this. It is counted unless it is private to one client.
 #[derive(Debug)]
 pub(crate) struct SharedWaiting(Option<Arc<Idle>>);
 
 impl SharedWaiting {
-    /// One that nobody but its client may use.
+    /// For a connection that only its client may use.
     pub(crate) const PRIVATE: Self = Self(None);
 }
 
@@ -95,54 +95,54 @@ impl Drop for SharedWaiting {
     }
 }
 
-/// Alone in its cache line, or threads would wait for each other.
+/// One thread's idle connections. It has its own cache line, or threads would contend for it.
 #[derive(Debug, Default)]
 #[repr(align(64))]
 struct List {
     links: Mutex<VecDeque<Held>>,
-    /// How many connections of HTTP/2 wait too.
+    /// The number of idle HTTP/2 connections.
     shared: AtomicU32,
-    /// It is in [`OCCUPIED`]. This changes only while `links` is locked.
+    /// The list is in [`OCCUPIED`]. This changes only while `connections` is locked.
     is_listed: AtomicBool,
 }
 
-/// The list of this thread.
+/// The index of this thread's list.
 fn own() -> usize {
     here() as usize % LISTS
 }
 
 impl Idle {
-    /// The server chose HTTP/2 in its last handshake of TLS.
+    /// Whether the server chose HTTP/2 in its last TLS handshake.
     pub(crate) fn agrees_on_http2(&self) -> bool {
         self.http2.load(Ordering::Relaxed)
     }
 
-    /// A handshake is over.
+    /// Records the protocol that a handshake negotiated.
     pub(crate) fn note_agreement(&self, http2: bool) {
         self.http2.store(http2, Ordering::Relaxed);
     }
 
-    /// The server has gone.
+    /// Whether the server was removed.
     pub(crate) fn is_closed(&self) -> bool {
         self.closed.load(Ordering::Relaxed)
     }
 
-    /// Changes when all that wait are closed: what was connected before is to end.
+    /// A number that changes when the pool is cleared. Connections made before that must be closed.
     pub(crate) fn emptied(&self) -> u32 {
         self.emptied.load(Ordering::Relaxed)
     }
 
-    /// How many wait.
+    /// The number of idle connections.
     pub fn count(&self) -> u32 {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// So many requests are at the server now.
+    /// Records the current number of requests at the server.
     pub(crate) fn needed(&self, requests: u32) {
         self.need.raise(requests);
     }
 
-    /// As many connections as the server needed at once lately, and `low` (`pool-low-conn`).
+    /// The number of connections to keep: the recent peak demand plus `low` (`pool-low-conn`).
     fn most(&self, low: u32) -> u32 {
         self.need.read(clock::now()).saturating_add(low)
     }
@@ -151,8 +151,8 @@ impl Idle {
         &self.lists.get_or_init(|| (0..LISTS).map(|_| List::default()).collect())[own()]
     }
 
-    /// A connection of HTTP/2 is free. `None`: nobody needs it any more. Each thread keeps one in any case, since it
-    /// cannot take those of others. `high` (`pool-max-conn`) limits the further ones.
+    /// Registers an idle HTTP/2 connection. `None`: it is not needed. Each thread always keeps one, since it cannot
+    /// take those of others. `high` (`pool-max-conn`) limits the additional ones.
     pub(crate) fn keep_shared(self: &Arc<Self>, low: u32, high: u32) -> Option<SharedWaiting> {
         let is_first = self.own_list().shared.fetch_add(1, Ordering::Relaxed) == 0;
         let waiting = SharedWaiting(Some(Arc::clone(self)));
@@ -162,8 +162,8 @@ impl Idle {
         .then_some(waiting)
     }
 
-    /// A connection that was made in this way and carried at least so many requests: the one that was
-    /// used last. Other threads' connections only while more than `low` wait; `None`: never.
+    /// Takes the most recently used connection that matches `spec` and has carried at least `min_uses` requests. Those
+    /// of other threads are taken only while more than `low` are idle; `None`: never.
     pub(crate) fn take(&self, spec: &ConnectSpec, least: u32, low: Option<u32>) -> Option<Held> {
         if self.count() == 0 {
             return None;
@@ -176,23 +176,23 @@ impl Idle {
         let low = low?;
         let others = lists[own + 1..].iter().chain(&lists[..own]);
         others.into_iter().take_while(|_| self.count() > low).find_map(|list| {
-            // Who is busy with its list needs it itself.
+            // A thread that is using its list needs those connections itself.
             let mut link = self.find(&mut *list.links.try_lock().ok()?, spec, least)?;
             link.side.stream.come_here().ok()?;
-            // What came unasked its own thread may not have noticed yet.
+            // The owning thread may not have noticed unsolicited data yet.
             link.side.stream.is_silent().then_some(link)
         })
     }
 
-    /// A request gets a new connection although others may wait. Each of an application of FastCGI occupies one of its
-    /// few processes: one ends, or the request might wait for that process.
+    /// Closes an idle FastCGI connection because a request gets a new one. Each connection occupies one of the
+    /// application's few processes, and the request might otherwise wait for that process.
     pub(crate) fn make_way(&self, spec: &ConnectSpec) {
         if let Protocol::FastCgi(_) = spec.protocol {
             drop(self.take(spec, 0, Some(0)));
         }
     }
 
-    /// Closes connections of any thread until no more than `most` wait.
+    /// Closes connections of any thread until at most `limit` are idle.
     pub(crate) fn trim(&self, most: u32) {
         let lists = self.lists.get().into_iter().flatten();
         for list in lists.take_while(|_| self.count() > most) {
@@ -203,7 +203,7 @@ impl Idle {
         }
     }
 
-    /// Closes one connection that was made in this way, of this thread if it has one.
+    /// Closes one connection that matches `spec`, preferably of this thread.
     pub(crate) fn close_one(&self, spec: &ConnectSpec) {
         let Some(lists) = self.lists.get() else { return };
         let (before, from_own) = lists.split_at(own());
@@ -230,18 +230,19 @@ impl Idle {
         None
     }
 
-    /// Keeps a connection for later requests, if it may be needed: each thread keeps one in any case.
-    /// `requests` are at the server, the one that ends among them.
+    /// Keeps a connection for later requests if it may be needed; each thread always keeps one. `requests` is the
+    /// number of requests at the server, including the one that ends.
     pub(crate) fn keep(self: &Arc<Self>, link: Held, requests: u32, low: u32) {
         let List { links, is_listed, .. } = self.own_list();
         let mut list = lock(links);
-        // Looked at with the lock, so that `close` finds what was put there before.
+        // Checked under the lock, so that `close` finds everything that was added before it.
         if self.closed.load(Ordering::Relaxed) {
             return;
         }
         while !list.is_empty() && self.count() + requests > self.most(low) {
-            // It gives way if the server has closed it, which nobody has noticed yet. Or if it was made for another
-            // client (PROXY header) or engine of SPOE, which may have gone, or before a reload that may have made it useless.
+            // The oldest connection is evicted if the server has closed it unnoticed, if it was made for another client
+            // (PROXY header) or SPOE engine, which may be gone, or if it predates a reload, which may have made it
+            // useless.
             let ConnectSpec { header, hello, generation, .. } = &link.spec;
             let is_as_good = |it: &ConnectSpec| {
                 it.header == *header && it.hello == *hello && it.generation >= *generation
@@ -260,7 +261,7 @@ impl Idle {
         }
     }
 
-    /// [`purge`] for this server. `true`: some still wait.
+    /// [`purge`] for this server. Returns whether idle connections remain.
     fn purge(&self) -> bool {
         let List { links, is_listed, .. } = self.own_list();
         let mut list = lock(links);
@@ -271,14 +272,13 @@ impl Idle {
         !list.is_empty()
     }
 
-    /// Closes all, also those that are still in use once they would wait: the server is not there any
-    /// more.
+    /// Closes all idle connections, and those in use once they become idle, because the server was removed.
     pub(crate) fn close(&self) {
         self.closed.store(true, Ordering::Relaxed);
         self.empty();
     }
 
-    /// Closes all that wait now: the server is to get no requests over them any more.
+    /// Closes all idle connections, because the server must get no more requests over them.
     pub fn empty(&self) {
         self.emptied.fetch_add(1, Ordering::Relaxed);
         self.close_waiting();

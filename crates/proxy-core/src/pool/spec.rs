@@ -1,4 +1,4 @@
-//! What a connection to a server is made with. An idle one serves a request only if both specifications are equal.
+//! The settings of a server connection. An idle connection serves a request only if both specifications are equal.
 
 use std::net::SocketAddr;
 use std::os::unix::ffi::OsStrExt as _;
@@ -11,79 +11,80 @@ use http::h2::Settings;
 use proxy_transport::mux::Stderr;
 use proxy_transport::tls::Connector;
 
-/// What is spoken over a connection.
+/// The protocol of a connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Protocol {
-    /// HTTP/1, or nothing that concerns us.
+    /// HTTP/1, or opaque bytes.
     #[default]
     Plain,
     /// HTTP/2
     Http2(Settings),
     /// FastCGI
     FastCgi(http::fcgi::Settings),
-    /// What is agreed on in TLS.
+    /// Negotiated in the TLS handshake (ALPN).
     Agreed(Settings),
 }
 
+/// Everything that determines how a server connection is made.
 #[derive(Clone, Debug, Default)]
 pub struct ConnectSpec {
-    /// Whose connection it is: a server's ([`owner`]) or, without one, a backend's.
+    /// The identity of the connection's server or, without one, of its backend.
     pub(crate) owner: usize,
-    /// Where it leads.
+    /// The destination.
     pub to: To,
-    /// `socks4`: who passes it on.
+    /// `socks4`: the proxy that relays the connection.
     pub via: Option<SocketAddr>,
-    /// `source`: where it comes from.
+    /// `source`: the source address.
     pub from: Option<SocketAddr>,
     /// `tune.rcvbuf.server` and `tune.sndbuf.server`
     pub buffers: (Option<u32>, Option<u32>),
-    /// `set-timeout connect`; `None`: as the backend says.
+    /// `set-timeout connect`; `None`: the backend's setting applies.
     pub timeout: Option<Duration>,
     /// `tcp-ut`
     pub user_timeout: Option<Duration>,
     /// `option srvtcpka`
     pub probes: Option<TcpProbes>,
-    /// Its port may also be any one up to this.
+    /// The end of the source port range, if there is one.
     pub last_port: Option<u16>,
-    /// `usesrc`: that address is not ours.
+    /// `usesrc`: the source address is not ours.
     pub transparent: bool,
     /// `interface`
     pub interface: Option<String>,
-    /// In which network namespace it begins.
+    /// The network namespace of the socket.
     pub namespace: Option<String>,
-    /// How TLS is spoken.
+    /// The TLS connector.
     pub tls: Option<Arc<Connector>>,
-    /// The name that the server is called by in TLS.
+    /// The server name for TLS (SNI).
     pub name: Option<String>,
     /// `pool-conn-name`
     pub(crate) pool_name: Option<Vec<u8>>,
     /// `set-bc-tos` and `set-bc-mark`
     pub marks: (Option<u8>, Option<u32>),
-    /// `send-proxy…`: what is said before anything else.
+    /// `send-proxy…`: the PROXY header, sent before anything else.
     pub header: Vec<u8>,
-    /// What an agent of SPOE is told first, within TLS if there is any.
+    /// The hello for an SPOE agent, sent first, inside TLS if there is any.
     pub hello: Option<Vec<u8>>,
-    /// What is spoken then.
+    /// The protocol that follows.
     pub protocol: Protocol,
-    /// Who hears what scripts write for the log.
+    /// Receives what FastCGI scripts write to standard error.
     pub listener: Option<Arc<dyn Stderr>>,
-    /// An expression asks how its TLS session began.
+    /// An expression needs details of the TLS handshake.
     pub watched: bool,
-    /// The number of the configuration that has asked for it.
+    /// The id of the generation that requested the connection.
     pub generation: u64,
 }
 
-/// Where a connection leads.
+/// The destination of a connection.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum To {
-    /// An address.
+    /// An IP address and port.
     Ip(SocketAddr),
-    /// A unix socket; in the abstract space if it begins with a NUL.
+    /// A Unix socket; in the abstract namespace if it starts with a NUL.
     Unix(Vec<u8>),
 }
 
 impl To {
-    /// The socket of this machine that a host stands for, if it does.
+    /// The Unix socket that a host names, if it names one.
     pub fn unix(host: &Host) -> Option<Self> {
         match host {
             Host::Unix(path) => Some(Self::Unix(path.as_os_str().as_bytes().to_vec())),
@@ -92,7 +93,7 @@ impl To {
         }
     }
 
-    /// The address, if it is one of IP.
+    /// The IP address and port, unless this is a Unix socket.
     pub fn ip(&self) -> Option<SocketAddr> {
         match self {
             Self::Ip(address) => Some(*address),
@@ -144,11 +145,11 @@ impl PartialEq for ConnectSpec {
             hello,
             protocol,
             watched,
-            // A server of FastCGI is another `owner` after each reload.
+            // A FastCGI server is a different `owner` after each reload.
             listener: _,
-            // The others tell whether it is still good for a later one.
+            // The other fields decide whether the connection suits a later generation.
             generation: _,
-            // It counts only while the connection is made.
+            // This matters only while connecting.
             timeout: _,
         } = self;
         // `memcmp` with AVX-512 is very slow for empty vectors, whose pointers lead to no page.
@@ -176,7 +177,7 @@ impl PartialEq for ConnectSpec {
 }
 
 impl ConnectSpec {
-    /// A number that equal ones have in common, and others seldom.
+    /// A hash that is the same for equal specifications, and rarely for others.
     pub(crate) fn digest(&self) -> u64 {
         let parts = (self.owner, &self.to, self.from, &self.name, &self.pool_name, &self.header);
         balance::hash::digest(parts)

@@ -1,4 +1,4 @@
-//! A client between `accept` and its session, and what counts it until it leaves.
+//! An accepted connection that has no session yet, and the guard that counts it until it closes.
 
 use std::io;
 use std::sync::Arc;
@@ -13,10 +13,10 @@ use crate::state::sessions::Served;
 use crate::state::{Counted, Process, ProxyState, World};
 use crate::upstream::multiplexed;
 
-/// A connection on its way to its thread.
+/// An accepted connection on its way to its worker thread.
 #[derive(Debug)]
 pub struct Arrival {
-    /// The connection.
+    /// The client's socket.
     pub socket: Origin,
     /// Its addresses and its listener.
     pub connection: Connection,
@@ -36,7 +36,7 @@ pub struct Arrival {
     pub expected: [Option<Arc<()>>; 2],
 }
 
-/// A client's connection before a thread has taken it over.
+/// A client's socket before a worker thread has taken it over.
 #[derive(Debug)]
 pub enum Origin {
     /// A TCP or Unix socket that was just accepted.
@@ -46,7 +46,7 @@ pub enum Origin {
 }
 
 impl Origin {
-    /// Takes the connection over on this thread. A client without an address has come by a Unix socket.
+    /// Takes the socket over on this thread. A client without an address uses a Unix socket.
     pub(crate) fn into_stream(self, has_address: bool) -> io::Result<Stream> {
         Ok(match self {
             Self::Connection(socket) if has_address => {
@@ -58,19 +58,19 @@ impl Origin {
     }
 }
 
-/// Counts a connection until it ends.
+/// Counts a connection in its process, listening socket and worker until it is dropped.
 #[derive(Debug)]
 pub struct Admitted {
     process: Arc<Process>,
     socket: Arc<AtomicU32>,
     worker: Arc<AtomicU32>,
     pub(crate) served: Arc<Served>,
-    /// It is [left behind](crate::state::draining), and has no place.
+    /// The connection is [draining](crate::state::draining), and holds no `maxconn` slot.
     is_former: bool,
 }
 
 impl Admitted {
-    /// Takes over a connection that the process, its `socket` and its `worker` have just counted.
+    /// Takes over the counts that the caller has just added to `process`, `socket` and `worker`.
     pub fn new(
         process: Arc<Process>,
         socket: Arc<AtomicU32>,
@@ -80,7 +80,8 @@ impl Admitted {
         Self { process, socket, worker, served, is_former: false }
     }
 
-    /// Gives up its places when a reload has left it behind, and takes them again when it has gone over.
+    /// Frees the connection's `maxconn` slots when a reload leaves it draining, and takes them again once it has
+    /// migrated.
     #[inline]
     pub(crate) fn follow_reloads(&mut self) {
         if self.served.is_left_behind(&self.process.former) != self.is_former {

@@ -8,12 +8,12 @@ use proxy_transport::transport::Stream;
 use super::Session;
 use super::http::request::Rest;
 
-/// How long an unread rest of a request is thrown away, so that the client can read our answer.
+/// How long unread request bytes are discarded, so that the client can read the response.
 const LINGER: Millis = 1000;
-/// The same at most for the client of a WebSocket that goes on talking: the end of what its server said may still be
-/// on its way, and a reset would destroy it. And for an upload that goes on: many clients read only after it.
+/// The limit of lingering while a client keeps sending. For a WebSocket, the server's last bytes may still be in
+/// flight, and a reset would destroy them. For an upload, many clients read only after they have sent it all.
 const LONGEST_LINGER: Millis = 30_000;
-/// How long a client may pause at most while it takes the rest of a connection that has ended.
+/// How long a client may stall while it receives the last bytes of a closing connection.
 const LAST_PAUSE: Millis = 30_000;
 
 impl Session {
@@ -26,13 +26,13 @@ impl Session {
         }
     }
 
-    /// Closes the connection so that the client can read all that we said. What it still sends is
-    /// thrown away for a moment, or a reset would overtake our words.
+    /// Closes the connection so that the client can read everything that was sent. With `has_unread`, further input is
+    /// discarded for a moment, or a reset would overtake the response.
     pub(crate) fn part(&mut self, unread: bool) -> impl Future<Output = ()> {
         self.part_after(unread, false)
     }
 
-    /// As [`Self::part`]. `is_upload`: what is unread may be the body of the request.
+    /// Like [`Self::lingering_close`]. `is_upload`: the unread bytes may be the request body.
     async fn part_after(&mut self, unread: bool, is_upload: bool) {
         if let Stream::Http2(stream) = &mut self.client.stream {
             return stream.close();
@@ -41,17 +41,17 @@ impl Session {
         if plain && !unread {
             return;
         }
-        // The end of an answer that found no room has as much time as the rest of it had.
+        // Response bytes that are still buffered get the same timeout as the rest of the response.
         let patience = self.client.moved().saturating_add(self.txn.client_timeout());
         let sent = poll_fn(|context| self.client.stream.poll_sent(context));
         let _ = self.timer.within(patience, sent).await;
-        // A client that reads nothing more is not waited for.
+        // Do not wait long for a client that has stopped reading.
         let mut deadline = clock::now() + LINGER;
         let longest = match self.txn.record.status {
             101 => LONGEST_LINGER,
-            // There is no answer, or the client has used up its time.
+            // There is no response, or the client has timed out.
             0 | 408 => LINGER,
-            // A denied client keeps its place of `maxconn` no longer with a slow body than with a slow head.
+            // A denied client must not hold its `maxconn` slot longer with a slow body than it could with a slow head.
             _ if is_upload && self.txn.cut().is_none() => {
                 clock::span(self.txn.front.config.timeouts.request).clamp(LINGER, LONGEST_LINGER)
             }
@@ -67,7 +67,7 @@ impl Session {
             self.timer.within(deadline, self.client.input.fill(&mut self.client.stream)).await
         {
             self.client.input.clear();
-            // A fast client must not keep the thread.
+            // A fast client must not monopolize the thread.
             tokio::task::yield_now().await;
             if clock::now() >= latest {
                 return;
@@ -76,8 +76,8 @@ impl Session {
         }
     }
 
-    /// After [`Self::part`], for a client that was served and may go on talking: the socket stays open as long as the
-    /// client takes what the system still has for it.
+    /// Follows [`Self::lingering_close`] for a client that was served and may still send. Keeps the socket open while
+    /// the client keeps receiving what the kernel has queued for it.
     pub(crate) async fn see_off(&mut self) {
         let fin = clock::span(self.txn.front.config.timeouts.client_fin);
         let longest = self.txn.client_timeout().min(fin).min(LAST_PAUSE);
@@ -91,8 +91,8 @@ impl Session {
         }
     }
 
-    /// When a server has broken off or timed out, TLS may still hold the last of what it said. That goes on as long as
-    /// the client takes something.
+    /// Flushes the bytes that TLS may still buffer after a server abort or timeout. Continues while the client makes
+    /// progress.
     pub(crate) async fn flush_client(&mut self) {
         if !matches!(self.client.stream, Stream::Tls(..)) {
             return;
@@ -112,7 +112,7 @@ impl Session {
         }
     }
 
-    /// Waits until the client has received what was written, which a reset would discard, or stops taking it.
+    /// Waits until the client has received all written bytes, which a reset would discard, or until it stalls.
     pub(crate) async fn drain_to_client(&mut self) {
         self.flush_client().await;
         let longest = self.txn.client_timeout().min(LAST_PAUSE);

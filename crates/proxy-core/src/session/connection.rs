@@ -1,5 +1,5 @@
-//! The life of a client's connection: accepted → connection rules → PROXY header → TLS → session
-//! rules → inspection → a stream of bytes (`tcp`) or requests (`request`).
+//! The task of a client connection. It runs the handshake, then serves a byte stream (`tcp`) or requests (`http`), and
+//! holds little memory between requests.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -16,11 +16,11 @@ use super::idle::Waiting;
 use crate::txn::Transaction;
 
 pin_project! {
-    /// A client's connection, served until it ends or [`Served::end`] is called.
+    /// Serves a client connection until it ends or [`Served::end`] is called.
     struct Client<F> {
         #[pin]
         serving: F,
-        // It counts the connection: dropped last.
+        // Dropped last, because it counts the connection.
         admitted: Admitted,
     }
 }
@@ -84,11 +84,11 @@ async fn arrive(arrival: Box<Arrival>) -> Option<Box<Session>> {
     begin(stream, &bind_state, txn, counted).await
 }
 
-/// One of them.
+/// What a connection's task is doing.
 pub(crate) enum Task {
-    /// The connection begins, or carries a request, streams or bytes. The next phase comes of it.
+    /// Running the handshake, or serving a request, streams or bytes. The future returns the next state.
     Busy(Pin<Box<dyn Future<Output = Task>>>),
-    /// Between two requests of HTTP/1.
+    /// Between two HTTP/1 requests.
     Waiting(Waiting),
     Ended,
 }
@@ -98,7 +98,7 @@ impl Task {
         Self::Busy(Box::into_pin(boxed(work)))
     }
 
-    /// Runs this phase and those that follow, until the connection has ended.
+    /// Runs this state and the following ones until the connection has closed.
     pub(crate) fn run(mut self) -> impl Future<Output = ()> {
         poll_fn(move |context| self.poll(context))
     }
@@ -129,8 +129,8 @@ impl Task {
     }
 }
 
-/// Allocates first, so that the compiler can build the value in its place. With `Box::new` it copies all of it there:
-/// kilobytes for each request.
+/// Allocates first, so that the compiler can build the value in place. `Box::new` would copy kilobytes for each
+/// request.
 #[inline]
 pub(crate) fn boxed<T>(make: impl FnOnce() -> T) -> Box<T> {
     Box::write(Box::new_uninit(), make())

@@ -1,5 +1,5 @@
-//! `tcp-request content`: rules that look at the first bytes of a stream or at a request, and wait for more up to
-//! `inspect-delay`.
+//! `tcp-request content`: rules that inspect a request or the first bytes of a stream, and wait up to `inspect-delay`
+//! for more.
 
 use haproxy_cfg::model::action::{Action, Rule};
 use haproxy_cfg::model::proxy::Mode;
@@ -24,16 +24,16 @@ use crate::txn::Opening;
 use crate::txn::conditions::Received;
 use crate::txn::termination::End;
 
-/// One run of the list.
+/// One run of `tcp-request content` rules.
 struct Content<'a> {
     proxy: &'a ProxyState,
-    /// Of an HTTP request. For a stream it has no body.
+    /// The HTTP request's state. For a TCP stream it has no body.
     rest: &'a mut Rest,
     /// The end of `inspect-delay`; without one, the start of the run.
     deadline: Millis,
     /// No more bytes are waited for.
     is_complete: bool,
-    /// The termination state for a client that is gone or silent. The rules run to their end first.
+    /// The termination state if the client has disconnected or timed out. The remaining rules run first.
     lost: Option<&'static [u8; 2]>,
 }
 
@@ -81,10 +81,10 @@ impl Session {
         }
     }
 
-    /// Waits for the body, since a rule of `tcp-request content` does.
+    /// Waits for the body, because a `tcp-request content` rule needs it.
     ///
     /// # Errors
-    /// It cannot be one.
+    /// The body's framing is invalid.
     async fn gather_for_inspection(
         &mut self,
         deadline: Millis,
@@ -92,7 +92,7 @@ impl Session {
     ) -> Result<(), End> {
         self.gather(deadline.saturating_sub(clock::now()), None, rest).await?;
         self.txn.record.request = self.since_request();
-        // A full buffer ends the inspection, and who only tries a configuration does not wait.
+        // A full buffer ends the inspection, and a dry run does not wait.
         if (rest.body == Framing::None
             || framing::is_complete(self.client.input.bytes(), rest.body))
             && self.txn.trace.is_none()
@@ -103,16 +103,15 @@ impl Session {
         Ok(())
     }
 
-    /// Looks for a request at the beginning of the stream, and leaves it there. `complete`: more bytes are not
-    /// waited for.
+    /// Parses a request at the start of the stream without consuming it. `complete`: no more bytes are waited for.
     pub(crate) fn look_ahead(&mut self, complete: bool) {
         let input = &self.client.input;
         let may_follow = self.txn.read_opening(input.bytes()) && !complete && !input.is_full();
         self.txn.opening = if may_follow { Opening::Partial } else { Opening::Settled };
     }
 
-    /// Shows scripts and agents the request, if its head has come. Nobody knows whether they ask for it, so it is not waited for,
-    /// and a rule that does ask has it read again.
+    /// Exposes the request to scripts and agents if its head has arrived. They may not need it, so this does not wait.
+    /// A rule that does need it has it parsed again.
     pub(crate) fn show_opening(&mut self) {
         self.look_ahead(true);
         self.txn.opening = Opening::Unread;
@@ -256,12 +255,13 @@ impl RuleList for Content<'_> {
     }
 }
 
-/// A rule runs a script, as its action or as a fetch, or makes the unique id: it may look at anything.
+/// Whether a rule runs a script, as its action or as a fetch, or generates the unique id. Such a rule may read
+/// anything.
 fn has_script(rule: &Rule) -> bool {
     matches!(rule.action, Action::Script { .. }) || rule.needs.intersects(Needs::SCRIPT)
 }
 
-/// A rule asks for a request.
+/// Whether a rule reads the request head.
 fn looks_at_head(rule: &Rule) -> bool {
     rule.needs.intersects(Needs::HEAD)
 }

@@ -22,22 +22,22 @@ use crate::txn::conditions::{self, Received};
 use crate::txn::verdict::Verdict;
 use crate::txn::{Stage, Transaction};
 
-/// Whether a client counts as a session when it is accepted: the next ones are accepted before it is served. It does
-/// not where a rule can refuse it, or where it may ask in somebody else's name.
+/// Whether a client counts as a session as soon as it is accepted, since more clients are accepted before it is served.
+/// It does not if a rule can refuse it, or if its address may be spoofed.
 pub fn is_session_at_once(front: &ProxyState, line: &BindState) -> bool {
     front.config.connection_rules.is_empty()
         && !is_judged_at_once(front, line)
         && line.bind.quic.is_none_or(|quic| quic.proof)
 }
 
-/// Whether `tcp-request session` can refuse a client before any header or handshake. As in HAProxy, it then counts for no
-/// `maxsessrate`.
+/// Whether `tcp-request session` can refuse a client before any header or handshake. As in HAProxy, a client refused
+/// there does not count for `maxsessrate`.
 fn is_judged_at_once(front: &ProxyState, line: &BindState) -> bool {
     let has_header = line.bind.accept_proxy || line.bind.accept_netscaler.is_some();
     !front.config.session_rules.is_empty() && line.tls.is_none() && !has_header
 }
 
-/// Everything that comes before the first byte of data. `None`: the connection ended there.
+/// Runs every step before the first byte of application data. `None`: the connection ended in one of them.
 pub(crate) async fn begin(
     mut stream: Stream,
     bind_state: &BindState,
@@ -56,7 +56,7 @@ pub(crate) async fn begin(
 
     let limits = config.timeouts.handshake.or(config.timeouts.client);
     let deadline = clock::now().saturating_add(clock::span(limits));
-    // Anybody can ask over QUIC in somebody else's name, until the handshake is over.
+    // A QUIC client's address may be spoofed until the handshake is complete.
     let is_proven = stream.is_proven();
     if !is_proven {
         stream = secure(bind_state, stream, &mut txn, (&mut timer, deadline)).await?;
@@ -111,7 +111,7 @@ pub(crate) async fn begin(
         Verdict::Pass => {}
         verdict => {
             txn.count_front(|counters| &counters.denied_sessions);
-            // HAProxy logs a connection that has begun with a header or a handshake, and names the error of these.
+            // HAProxy logs a connection that started with a header or a handshake, and reports that step's error text.
             if preface.proxy || preface.netscaler.is_some() || bind_state.tls.is_some() {
                 txn.world.logger().refused(&config, &txn.plain(), "Success");
             }
@@ -122,7 +122,7 @@ pub(crate) async fn begin(
     if counts_later {
         process.count_session(false);
     }
-    // The first request begins like all others: without variables of its own scopes.
+    // Like every request, the first starts without variables in its own scopes.
     txn.end_request();
     txn.stage = Stage::Request;
     front.front.count_session();
@@ -142,7 +142,7 @@ pub(crate) async fn begin(
     Some(session)
 }
 
-/// Does the handshake with a client, if the line asks for TLS. `None`: it failed.
+/// Performs the TLS handshake if the `bind` line has TLS, and counts and logs the result. `None`: it failed.
 async fn secure(
     bind_state: &BindState,
     mut stream: Stream,
@@ -206,7 +206,7 @@ async fn secure(
     }
 }
 
-/// Does the handshake with a client.
+/// Performs the TLS or QUIC handshake with a client.
 async fn shake_hands(
     acceptor: &tls::Acceptor,
     stream: Stream,
@@ -214,7 +214,7 @@ async fn shake_hands(
 ) -> std::io::Result<(Stream, Box<sample::inputs::Tls>)> {
     match stream {
         Stream::Plain(socket) => Stream::accept_tls(acceptor, socket, known).await,
-        // It has begun before the connection was accepted.
+        // The QUIC handshake started before the connection was accepted.
         #[cfg(feature = "http3")]
         Stream::Quic(mut connection) => {
             let txn = connection.handshake().await?;
@@ -224,20 +224,20 @@ async fn shake_hands(
     }
 }
 
-/// Which headers must come.
+/// The headers of other proxies that must precede the client's data.
 #[derive(Clone, Copy, Debug)]
 struct Preface {
-    /// NetScaler's, with this number.
+    /// NetScaler's client IP header, with this magic number.
     netscaler: Option<u32>,
     /// A PROXY header.
     proxy: bool,
 }
 
 impl Preface {
-    /// Reads them, and lets the client be who they say.
+    /// Reads the headers, and gives the client the addresses in them.
     ///
     /// # Errors
-    /// One is missing or makes no sense.
+    /// A header is missing or invalid.
     async fn read(
         self,
         stream: &mut Stream,
@@ -277,7 +277,7 @@ fn pass_for(txn: &mut Transaction, from: SocketAddr, to: SocketAddr) {
     txn.set_ends([Some(from), Some(to)]);
 }
 
-/// What the frontend's `quic-initial` rules decide for a client. `None`: no rule matches.
+/// Evaluates the frontend's `quic-initial` rules for a client. `None`: no rule matches.
 pub fn quic_initial_rules(txn: &Transaction) -> Option<Admission> {
     let rules = &txn.front.config.initial_rules;
     conditions::first_applying(

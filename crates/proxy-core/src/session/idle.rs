@@ -1,5 +1,5 @@
-//! A client between two requests. Most are here most of the time, so there is only what their connection
-//! needs as long as it stands, and nothing of a request.
+//! A keep-alive connection between two requests. Most connections are idle most of the time, so this holds only
+//! connection state and nothing of a request.
 
 use std::task::{Context, Poll, ready};
 
@@ -26,18 +26,18 @@ pub(crate) struct Waiting {
     counted: Option<Counted>,
 }
 
-/// What few clients have.
+/// State that few idle connections have.
 #[derive(Debug, Default)]
 struct More {
-    /// The next request came before the last one had ended.
+    /// Pipelined bytes of the next request.
     input: Buffer,
     own: OwnLinks,
 }
 
 impl From<Box<Session>> for Waiting {
-    /// Forgets the request, which has ended.
+    /// Drops the state of the finished request.
     fn from(mut session: Box<Session>) -> Self {
-        // `Transaction::rest` would copy the whole transaction out of the box first.
+        // `Transaction::into_session_state` would copy the whole transaction out of the box first.
         let added = session.txn.leave();
         let Transaction { world, front, client, served, .. } = session.txn;
         let state = SessionState { world, front, client, served, added };
@@ -50,7 +50,7 @@ impl From<Box<Session>> for Waiting {
 }
 
 impl Waiting {
-    /// Waits for the first bytes of the next request. `None`: the connection ends, of which nobody hears.
+    /// Waits for the first bytes of the next request. `None`: the connection ends, without a log line.
     pub(crate) fn poll(&mut self, context: &mut Context<'_>) -> Poll<Option<Buffer>> {
         let input = ready!(self.poll_input(context));
         if input.is_none() {
@@ -71,34 +71,34 @@ impl Waiting {
         let times = &self.state.front().config.timeouts;
         let client = clock::span(times.client);
         let mut time = clock::span(times.keep_alive.or(times.request)).min(client);
-        // A request that is on its way already is answered: the client could not know that it was the last one.
+        // Serve a request that is already in flight: the client could not know that the connection is closing.
         if self.is_to_end() && !self.stream.has_unread() {
             time = time.min(RESPITE);
         }
         self.timer.poll(context, self.ready.saturating_add(time)).map(|_| None)
     }
 
-    /// `option idle-close-on-response`: it ends with its next answer, and not before, unless the time of its
-    /// configuration is over.
+    /// `option idle-close-on-response`: whether the connection closes only with its next response. That no longer holds
+    /// once `hard-stop-after` has expired for its generation.
     fn is_patient(&self) -> bool {
         let overdue = || *self.state.world.process.former.overdue.borrow();
         self.state.front().config.options.idle_close_on_response
             && !self.state.served().is_some_and(|it| it.is_older(overdue()))
     }
 
-    /// The process stops, and nothing is asked of us.
+    /// Whether this idle connection should close, because the process is stopping or the session was asked to close.
     fn is_to_end(&self) -> bool {
         let is_parting = self.state.served().is_some_and(Served::is_parting);
         !self.is_patient() && (is_parting || self.state.is_stopping())
     }
 
-    /// Whether it is time to [catch up](Self::catch_up).
+    /// Whether a reload calls for [`Self::adopt_generation`].
     pub(crate) fn take_reminder(&self) -> bool {
         self.state.served().is_some_and(Served::take_reminder)
     }
 
-    /// Goes over to the configuration in force. If it cannot, it ends as at a stop: a request that comes much later
-    /// would go by rules that are withdrawn, to servers that may be gone.
+    /// Migrates to the active generation. If that is impossible, the connection closes as at a stop: a much later
+    /// request would follow withdrawn rules, to servers that may be gone.
     pub(crate) fn catch_up(self) -> Self {
         let mut txn = self.state.next(true, self.ready);
         let is_in_force = txn.renew();
@@ -109,7 +109,7 @@ impl Waiting {
         Self { state, ..self }
     }
 
-    /// The next request, of which these bytes have come.
+    /// Creates the session for the next request, whose first bytes are `input`.
     pub(crate) fn begin(self, input: Buffer) -> Box<Session> {
         let Self { state, stream, timer, ready, more, counted } = self;
         let More { own, .. } = more.map(|more| *more).unwrap_or_default();

@@ -1,5 +1,5 @@
-//! A client's connection of HTTP/2: each of its streams lives as a session with one request, and many at
-//! once. What the connection itself does here is to begin them, to wait, and to part.
+//! An HTTP/2 or HTTP/3 client connection. Each stream runs concurrently as a session with one request. The connection
+//! itself only starts streams, enforces idle timeouts and closes.
 
 mod worker;
 
@@ -22,7 +22,7 @@ use super::Session;
 use crate::state::sessions::{Listed, Timer};
 use crate::txn::TrackedEntries;
 
-/// How long a client that was told to go may take to do so, when nothing is asked of us any more.
+/// How long a client without open streams may take to close after GOAWAY.
 const PARTING: Millis = 1000;
 
 impl Session {
@@ -33,21 +33,21 @@ impl Session {
         let mut carrier = Carrier::new(side, Role::Server, settings);
         let streams = Streams::default();
         let mut quiet = clock::now();
-        // Since when something waits that the client has not taken.
+        // Since when output has been waiting that the client does not read.
         let mut stuck = None;
-        // Until when a client whose time is over may hear why.
+        // Until when a client that timed out may receive the final GOAWAY.
         let mut farewell = None;
-        // Until when it stays for the rest of an answer.
+        // Until when the connection stays open for the rest of a response.
         let mut respite = 0;
-        // Its time is over, and it was asked to go.
+        // The connection timed out, and the client was asked to close.
         let mut is_expired = false;
-        // When it was asked to go, for whatever reason.
+        // When the client was asked to close, for whatever reason.
         let mut asked = None;
         loop {
             let news = poll_fn(|context| {
                 while streams.poll_ended(context) == Poll::Ready(true) {
                     quiet = clock::now();
-                    // The time that a stream took is no time in which the connection was idle.
+                    // The time that a stream took does not count as idle time.
                     self.ready = quiet;
                 }
                 let stopping = !self.txn.renew() || self.is_stopping();
@@ -65,7 +65,7 @@ impl Session {
                 if let Poll::Ready(news) = news {
                     return Poll::Ready(Some(news));
                 }
-                // Streams that are served have their own time-outs, but a new one does not begin the wait anew.
+                // Active streams have their own timeouts, but a new stream does not restart this wait.
                 let is_stuck = (streams.is_empty() || stuck.is_some()) && carrier.is_stuck();
                 stuck = is_stuck.then(|| stuck.unwrap_or_else(clock::now));
                 let stuck = stuck.filter(|_| streams.is_empty());
@@ -100,7 +100,7 @@ impl Session {
                 }
             }
         }
-        // Unless it has gone it may still be speaking, and must hear why we go.
+        // A client that is still connected may still be sending, and must receive the GOAWAY.
         let speaks = !carrier.is_silent();
         self.client = carrier.into_side();
         self.part(speaks).await;
@@ -108,18 +108,18 @@ impl Session {
             self.see_off().await;
         }
         self.client = Side::new(Stream::nowhere());
-        // They know that the client has gone, and conclude.
+        // The streams notice that the client is gone, and finish.
         while poll_fn(|context| streams.poll_ended(context)).await {}
     }
 
-    /// The system still sends the rest of an answer. If we closed, it would answer the client's next frame with a
-    /// reset, and throw that rest away.
+    /// Whether the kernel is still sending the rest of a response. After a close it would reply to the client's next
+    /// frame with a reset, and discard that rest.
     fn still_receives(&self, carrier: &Carrier) -> bool {
         let is_in_time = |pause| pause < self.txn.client_timeout();
         self.txn.cut().is_none() && carrier.unsent_for().is_some_and(is_in_time)
     }
 
-    /// Until when the connection may be silent.
+    /// When the connection times out if nothing more happens.
     fn patience_with(
         &self,
         carrier: &Carrier,
@@ -135,15 +135,15 @@ impl Session {
         if carrier.streams() > 0 {
             return clock::NEVER;
         }
-        // An upload that was refused keeps the connection, but not once the client was asked to go.
+        // A refused upload keeps the connection open, but not after the client was asked to close.
         let discarded = carrier.last_discard().unwrap_or(0).min(asked.unwrap_or(clock::NEVER));
         let quiet = quiet.max(discarded);
         let own = if self.txn.first { None } else { times.keep_alive }.or(times.request);
-        // Who was asked to go cannot stay for ever by `PING`.
+        // A client that was asked to close cannot stay forever by sending `PING`.
         let heard = carrier.last().min(asked.unwrap_or(clock::NEVER));
         let until = match own {
             Some(idle) => quiet.saturating_add(clock::span(Some(idle))),
-            // Without a time-out for waiting a client may say that it is still there.
+            // Without a keep-alive or request timeout, any frame keeps the connection open.
             None => quiet.max(heard).saturating_add(client),
         };
         until.min(if asked.is_some() {
@@ -153,8 +153,8 @@ impl Session {
         })
     }
 
-    /// A stream or the connection was ended because what came is no request: log and counters know it as any other one.
-    /// Stick tables hear only of a stream: a monitor that speaks HTTP/1 here must not be banned for it.
+    /// Logs and counts a stream or connection that ended on malformed input, like any malformed request. Stick tables
+    /// count only a stream: a monitor that sends HTTP/1 here must not be banned for it.
     fn tell_malformed(&self, is_stream: bool) {
         self.txn.variables.borrow_mut().refresh();
         let mut txn = self.txn.of_stream(self.ready);
@@ -168,10 +168,10 @@ impl Session {
         session.note_malformed(b"PR", 0);
     }
 
-    /// A session for one stream, with the head of its request.
+    /// Creates the session for a new stream, with its request head. `None`: the stream is not served.
     fn begin_stream(&mut self, mut stream: mux::Stream) -> Option<(Box<Self>, Parsed)> {
         if stream.is_reset() {
-            // A wrong frame came with the head. A session would not hear of that reset, and would ask a server.
+            // An invalid frame arrived with the head. A session would miss that reset, and contact a server.
             self.tell_malformed(true);
             return None;
         }

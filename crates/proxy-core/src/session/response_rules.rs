@@ -1,4 +1,4 @@
-//! `tcp-response content` and `http-response`: rules that look at what a server sends, and wait for more of it.
+//! `tcp-response content` and `http-response`: rules that inspect what a server sends, and may wait for more.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -26,18 +26,18 @@ use crate::txn::conditions::Received;
 use crate::txn::termination::{End, Halt};
 use crate::upstream::stick;
 
-/// A response, or a stream from a server, that rules look at before it is forwarded.
+/// A response, or a server's TCP stream, that rules inspect before it is forwarded.
 #[derive(Debug)]
 pub(super) struct Coming<'a> {
     /// The server's connection.
     pub(super) server: &'a mut Side,
     /// The rest of the request, which is forwarded while rules wait.
     pub(super) up: &'a mut Flow,
-    /// Of the response's body.
+    /// The framing of the response body.
     pub(super) framing: Framing,
 }
 
-/// One run of a list.
+/// One run of response rules.
 struct ResponseRules<'a, 'b> {
     coming: &'a mut Coming<'b>,
     /// Whether the list has an `inspect-delay`.
@@ -86,7 +86,7 @@ impl Session {
         stick::remember(&self.txn, stick::stick_keys(&self.txn, back, received));
     }
 
-    /// The SPOE agents, about what a server sends.
+    /// The SPOE agents, with access to what the server sends.
     pub(super) fn response_agents<'a>(
         &'a mut self,
         server: &'a mut Side,
@@ -103,7 +103,7 @@ impl Session {
 }
 
 impl Coming<'_> {
-    /// The data that has arrived of the body.
+    /// The part of the body that has arrived.
     pub(super) fn data(&self) -> Cow<'_, [u8]> {
         framing::payload(self.server.input.bytes(), self.framing)
     }
@@ -248,7 +248,7 @@ impl RuleList for ResponseRules<'_, '_> {
         time: Option<Duration>,
         at_least: Option<u64>,
     ) -> Result<(), End> {
-        // This rule has its own time, even if an earlier one has waited in vain.
+        // This rule has its own timeout, even if an earlier wait has expired.
         (self.deadline, self.is_over) = (clock::now().saturating_add(clock::span(time)), false);
         loop {
             Self::unless_cut(&mut session.txn)?;

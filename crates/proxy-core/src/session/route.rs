@@ -1,5 +1,5 @@
-//! What TCP streams and HTTP requests share on their way to a server: the walk through a proxy's phases, the choice of
-//! the backend, and getting a connection.
+//! Routing that TCP streams and HTTP requests share: runs a proxy's phases, chooses the backend, and acquires a server
+//! connection.
 
 use std::sync::Arc;
 
@@ -43,7 +43,7 @@ impl Session {
                 RequestPhase::Spoe(event) => {
                     self.request_agents(rest.body).announce(Some(proxy), event).await?
                 }
-                // As in HAProxy, this event is over behind a frontend in `mode http`.
+                // As in HAProxy, this event is not replayed after a frontend in `mode http`.
                 RequestPhase::MissedSpoe(Event::FrontendHttp)
                     if self.txn.front.config.mode == Mode::Http => {}
                 RequestPhase::MissedSpoe(event) => {
@@ -55,7 +55,7 @@ impl Session {
                     if !self.txn.record.http && outcome == Outcome::Http {
                         return Ok(outcome);
                     }
-                    // The request was counted behind the frontend's list, but not for what a backend tracks.
+                    // The request was counted after the frontend's rules, but not in the entries that a backend tracks.
                     if self.txn.record.http && !Arc::ptr_eq(proxy, &self.txn.front) {
                         self.txn.tracked.count_request_without(counted);
                     }
@@ -83,8 +83,8 @@ impl Session {
         Ok(Outcome::Passed)
     }
 
-    /// `use_backend` and `default_backend`; a `listen` serves itself. So does a frontend whose cache has a guarded page of
-    /// that backend for this request.
+    /// Applies `use_backend` and `default_backend`. A `listen` is its own backend. So is a frontend whose cache has a
+    /// guarded page of the chosen backend for this request.
     ///
     /// # Errors
     /// There is no backend for this request.
@@ -112,7 +112,7 @@ impl Session {
         let place = chosen.flatten().or_else(usual);
         unless_rule_failed(&mut self.txn)?;
         let txn = &self.txn;
-        // A service of the frontend answers in its place.
+        // A service of the frontend responds instead of a backend.
         let place = place.filter(|_| service::requested(&self.txn).is_none());
         if let (None, Some(trace), Some(line)) =
             (chosen.flatten(), &txn.trace, front.config.places.default_backend)
@@ -196,11 +196,11 @@ impl Session {
         Dispatch { txn, client, timer, affinity, own, back, attempts }
     }
 
-    /// How long client and server may be silent; `tunnel`: nobody inspects what goes through.
+    /// The inactivity timeouts of client and server. `tunnel`: bytes are forwarded without inspection.
     pub(crate) fn silence_limits(&self, back: &ProxyState, tunnel: bool) -> SilenceLimits {
-        // Datagrams have no end that the server could be told.
+        // UDP has no end of stream to pass on to the server.
         let may_listen = back.config.mode != Mode::Udp;
-        // Sessions of datagrams end only by silence: an hour for tunnels in `defaults` would use up `maxconn`.
+        // UDP sessions end only by timeout. A `timeout tunnel` of an hour in `defaults` would exhaust `maxconn`.
         let usual = back.config.timeouts.tunnel.filter(|_| back.config.mode != Mode::Udp);
         let (front, back) = (&self.txn.front.config.timeouts, &back.config.timeouts);
         let overrides = &self.txn.overrides.timeouts;
@@ -211,7 +211,7 @@ impl Session {
         };
         let client = both.unwrap_or_else(|| self.txn.client_timeout());
         let server = match service::requested(&self.txn).is_some() || self.txn.is_report {
-            // A service of our own takes the time that it needs.
+            // An internal service has no timeout.
             true => NEVER,
             false => both.or(overrides.0).unwrap_or_else(|| span(back.server)),
         };
@@ -230,7 +230,7 @@ impl Session {
     }
 }
 
-/// Whether a line may lead this request to the backend at this place.
+/// Whether a rule may send this request to the backend at `index`.
 fn is_open(place: usize, txn: &Transaction, received: Received<'_>) -> bool {
     let is_hidden = txn.world.config.passes_over(place);
     let mut forced = txn.front.config.forced_switches.iter();

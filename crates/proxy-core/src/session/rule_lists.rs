@@ -28,12 +28,12 @@ use crate::txn::termination::{End, Halt};
 use crate::txn::verdict::Verdict;
 use crate::txn::{Opening, local_response, size};
 
-/// How a list ends that lets the session continue.
+/// The result of a list that lets the session continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     /// The next phase follows.
     Passed,
-    /// A service responds: no later rule of this proxy counts.
+    /// A service responds, so later rules of this proxy are skipped.
     Service,
     /// `switch-mode http`
     Http,
@@ -67,7 +67,7 @@ pub(super) trait RuleList {
     /// What has arrived of the stream or the body. `client` is the client's input buffer.
     fn visible<'a>(&'a self, client: &'a Buffer) -> Visible<'a>;
 
-    /// Whether expressions find these bytes as the stream's payload, as the body, or as both.
+    /// Presents these bytes to expressions as the stream's payload, as the body, or as both.
     fn received(bytes: Bytes<'_>) -> Received<'_>;
 
     /// Handles a rule that needs more bytes, and returns the index of the rule that is evaluated next. The list may start
@@ -86,7 +86,7 @@ pub(super) trait RuleList {
     /// `reject` and `silent-drop`
     fn reject(&self, session: &mut Session, disconnect: Disconnect);
 
-    /// The SPOE agents, about the message that this list looks at.
+    /// The SPOE agents, with access to the message that this list inspects.
     fn agents<'a>(&'a mut self, session: &'a mut Session) -> Agents<'a>;
 
     /// What a Lua action may wait for.
@@ -200,7 +200,7 @@ impl Session {
                     break;
                 }
                 Verdict::Answer { body, denied } => {
-                    // An error in a condition responds before `at` has passed its rule, and always denies.
+                    // An error in a condition responds before `index` has passed its rule, and always denies.
                     list.respond(self, &rules[at.saturating_sub(1)].action, denied);
                     return Err(End::Answer(body));
                 }
@@ -218,11 +218,11 @@ impl Session {
         Ok(Outcome::Passed)
     }
 
-    /// `do-resolve`. Without a `deadline` it is a rule of `http-request`, whose wait `option abortonclose` can end.
+    /// `do-resolve`. Without a `deadline` it is an `http-request` rule, whose wait `option abortonclose` can end.
     ///
     /// # Errors
-    /// The client has left, or the request was cancelled. No later rule runs: leaving is no way around one that checks the
-    /// address.
+    /// The client disconnected, or the request was cancelled. No later rule runs: disconnecting must not bypass a rule
+    /// that checks the address.
     async fn resolve(
         &mut self,
         action: &Action,
@@ -240,7 +240,7 @@ impl Session {
         self.txn.unless_cut(b'R')
     }
 
-    /// Lets the client wait, then refuses.
+    /// Holds the request for `timeout tarpit`, then denies it.
     async fn tarpit(&mut self, proxy: &ProxyState, reply: &Reply) -> End {
         let began = clock::now();
         self.txn.denied(proxy);
@@ -259,7 +259,7 @@ impl Session {
         End::Answer(local_response::reply(&mut self.txn, reply))
     }
 
-    /// Tells the client what `early-hint` has for it.
+    /// Sends the 103 response that `early-hint` rules have built.
     async fn send_hints(&mut self) {
         let hints = rules::take_hints(&mut self.txn);
         if self.txn.request.version() != http::Version::Http10 {
@@ -268,7 +268,7 @@ impl Session {
         }
     }
 
-    /// The SPOE agents, about a request whose body has this framing.
+    /// The SPOE agents, with access to a request whose body has this framing.
     pub(super) fn request_agents(&mut self, framing: Framing) -> Agents<'_> {
         Agents {
             txn: &mut self.txn,

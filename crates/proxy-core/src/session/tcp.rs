@@ -1,4 +1,4 @@
-//! The life of a session in `mode tcp`: inspection → backend → server → bytes both ways → log.
+//! A session in `mode tcp` or `mode udp`: inspect → choose a backend → connect → forward both ways → log.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -27,11 +27,11 @@ use crate::txn::termination::{End, Halt};
 use crate::upstream::select::Attempts;
 use crate::upstream::stick;
 
-/// How long the first bytes may take that a client sends as soon as it is connected.
+/// How long to wait for bytes that a client sends right after connecting.
 const OPENING: Millis = 10;
 
 impl Session {
-    /// Serves the connection. Returns it if it is HTTP.
+    /// Serves the connection. Returns the session if it switches to HTTP.
     pub(crate) async fn tcp(mut self: Box<Self>) -> Option<Box<Self>> {
         self.txn.take_number();
         self.txn.log_arrival();
@@ -40,7 +40,7 @@ impl Session {
         match self.stream(&mut up, &mut down).await {
             Ok(true) => return Some(self),
             Ok(false) => {}
-            // As HAProxy: the client sees the end of the stream, not a reset.
+            // As in HAProxy, the client sees the end of the stream, not a reset.
             Err(End::Answer(_) | End::Close) => refused = true,
         }
         if self.txn.front.config.options.dont_log_null && up.data == 0 && self.is_silent().await {
@@ -64,26 +64,26 @@ impl Session {
         None
     }
 
-    /// A rule has rejected the connection, and no script has told the client why.
+    /// Whether a rule has rejected the connection, and no script has sent the client a response.
     fn is_unwanted(&self) -> bool {
         self.txn.record.termination.starts_with(b"PR")
             && self.txn.front.config.mode != Mode::Udp
             && !script::has_responded(&self.txn)
     }
 
-    /// Closes without waiting for the client, which would keep its place of `maxconn` meanwhile.
+    /// Closes without waiting for the client, which would hold its `maxconn` slot meanwhile.
     async fn turn_away(&mut self) {
         let Self { client, timer, txn, .. } = self;
         if txn.front.config.options.no_linger {
             return client.stream.reset_on_drop();
         }
         let _ = timer.within(clock::now(), client.stream.close()).await;
-        // What stays unread makes the system send a reset.
+        // Unread bytes would make the kernel send a reset.
         client.input.clear();
         let _ = timer.within(clock::now(), client.input.fill(&mut client.stream)).await;
     }
 
-    /// The client has sent nothing, not even what nobody has read yet.
+    /// Whether the client has sent nothing, including bytes that are still in the socket.
     async fn is_silent(&mut self) -> bool {
         let Self { client, timer, .. } = self;
         client.input.is_empty()
@@ -93,7 +93,7 @@ impl Session {
             )
     }
 
-    /// The stream itself. `true`: it is HTTP.
+    /// Routes the stream, connects to a server and forwards both directions. `true`: it switches to HTTP instead.
     async fn stream(&mut self, up: &mut Flow, down: &mut Flow) -> Result<bool, End> {
         let claim = Claim::of(&self.txn);
         let Some(back) = self.decide_stream().await? else { return Ok(true) };
@@ -120,7 +120,7 @@ impl Session {
                 .announce(Some(&back), event)
                 .await?;
         }
-        // The upload goes on while rules wait for the answer.
+        // The upload continues while rules wait for the response.
         up.head.extend_from_slice(&script::take_for_server(&mut self.txn));
         up.brake = Brake::take(&mut self.txn, false);
         if back.config.mode != Mode::Udp {
@@ -156,7 +156,7 @@ impl Session {
             .await
         };
         match ended {
-            // Datagrams have no other end.
+            // A timeout is the normal end of a UDP session.
             Err(Halt::ClientTimeout | Halt::ServerTimeout) if back.config.mode == Mode::Udp => {}
             Err(halt @ (Halt::ClientTimeout | Halt::ServerTimeout)) => {
                 self.txn.halted(halt, b'D');
@@ -177,7 +177,7 @@ impl Session {
         Ok(false)
     }
 
-    /// Everything that is decided before a server is asked. `None`: it is HTTP.
+    /// Runs everything before server selection, and returns the backend. `None`: the connection switches to HTTP.
     ///
     /// # Errors
     /// The connection ends without a server.
@@ -186,13 +186,13 @@ impl Session {
         self.mark();
         self.txn.opening = Opening::Settled;
         if !matches!(decided, Ok(Some(_))) {
-            // Who serves it as HTTP reads the request again.
+            // The HTTP path parses the request again.
             self.txn.request = Head::default();
         }
         decided
     }
 
-    /// The inspection is over: who looks for a request from now on finds it in what has come, or not at all.
+    /// Ends the inspection. From now on, expressions find a request only in the bytes that have already arrived.
     fn end_inspection(&mut self) {
         self.txn.opening = Opening::Settled;
         let asked = self.txn.world.config.needs.intersects(Needs::HEAD);
@@ -201,16 +201,16 @@ impl Session {
         }
     }
 
-    /// Where what the client says chooses the backend or the server, and no rule has waited for it, that much is read
-    /// which comes with the connection itself.
+    /// Briefly waits for the client's first bytes, if the choice of backend or server needs them and no rule has waited
+    /// for them.
     async fn hear_opening(&mut self, needs: Needs) {
         let is_asked = needs.intersects(Needs::PAYLOAD | Needs::HEAD);
         if self.client.input.is_empty() && (is_asked || needs.contains(Needs::SCRIPT)) {
-            // Nobody knows whether a script asks for it: it gets what is there.
+            // A script may not need the bytes, so it gets only those that have arrived.
             let time = if is_asked { OPENING } else { 0 };
             let Self { client, timer, .. } = self;
             let opening = client.input.fill(&mut client.stream);
-            // Silence and proper ends are seen by who reads next.
+            // The next read detects a timeout or an orderly close.
             let read = timer.within(clock::now() + time, opening).await;
             client.failed |= matches!(read, Ok(Err(_)));
         }

@@ -14,26 +14,27 @@ use crate::txn::Transaction;
 use crate::txn::renew::would_ban;
 use crate::upstream::affinity::Affinity;
 
-/// A session that moves looks at its server so often.
+/// How often an active session checks its server.
 const LOOK: Millis = 1000;
 
-/// Ends a session whose server is gone, out of service or elsewhere now, or whose client a reload has banned. Nothing
-/// tells its client, who may go on for ever; and nobody checks a server that a reload has removed.
+/// Ends a session whose server was removed, is out of service or has a new address, or whose client a reload has
+/// banned. A UDP client is not notified and may keep sending forever, and a removed server has no health checks.
 pub(crate) struct Route {
-    /// When it is looked at next.
+    /// When the next check is due.
     due: Millis,
-    /// The configuration that it was last judged by, if not the one that let it in.
+    /// The configuration load at the last check. `None`: the one that admitted the session.
     loaded: Option<u64>,
 }
 
 impl Route {
-    /// Of a session that begins. Those of streams are never looked at.
+    /// Creates the watch for a new session. It never checks a TCP session.
     pub(crate) fn new(back: &ProxyState) -> Self {
         let due = if back.config.mode == Mode::Udp { clock::now() + LOOK } else { NEVER };
         Self { due, loaded: None }
     }
 
-    /// The session moves. `to`: where its datagrams go.
+    /// Checks the session if that is due. Call it whenever the session is active. `to`: the destination of its
+    /// datagrams.
     pub(crate) fn look(&mut self, txn: &Transaction, affinity: Option<&Affinity>, to: &To) {
         if clock::now() < self.due {
             return;
@@ -70,11 +71,12 @@ impl Route {
     }
 }
 
-/// Whether the address that the system chose for a session has left this machine. In IPv6 it prefers the newest, which is
-/// a virtual one, and goes on sending from it when the answers go to another node. In IPv4 sending fails.
+/// Whether the source address that the kernel chose for a session has left this machine. In IPv6 the kernel prefers the
+/// newest address, which is a virtual one, and keeps sending from it while responses go to another node. In IPv4
+/// sending fails.
 fn has_lost_source(spec: &ConnectSpec, source: Option<SocketAddr>) -> bool {
     thread_local! {
-        /// The address that was last found here, and until when that counts: most sessions have the same.
+        /// The address that was last found to be local, and when that result expires. Most sessions share one address.
         static FOUND: Cell<Option<(IpAddr, Millis)>> = const { Cell::new(None) };
     }
     let Some(source) = source.filter(|it| it.ip().to_canonical().is_ipv6()) else { return false };
@@ -82,7 +84,7 @@ fn has_lost_source(spec: &ConnectSpec, source: Option<SocketAddr>) -> bool {
     // The addresses of another namespace or of a VRF are not seen from here.
     let is_hidden = spec.namespace.is_some() || spec.interface.is_some();
     let is_known = FOUND.get().is_some_and(|(ip, until)| ip == source.ip() && clock::now() < until);
-    // One of a link comes without its interface if the server's is global, and cannot be asked for so.
+    // A link-local source has no scope id if the server's address is global, and cannot be probed without one.
     let lacks_scope = matches!(source, SocketAddr::V6(it)
         if it.ip().is_unicast_link_local() && it.scope_id() == 0);
     if is_set || is_hidden || is_known || lacks_scope {

@@ -12,13 +12,13 @@ use proxy_transport::transport::Stream;
 use super::Session;
 
 impl Session {
-    /// Writes a head as the other side wants to see it (`h1-case-adjust`).
+    /// Serializes an HTTP/1 head into `out`. `adjust`: apply `h1-case-adjust`.
     pub(crate) fn write(&self, adjust: bool, head: &Head, out: &mut Vec<u8>) {
         let names = &self.txn.world.config.global.header_case[..];
         h1::Writer { case: if adjust { names } else { &[] } }.write(head, out);
     }
 
-    /// Begins an answer: its head goes into `out` or, where heads have a way of their own, ahead of it.
+    /// Writes the response head into `out` for HTTP/1, or directly to a multiplexed stream.
     pub(crate) fn begin_answer(&mut self, framing: Framing, out: &mut Vec<u8>) {
         let adjust = self.txn.front.config.options.adjust_case_client;
         match &mut self.client.stream {
@@ -27,7 +27,7 @@ impl Session {
         }
     }
 
-    /// Sends a head before that of the answer itself.
+    /// Sends an interim (1xx) response.
     pub(crate) async fn tell(&mut self, head: &Head) {
         if let Stream::Http2(stream) = &mut self.client.stream {
             return stream.tell(head);
@@ -37,8 +37,8 @@ impl Session {
         self.send(&text).await;
     }
 
-    /// Sends something before the answer itself. A client that does not take it is cut off, which is noticed
-    /// when it is to get its answer.
+    /// Sends bytes ahead of the final response. If the client does not read them in time, its socket is shut down,
+    /// which is noticed when the response is sent.
     pub(crate) async fn send(&mut self, text: &[u8]) {
         let limits = self.txn.client_timeout();
         let deadline = clock::now().saturating_add(limits);
@@ -51,7 +51,8 @@ impl Session {
         }
     }
 
-    /// Sends all of it to the client, who may be slow, but not silent. `false`: it has gone.
+    /// Writes and flushes all `bytes`. The client may be slow, but must not stall for `timeout client`. `false`: the
+    /// write failed.
     pub(crate) async fn give(&mut self, mut bytes: &[u8]) -> bool {
         let silence = self.txn.client_timeout();
         let Self { client, timer, .. } = self;

@@ -1,4 +1,4 @@
-//! What the process did in the last second: how long it had nothing to do, and how much it sent.
+//! The process's idle time and output rate in the last second.
 
 use std::collections::HashSet;
 use std::sync::atomic::Ordering::Relaxed;
@@ -10,21 +10,21 @@ use proxy_io::lock::lock;
 
 use super::World;
 
-/// Taken once a second by one thread, and read by whoever asks (`show info`).
+/// Sampled once a second by one thread, and read by `show info`.
 #[derive(Debug, Default)]
 pub struct Activity {
     /// Percent of the last second that threads spent working.
     busy: AtomicU32,
-    /// Bytes that clients got in the last second (`BytesOutRate`).
+    /// Bytes sent to clients in the last second (`BytesOutRate`).
     sent: AtomicU64,
-    /// Bytes that clients got from frontends which a reload has removed.
+    /// Bytes sent by frontends that a reload has removed.
     sent_by_former: AtomicU64,
-    /// When it was taken last, the processors' time and the bytes until then.
+    /// The previous sample: its time, CPU time and total bytes.
     before: Mutex<Option<(Instant, Duration, u64)>>,
 }
 
 impl Activity {
-    /// Compares what was done until now with the last time.
+    /// Takes a sample and computes the rates since the previous one.
     pub fn beat(&self, world: &World) {
         let now = (Instant::now(), sys::clock::used(), sent(world));
         let Some(before) = lock(&self.before).replace(now) else { return };
@@ -35,7 +35,8 @@ impl Activity {
         self.sent.store((now.2.saturating_sub(before.2) as f64 / passed) as u64, Relaxed);
     }
 
-    /// `world` takes the place of `before`. The total must not fall: monitoring would take all of it for new traffic.
+    /// Carries over the bytes of frontends that are in `before` but not in `generation`. The total must not fall:
+    /// monitoring would count all of it as new traffic.
     pub fn go_over(&self, before: &World, world: &World) {
         let stay: HashSet<_> = world.proxies.iter().map(|it| Arc::as_ptr(&it.front)).collect();
         let gone = before.proxies.iter().filter(|it| !stay.contains(&Arc::as_ptr(&it.front)));
@@ -43,17 +44,18 @@ impl Activity {
             .fetch_add(gone.map(|it| it.front.bytes_out.load(Relaxed)).sum(), Relaxed);
     }
 
-    /// Percent of the last second that threads spent waiting (`Idle_pct`); 100 until something is known.
+    /// Percent of the last second that threads spent waiting (`Idle_pct`); 100 until there are two samples.
     pub fn idle(&self) -> u32 {
         100 - self.busy.load(Relaxed)
     }
 
+    /// Bytes sent to clients in the last second (`BytesOutRate`).
     pub fn sent(&self) -> u64 {
         self.sent.load(Relaxed)
     }
 }
 
-/// Bytes that clients have got since the start.
+/// Bytes sent to clients since the start.
 pub fn sent(world: &World) -> u64 {
     let present: u64 = world.proxies.iter().map(|proxy| proxy.front.bytes_out.load(Relaxed)).sum();
     present + world.process.activity.sent_by_former.load(Relaxed)

@@ -1,4 +1,4 @@
-//! What the request path asks of the control plane, which is built on top of this crate.
+//! The interface from the request path to the control plane, which is built on top of this crate.
 
 use std::fmt::Debug;
 use std::io;
@@ -18,7 +18,7 @@ use super::{Process, ProxyState, World};
 /// The path under which a CA asks for the token of an `http-01` challenge.
 pub const ACME_PATH: &[u8] = b"/.well-known/acme-challenge/";
 
-/// A [`Report`] is sent in pieces of about this many bytes.
+/// A [`Report`] is sent in chunks of about this many bytes.
 pub const PIECE: usize = 16 << 10;
 
 /// A future of the control plane. It runs on the caller's thread.

@@ -1,4 +1,4 @@
-//! What is counted of frontends, backends, servers and listeners: sums, rates and times.
+//! Counters of frontends, backends, servers and listeners: totals, rates and times.
 
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -8,15 +8,16 @@ use balance::Time;
 use proxy_io::clock;
 use proxy_transport::linger;
 
-/// What is counted of a frontend, a backend, a server or a listener. Names follow the columns of the
-/// statistics (`stats::field`), where it says who shows what.
+/// The counters of a frontend, backend, server or listener. Names follow the statistics columns; `stats::field` defines
+/// which object shows which.
 #[derive(Debug, Default)]
 #[repr(C)]
 pub struct Counters {
-    // What each session and request changes comes first and lies together: with several threads each
-    // cache line of it costs a trip to another core.
-    /// Sessions now (`scur`), the most at once (`smax`), and all (`stot`).
+    // Counters that every session and request updates come first and are adjacent: with several threads, each of their
+    // cache lines costs a transfer between cores.
+    /// Current sessions (`scur`).
     pub sessions: AtomicU32,
+    /// The peak of concurrent sessions (`smax`).
     pub sessions_max: AtomicU32,
     /// `rate`, `rate_max`
     pub session_rate: Rate,
@@ -24,12 +25,15 @@ pub struct Counters {
     pub sessions_total: AtomicU64,
     /// Sessions that a server was chosen for (`lbtot`).
     pub chosen: AtomicU64,
+    /// Reused server connections (`reuse`).
     pub reuses: AtomicU64,
+    /// All requests (`req_tot`).
     pub requests_total: AtomicU64,
-    /// `req_rate`, `req_rate_max`, `req_tot`
+    /// `req_rate`, `req_rate_max`
     pub request_rate: Rate,
-    /// Bytes from clients (`bin`) and to them (`bout`).
+    /// Bytes from clients (`bin`).
     pub bytes_in: AtomicU64,
+    /// Bytes to clients (`bout`).
     pub bytes_out: AtomicU64,
     /// `lastsess`: milliseconds since the process started; −1: never.
     pub last_session: AtomicI64,
@@ -37,37 +41,43 @@ pub struct Counters {
     pub responses: [AtomicU64; 6],
     /// `qtime`, `ctime`, `rtime`, `ttime`: over about the last 1024 sessions.
     pub times: Times,
-    /// How long clients waited for the first byte; of backends only.
+    /// How long clients waited for the first byte; backends only.
     pub latency: Latencies,
-    /// Requests and responses that rules denied (`dreq`, `dresp`).
+    /// Requests that rules denied (`dreq`).
     pub denied_requests: AtomicU64,
+    /// Responses that rules denied (`dresp`).
     pub denied_responses: AtomicU64,
-    /// Requests that were wrong (`ereq`).
+    /// Request errors (`ereq`).
     pub request_errors: AtomicU64,
-    /// Connections to servers that failed (`econ`), responses that were wrong (`eresp`).
+    /// Failed server connections (`econ`).
     pub connect_errors: AtomicU64,
+    /// Response errors (`eresp`).
     pub response_errors: AtomicU64,
-    /// `wretr`, `wredis`
+    /// Retries (`wretr`).
     pub retries: AtomicU64,
+    /// Redispatches to another server (`wredis`).
     pub redispatches: AtomicU64,
-    /// The most that waited at once (`qmax`); how many wait now the pool knows.
+    /// The peak queue length (`qmax`). The pool has the current length.
     pub queued_max: AtomicU32,
-    /// `conn_rate`, `conn_rate_max`, `conn_tot`
+    /// `conn_rate`, `conn_rate_max`
     pub connection_rate: Rate,
-    /// All connections, also those that became no session.
+    /// All connections, including those that did not become a session (`conn_tot`).
     pub connections_total: AtomicU64,
-    /// `cli_abrt`, `srv_abrt`
+    /// Transfers that the client aborted (`cli_abrt`).
     pub client_aborts: AtomicU64,
+    /// Transfers that the server aborted (`srv_abrt`).
     pub server_aborts: AtomicU64,
-    /// `intercepted`: answered by the statistics page or another service of ours.
+    /// Requests handled by the statistics page or another built-in service (`intercepted`).
     pub intercepted: AtomicU64,
-    /// `dcon`, `dses`: denied by `tcp-request connection` and `session`.
+    /// Connections that `tcp-request connection` denied (`dcon`).
     pub denied_connections: AtomicU64,
+    /// Sessions that `tcp-request session` denied (`dses`).
     pub denied_sessions: AtomicU64,
-    /// `wrew`, `eint`
+    /// Failed header rewrites (`wrew`).
     pub failed_rewrites: AtomicU64,
+    /// Internal errors (`eint`).
     pub internal_errors: AtomicU64,
-    /// `connect`, `reuse`
+    /// Attempts to connect to a server (`connect`).
     pub connects: AtomicU64,
     /// `comp_in`, `comp_out`, `comp_byp`, `comp_rsp`
     pub compression: [AtomicU64; 4],
@@ -75,18 +85,18 @@ pub struct Counters {
     pub cache: [AtomicU64; 2],
     /// `ssl_sess`, `ssl_reused_sess`, `ssl_failed_handshake`
     pub tls: [AtomicU64; 3],
-    /// How sessions failed lately.
+    /// Recent session failures.
     pub failures: crate::state::failures::Failures,
-    /// Log lines that have a number (`%lc`).
+    /// The log line counter (`%lc`).
     pub(crate) numbered_lines: AtomicU64,
-    /// How many of `sessions` a reload has [left behind](crate::state::draining).
+    /// How many of `sessions` are [draining](crate::state::draining) after a reload.
     pub(crate) former: AtomicU32,
-    /// A backend's places of [`Lingering`](proxy_transport::linger::Lingering).
+    /// A backend's share of the [`Lingering`](proxy_transport::linger::Lingering) slots.
     pub(crate) lingering: linger::Share,
 }
 
 impl Counters {
-    /// A session begins. Returns how many there are now, with it.
+    /// Counts a new session. Returns the number of current sessions, including it.
     pub fn begin(&self) -> u32 {
         self.count_session();
         self.take_place()
@@ -98,18 +108,18 @@ impl Counters {
         now
     }
 
-    /// One more for `stot` and `rate`.
+    /// Counts a session for `stot` and `rate`.
     pub(crate) fn count_session(&self) {
         self.sessions_total.fetch_add(1, Ordering::Relaxed);
         self.session_rate.count();
     }
 
-    /// It ends.
+    /// Counts the end of a session.
     pub fn end(&self) {
         self.sessions.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// A response of this status went to a client.
+    /// Counts a response with this status that was sent to a client.
     pub fn response(&self, status: u16) {
         let class = match status / 100 {
             class @ 1..=5 => class as usize - 1,
@@ -119,7 +129,7 @@ impl Counters {
     }
 }
 
-/// Keeps the largest value. Most are not larger, and looking costs other threads nothing.
+/// Raises a maximum. Most values are not larger, and a plain load does not slow other threads.
 fn raise(most: &AtomicU32, value: u32) {
     if value > most.load(Ordering::Relaxed) {
         most.fetch_max(value, Ordering::Relaxed);
@@ -136,22 +146,22 @@ pub fn count(counter: &AtomicU64) {
 pub struct Times {
     /// Sums over a sliding window, times 1024: queue, connect, response, total.
     pub sums: [AtomicU64; 4],
-    /// The longest of each.
+    /// The maximum of each time.
     pub longest: [AtomicU32; 4],
 }
 
-/// Requests by the class of their time ([`status::latency`]). The classes are made for the first one.
+/// A histogram of request latencies ([`status::latency`]), allocated for the first request.
 #[derive(Debug, Default)]
 pub struct Latencies(OnceLock<Box<[AtomicU64; status::latency::CLASSES]>>);
 
 impl Latencies {
-    /// One more, which took so many milliseconds.
+    /// Counts a request that took this many milliseconds.
     pub(crate) fn count(&self, milliseconds: u64) {
         let classes = self.0.get_or_init(|| Box::new([const { AtomicU64::new(0) }; _]));
         count(&classes[status::latency::class(milliseconds)]);
     }
 
-    /// All of them, without empty classes at the end.
+    /// The count of each class, without trailing empty classes.
     pub fn read(&self) -> Vec<u64> {
         let classes = self.0.get().map_or(&[][..], |classes| &classes[..]);
         let mut counts: Vec<u64> = classes.iter().map(|it| it.load(Ordering::Relaxed)).collect();
@@ -160,7 +170,7 @@ impl Latencies {
     }
 }
 
-/// How many there were in the last second, and the most in any second.
+/// Events in the last second, and the peak of any second.
 #[derive(Debug, Default)]
 pub struct Rate {
     rate: balance::rate::Rate,
@@ -170,42 +180,42 @@ pub struct Rate {
 const SECOND: Duration = Duration::from_secs(1);
 
 impl Rate {
-    /// One more.
+    /// Counts an event.
     pub fn count(&self) {
         let now = self.rate.add(1, SECOND, Time::from_millis(clock::now()));
         raise(&self.most, now);
     }
 
-    /// How many there were in the last second.
+    /// The number of events in the last second.
     pub fn read(&self) -> u32 {
         self.rate.read(SECOND, Time::from_millis(clock::tick()))
     }
 
-    /// Whether so many came in the last second that another one has to wait.
+    /// Whether the rate has reached `limit`, so that the next event has to wait.
     pub fn reaches(&self, limit: u32) -> bool {
         self.rate.reaches(limit, SECOND, Time::from_millis(clock::tick()))
     }
 
-    /// Begins anew to look for the most in any second (`clear counters`).
+    /// Resets the peak (`clear counters`).
     pub fn forget_most(&self) {
         self.most.store(0, Ordering::Relaxed);
     }
 
-    /// The most in any second.
+    /// The peak rate per second.
     pub fn most(&self) -> u32 {
         self.most.load(Ordering::Relaxed)
     }
 }
 
 impl Times {
-    /// How long a session took in each phase, in milliseconds; −1: it did not reach it.
+    /// Records how long a session took in each phase, in milliseconds; −1: the phase was not reached.
     pub fn add(&self, phases: [i64; 4]) {
         for ((sum, longest), phase) in self.sums.iter().zip(&self.longest).zip(phases) {
             if let Ok(phase) = u64::try_from(phase) {
-                // Threads may lose a sample to each other: it is an average.
+                // Racing threads may lose a sample, which is acceptable for an average.
                 let before = sum.load(Ordering::Relaxed);
                 let now = before - before.div_ceil(1024) + phase;
-                // What does not change stays in the caches of other threads.
+                // Skipping an unchanged value keeps it in the caches of other cores.
                 if now != before {
                     sum.store(now, Ordering::Relaxed);
                 }
@@ -220,7 +230,7 @@ impl Times {
 pub struct Counted(Arc<Counters>);
 
 impl Counted {
-    /// A session begins.
+    /// Counts a new session.
     pub fn begin(counters: &Arc<Counters>) -> Self {
         counters.begin();
         let now = clock::now() as i64;
@@ -230,8 +240,8 @@ impl Counted {
         Self(Arc::clone(counters))
     }
 
-    /// A frontend's client takes a place. It is a session only once handshake and rules have let it in: those that
-    /// are refused must not use up the rate that is allowed to the others.
+    /// Counts a frontend's client as current. It counts as a new session only after handshake and rules have admitted
+    /// it: rejected clients must not use up the rate limit of others.
     pub fn arrive(counters: &Arc<Counters>) -> Self {
         counters.take_place();
         Self(Arc::clone(counters))

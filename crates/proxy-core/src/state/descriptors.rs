@@ -1,4 +1,4 @@
-//! File descriptors: how many a configuration needs, and who gives way when they run out.
+//! File descriptors: how many a configuration needs, and closing idle connections when they run out.
 
 use std::os::fd::RawFd;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,28 +25,29 @@ pub fn descriptors(config: &Config) -> u64 {
     (listeners * LISTENER + questions + config.global.wanted_threads() as usize * THREAD) as u64
 }
 
-/// Connections that wait count for no `maxconn`. They give way before the process has no descriptors left for clients,
-/// checks and operators.
+/// Idle server connections count toward no `maxconn`, so they are closed before the process runs out of descriptors for
+/// clients, checks and operators.
 #[derive(Debug, Default)]
 pub struct Reserve {
-    /// The first descriptor of the last eighth.
+    /// The first descriptor of the reserve, which is the last eighth of the limit.
     from: AtomicU64,
-    /// When they last gave way.
+    /// When idle connections were last closed.
     last: AtomicU64,
 }
 
 impl Reserve {
-    /// So seldom all servers are looked at.
+    /// The minimum time between two scans of all servers.
     const PAUSE: Millis = 10;
 
-    /// The limit of the process may have changed.
+    /// Reads the descriptor limit of the process again.
     pub(crate) fn measure(&self) {
         let limit = sys::limits::raise_descriptors(0).unwrap_or(u64::MAX);
         self.from.store(limit - limit / 8, Ordering::Relaxed);
         linger::set_descriptor_limit(limit);
     }
 
-    /// A connection has got this descriptor. The system gives the lowest one that is free: all below it are taken.
+    /// Closes idle connections if a new connection's descriptor lies in the reserve. The kernel assigns the lowest free
+    /// descriptor, so all below it are in use.
     pub fn taken(&self, descriptor: RawFd, world: &World) {
         let is_late = || u64::from(descriptor.unsigned_abs()) >= self.from.load(Ordering::Relaxed);
         if !is_late() || clock::tick() < self.last.load(Ordering::Relaxed) + Self::PAUSE {

@@ -1,9 +1,9 @@
-//! Where two lists differ. An order of the runtime API changes one server of thousands: who compares the lists before
-//! and after it needs no index of the others.
+//! Finds where two lists differ. A runtime API command changes one server among thousands, and comparing the lists
+//! before and after it should not need an index of the others.
 
 use std::ops::Range;
 
-/// Two lists are the same but for these places, which begin at the same one.
+/// The ranges outside of which two lists are equal. Both start at the same index.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Edit {
     pub old: Range<usize>,
@@ -11,7 +11,7 @@ pub(crate) struct Edit {
 }
 
 impl Edit {
-    /// Leaves out what both begin and end with.
+    /// Compares two lists by skipping their common prefix and suffix.
     pub(crate) fn between<A, B>(old: &[A], new: &[B], is_same: impl Fn(&A, &B) -> bool) -> Self {
         let is_same = |(old, new): &(&A, &B)| is_same(old, new);
         let start = old.iter().zip(new).take_while(is_same).count();
@@ -20,7 +20,7 @@ impl Edit {
         Self { old: start..old.len() - tail, new: start..new.len() - tail }
     }
 
-    /// Where an item of the new list was in the old one. `None`: it is in the part that differs.
+    /// The index in the old list of an item of the new one. `None`: it is in the range that differs.
     pub(crate) fn origin(&self, place: usize) -> Option<usize> {
         match place.checked_sub(self.new.end) {
             Some(after) => Some(self.old.end + after),

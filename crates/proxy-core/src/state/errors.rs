@@ -1,4 +1,4 @@
-//! The last message that was refused on each side of a proxy, for `show errors`.
+//! The last invalid message on each side of a proxy, for `show errors`.
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;
@@ -12,9 +12,9 @@ use proxy_io::lock::lock;
 use super::log::accept_date;
 use super::{Label, ProxyState, ServerState};
 
-/// Of all proxies, since the start.
+/// The number of captures of all proxies since the start.
 static TOTAL: AtomicU64 = AtomicU64::new(0);
-/// More of a message is not kept.
+/// The maximum number of bytes captured of a message.
 const MOST: usize = 16384;
 /// Bytes in a line of the dump.
 const WIDTH: usize = 70;
@@ -35,7 +35,7 @@ struct Refused {
     bytes: Vec<u8>,
 }
 
-/// Who took part in the exchange of an invalid message.
+/// The participants in the exchange of an invalid message.
 pub(crate) struct Parties<'a> {
     pub(crate) client: Option<SocketAddr>,
     /// The proxy on the side that did not send the message.
@@ -44,7 +44,7 @@ pub(crate) struct Parties<'a> {
 }
 
 impl Errors {
-    /// Keeps a message. `response`: a server's.
+    /// Captures an invalid message. `response`: it came from a server.
     pub(crate) fn keep(&self, parties: Parties<'_>, response: bool, why: Malformed, bytes: &[u8]) {
         let Parties { client, other, server } = parties;
         let refused = Refused {
@@ -60,7 +60,7 @@ impl Errors {
     }
 }
 
-/// What is kept of these proxies; `side`: only requests (`false`) or only responses.
+/// Formats the captures of these proxies. `side` selects only requests (`false`) or only responses (`true`).
 pub fn show<'a>(proxies: impl Iterator<Item = &'a Arc<ProxyState>>, side: Option<bool>) -> String {
     let total = TOTAL.load(Ordering::Relaxed);
     let mut out =

@@ -1,13 +1,13 @@
-//! What happens to the proxy, for its journal: servers that come and go, backends without any, limits,
-//! certificates, bursts of errors.
+//! Events for the proxy's journal: servers going up and down, backends without servers, limits, certificates, bursts of
+//! errors.
 //!
 //! ```text
-//!  checks, sessions, listeners        thread `events`
-//!   Events::tell ── bounded queue ──► keep, which may wait for the disk or the master
-//!                                     every 5 s: `watch` compares counters and dates
+//!  checks, sessions, listeners          thread `events`
+//!   Events::report ── bounded queue ──► writes the journal; may wait for the disk or the master
+//!                                       every 5 s: compares counters and dates
 //! ```
 //!
-//! Whoever tells never waits for the journal. Checks begin before there is one: the first events are kept for it.
+//! Reporting never blocks on the journal. Checks start before it is open, so the first events are buffered.
 
 use std::collections::HashMap;
 use std::sync::atomic::AtomicU64;
@@ -27,19 +27,19 @@ use super::{ProxyState, ServerState};
 pub const QUEUE: usize = 4096;
 /// Maximum number of events that are kept until there is a journal.
 const EARLY: usize = 256;
-/// A limit that is reached again and again is told once in this time.
+/// A limit that is reached repeatedly is reported once in this interval.
 const SELDOM: Duration = Duration::from_secs(600);
 /// Maximum number of limits that are remembered.
 const REMEMBERED: usize = 1024;
 
-/// The way to the journal.
+/// The queue of events for the journal.
 #[derive(Debug, Default)]
 pub struct Events {
     queue: OnceLock<SyncSender<Record>>,
-    /// What happened before there was a queue.
+    /// Events from before the queue was opened.
     early: Mutex<Vec<Record>>,
     lost: AtomicU64,
-    /// When a limit was told last, by its kind and whose it is.
+    /// When each limit was last reported, by kind and frontend.
     limits: Mutex<HashMap<(&'static str, String), Instant>>,
 }
 
@@ -61,8 +61,7 @@ impl Events {
         }
     }
 
-    /// Adds an event about a limit that was reached, but not each time. `of`: the frontend; empty: the
-    /// process.
+    /// Reports that a limit was reached, at most once per interval. An empty `frontend` means the process.
     pub fn tell_limit(&self, kind: &'static str, of: &str, what: impl FnOnce() -> String) {
         if self.queue.get().is_none() {
             return;
@@ -82,7 +81,7 @@ impl Events {
         self.tell(|| event(Severity::Warning, subject, kind, &what(), None));
     }
 
-    /// A server changed. `reason`: as the log has it, such as `reason: Layer4 timeout, …`.
+    /// Reports a change of a server's state. `reason` is as in the log, such as `reason: Layer4 timeout, …`.
     pub fn tell_server(
         &self,
         proxy: &ProxyState,
@@ -120,12 +119,12 @@ impl Events {
         });
     }
 
-    /// A backend lost its last server, or has one again.
+    /// Reports that a backend lost its last server, or has one again.
     pub(crate) fn tell_backend(&self, proxy: &ProxyState, is_empty: bool) {
         self.tell(|| backend_event(proxy, is_empty));
     }
 
-    /// An order has made a frontend take no new connections, or that has ended.
+    /// Reports that a command paused or resumed a frontend.
     pub fn tell_pause(&self, front: &ProxyState, paused: bool) {
         let (kind, text) = match paused {
             true => ("frontend-paused", "stopped accepting connections: `disable frontend`"),
@@ -134,7 +133,7 @@ impl Events {
         self.tell(|| event(Severity::Info, Some(&*front.config.name), kind, text, None));
     }
 
-    /// An order has closed the sockets of a frontend.
+    /// Reports that a command closed the sockets of a frontend.
     pub fn tell_shutdown(&self, front: &ProxyState) {
         let (name, text) = (&*front.config.name, "closed its sockets: `shutdown frontend`");
         self.tell(|| event(Severity::Info, Some(name), "frontend-shut-down", text, None));
@@ -149,14 +148,15 @@ impl Events {
     pub fn open(&self, queue: SyncSender<Record>) {
         let mut early = lock(&self.early);
         for record in early.drain(..) {
-            // It has room for them all.
+            // The queue has capacity for all early events.
             let _ = queue.try_send(record);
         }
-        // Nobody starts a second one.
+        // The queue is opened only once.
         let _ = self.queue.set(queue);
     }
 }
 
+/// The event for a backend that lost its last server, or has one again.
 pub fn backend_event(proxy: &ProxyState, is_empty: bool) -> Record {
     let name = Some(&*proxy.config.name);
     match is_empty {
@@ -165,13 +165,14 @@ pub fn backend_event(proxy: &ProxyState, is_empty: bool) -> Record {
     }
 }
 
+/// The current time as a journal timestamp.
 pub fn now() -> Timestamp {
     let now = sys::clock::unix_now().as_micros();
     Timestamp::from_micros(u64::try_from(now).unwrap_or(u64::MAX))
 }
 
-/// An event that happens now. `subject`: a server as `backend/server`, a proxy, a file; the text goes on
-/// after its name.
+/// Creates an event with the current time. `subject` is a server as `backend/server`, a proxy or a file; `text`
+/// continues the sentence after its name.
 pub fn event(
     severity: Severity,
     subject: Option<&str>,

@@ -1,5 +1,4 @@
-//! How sessions failed lately, for those who ask why users complain (`standfast explain`). Who does not fail
-//! does not come here.
+//! Recent session failures, for `standfast explain`. Successful sessions never reach this module.
 
 use std::io::ErrorKind;
 use std::sync::Mutex;
@@ -13,11 +12,11 @@ use status::proxy::{self, Nature};
 use super::outage::Outage;
 use super::{Counters, World};
 
-/// After this pause earlier failures are forgotten.
+/// A kind of failure is forgotten after this long without a recurrence.
 const PAUSE: Millis = 600_000;
 /// Failures are compared with the traffic of the present period and the one before it.
 pub const PERIOD: Millis = 60_000;
-/// Between two complaints in the log.
+/// The minimum time between two log lines about failed connection attempts.
 const QUIET: Millis = 1000;
 /// Maximum number of kinds.
 const KINDS: usize = 16;
@@ -30,11 +29,11 @@ pub struct Failures(Mutex<Known>);
 struct Known {
     kinds: Vec<Kind>,
     outage: Outage,
-    /// At the start of the period before, and of the present one.
+    /// The totals at the start of the previous and of the current period.
     marks: [Totals; 2],
-    /// Why the last connection to the server was not made.
+    /// Why the last connection to the server failed.
     refusal: String,
-    /// When the log may next be told that a connection could not be begun.
+    /// When a failure to start a connection may next be logged.
     next_complaint: Millis,
 }
 
@@ -44,13 +43,13 @@ struct Kind {
     reason: String,
     nature: Nature,
     count: u64,
-    /// In the period before, and in the present one.
+    /// The counts in the previous and in the current period.
     recent: [u64; 2],
     first: Millis,
     last: Millis,
 }
 
-/// What failures are compared with.
+/// The traffic totals that failures are compared with.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Totals {
     /// Requests, and sessions in mode tcp, however they ended.
@@ -60,10 +59,11 @@ pub struct Totals {
 }
 
 impl Totals {
+    /// Reads the totals from the counters of a proxy or a server.
     pub fn of(counters: &Counters, is_server: bool) -> Self {
         let sessions = counters.sessions_total.load(Relaxed);
         let requests = if is_server {
-            // For a server each try is a session.
+            // For a server each attempt is a session.
             sessions.saturating_sub(counters.retries.load(Relaxed))
         } else {
             sessions.max(counters.requests_total.load(Relaxed))
@@ -72,7 +72,7 @@ impl Totals {
     }
 }
 
-/// Begins the next [`PERIOD`].
+/// Starts the next [`PERIOD`].
 pub fn next_period(world: &World) {
     for proxy in &world.proxies {
         let servers = proxy.servers.iter().map(|server| (&server.counters, true));
@@ -82,7 +82,7 @@ pub fn next_period(world: &World) {
     }
 }
 
-/// What it would mean if this session has failed.
+/// Classifies a session, in case it has failed.
 pub(crate) fn nature(record: &Record, has_backend: bool) -> Nature {
     let is_tunnel = if record.http { record.status == 101 } else { record.bytes_read > 0 };
     if !has_backend {
@@ -94,12 +94,11 @@ pub(crate) fn nature(record: &Record, has_backend: bool) -> Nature {
     }
 }
 
-/// A handshake that failed has no letters.
+/// A failed handshake has no termination state.
 const HANDSHAKE: [u8; 2] = *b"  ";
 
 impl Failures {
-    /// A session ended with these letters. Those of clients who left, and of rules that did their work, are
-    /// none.
+    /// Records a session's termination state if it is a failure. Client aborts and intended results of rules are not.
     pub(crate) fn ended(&self, letters: [u8; 2], nature: Nature) {
         if matches!(letters[0], b'S' | b's' | b'R' | b'I') || matches!(&letters, b"PC" | b"PH") {
             self.note(letters, String::new(), nature);
@@ -116,11 +115,12 @@ impl Failures {
         lock(&self.0).outage.current(totals.requests, clock::now())
     }
 
-    /// A client's handshake failed. One that has just left is none: health checks of TCP do so all day.
+    /// Records a failed client handshake. A client that only disconnected does not count: TCP health checks do so all
+    /// the time.
     pub(crate) fn handshake(&self, error: &std::io::Error) {
         if !matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) {
             let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
-            // One side has judged the other. Some clients do not encrypt their alert.
+            // One side has rejected the other. Some clients do not encrypt their alert.
             let is_judged = matches!(
                 inner,
                 Some(
@@ -134,12 +134,12 @@ impl Failures {
         }
     }
 
-    /// A connection to the server was not made. Its session may succeed with another one.
+    /// Records why a connection to the server failed. Its session may still succeed with another one.
     pub(crate) fn refused(&self, reason: &std::io::Error) {
         lock(&self.0).refusal = proxy_transport::tls::objection(reason);
     }
 
-    /// A connection could not be begun. `true`: the log is to be told, which it is not each time.
+    /// Whether a failure to start a connection should be logged now. This rate-limits the message.
     pub(crate) fn may_complain(&self) -> bool {
         let (now, known) = (clock::now(), &mut *lock(&self.0));
         let may = now >= known.next_complaint;
@@ -168,7 +168,7 @@ impl Failures {
             (kind.count, kind.last) = (kind.count + 1, now);
             kind.recent[1] += 1;
         } else {
-            // Clients can make up kinds at will: they must not keep out the one that matters.
+            // Clients can create kinds at will, which must not crowd out the one that matters.
             known.kinds.sort_by_key(|kind| std::cmp::Reverse(kind.last));
             known.kinds.truncate(KINDS - 1);
             let kind =
@@ -177,7 +177,7 @@ impl Failures {
         }
     }
 
-    /// Those that count now, the most frequent first.
+    /// The recent failures, the most frequent first.
     pub fn now(&self, totals: Totals) -> Vec<proxy::Failures> {
         let now = clock::now();
         let ago = |at: Millis| (now.saturating_sub(at) / 1000) as u32;
@@ -200,7 +200,7 @@ impl Failures {
                 recent: failed(kind),
                 among: match kind.ended {
                     HANDSHAKE => handshakes + failed(kind),
-                    // They may have begun earlier.
+                    // The failed requests may have started before the period.
                     _ => requests.max(failed(kind)),
                 },
                 first: ago(kind.first),

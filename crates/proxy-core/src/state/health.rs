@@ -1,5 +1,5 @@
-//! What happens to a server goes through here, whoever says it: its health decides, then the choice of
-//! servers, sessions, servers that track it, and the log follow.
+//! Handles all server events, from any source. The health state machine decides first; then server selection, sessions,
+//! tracking servers and the log are updated.
 
 pub(crate) mod record;
 
@@ -20,8 +20,7 @@ use super::log::level;
 use super::{ProxyState, ServerState, World, time};
 use crate::pool::connection::{Failure, NoLink};
 
-/// Something happened to a server: an operator's order, an error in traffic, a check. `reason` is for
-/// the log.
+/// Handles a server event: an operator's command, a traffic error or a check result. `reason` is for the log.
 pub fn tell(
     world: &World,
     proxy: &ProxyState,
@@ -32,7 +31,7 @@ pub fn tell(
     happen(world, proxy, server, event, &Why { reason, ..Why::default() });
 }
 
-/// `observe`: a request went well, or ended with this error, such as `L4 unsuccessful connection`.
+/// `observe`: records that a request succeeded, or failed with an error such as `L4 unsuccessful connection`.
 pub fn observed(world: &World, proxy: &ProxyState, server: &ServerState, error: Option<&str>) {
     let verdict = error.map(|error| {
         let count = server.config.error_limit;
@@ -44,7 +43,7 @@ pub fn observed(world: &World, proxy: &ProxyState, server: &ServerState, error: 
     let event = Event::Traffic(error.is_none());
     let why = Why { reason: reason.as_deref(), ..Why::default() };
     let changes = happen(world, proxy, server, event, &why);
-    // The next check comes early when there were too many.
+    // Too many errors bring the next check forward.
     if changes.contains(&Change::CheckSoon) {
         server.checks.traffic_failures.fetch_add(1, Ordering::Relaxed);
         if changes.contains(&Change::Counted) {
@@ -54,8 +53,9 @@ pub fn observed(world: &World, proxy: &ProxyState, server: &ServerState, error: 
     }
 }
 
-/// `observe`: a request has got a connection, or not. One that many have waited for is one error. From the second
-/// in a row on each of them counts: those of a server that hangs fail once a second, and each good check forgets that.
+/// `observe`: records the result of a connection attempt. A failed attempt that many requests shared counts as one
+/// error. From the second consecutive failure on, each request counts: attempts to a hanging server fail only once a
+/// second, and each good check resets the count.
 pub(crate) fn observed_try(
     world: &World,
     proxy: &ProxyState,
@@ -80,15 +80,15 @@ pub(crate) fn observed_try(
     }
 }
 
-/// A handshake with a server that a client was to be sent to has failed, or may have. The check that speaks for it, which may
-/// be that of a server that it tracks, is told. No others are: with `sni req.hdr(host)` any client can bring this about.
+/// Notes that a handshake with a server for a client has failed, or may have. Only the check responsible for the server
+/// is notified, which may be that of a tracked server: with `sni req.hdr(host)` any client can cause this.
 pub(crate) fn doubt_sessions(world: &World, server: &ServerState) {
     for server in with_tracked(world, server) {
         server.checks.doubts_sessions.store(true, Ordering::Relaxed);
     }
 }
 
-/// A server, the one that it tracks, and so on. Nobody checks those of a backend that is `disabled`: the chain ends there.
+/// A server, the one that it tracks, and so on. The chain ends at a `disabled` backend, whose servers are not checked.
 pub fn with_tracked<'a>(
     world: &'a World,
     server: &'a ServerState,
@@ -100,7 +100,7 @@ pub fn with_tracked<'a>(
     chain.take(world.followers.len() + 1)
 }
 
-/// `observe layer7`: the server answered with this status, or failed.
+/// `observe layer7`: records the status of a server's response, or its failure.
 pub fn observed_answer(
     world: &World,
     proxy: &ProxyState,
@@ -118,33 +118,36 @@ pub fn observed_answer(
     observed(world, proxy, server, error);
 }
 
-/// Why something happened, for the log.
+/// The context of a server event, for the log.
 #[derive(Default)]
 pub struct Why<'a> {
-    /// The log is told nothing.
+    /// Nothing is logged.
     pub silent: bool,
+    /// The reason to show in the log line.
     pub reason: Option<&'a str>,
+    /// The check that caused the event, if any.
     pub check: Option<Check<'a>>,
 }
 
-/// A check that ended.
+/// A completed check.
 pub struct Check<'a> {
     /// `Health` or `Agent`
     pub kind: &'static str,
+    /// The result of the check.
     pub verdict: &'a Verdict,
-    /// Another status than the last time.
+    /// The status differs from that of the previous check.
     pub news: bool,
 }
 
-/// Locks the health of a server for an event. What that tells of a tracked server is read anew: another thread may have
-/// changed that one since, and have told this one already.
+/// Locks the health of a server for an event. The state of a tracked server is read again: another thread may have
+/// changed it since, and already have propagated that change.
 fn lock_for<'a>(
     world: &World,
     server: &'a ServerState,
     event: Event,
 ) -> (MutexGuard<'a, Health>, Event) {
-    /// States are applied in the order in which they were read. Locking both servers could deadlock:
-    /// a reload may reverse who tracks whom.
+    /// States are applied in the order in which they were read. Locking both servers could deadlock: a reload may
+    /// reverse the direction of tracking.
     static IN_TURN: Mutex<()> = Mutex::new(());
     if matches!(event, Event::Tracked(_))
         && let Some(tracked) = with_tracked(world, server).nth(1)
@@ -156,6 +159,7 @@ fn lock_for<'a>(
     (lock(&server.health), event)
 }
 
+/// Applies an event to a server's health and propagates the result. Returns the changes.
 pub fn happen(
     world: &World,
     proxy: &ProxyState,
@@ -165,14 +169,14 @@ pub fn happen(
 ) -> Vec<Change> {
     let newer = world.process.newer(world);
     if let Some(newer) = &newer {
-        // A reload has left this server to the requests of the old generation: it stays as they found it.
+        // After a reload only the old generation's requests use this server, so its state is frozen.
         let now = newer.backend(&proxy.config.name).and_then(|it| it.server(&server.config.name));
         if now.is_none_or(|it| !Arc::ptr_eq(&it.health, &server.health)) {
             return Vec::new();
         }
     }
     let world = newer.as_deref().unwrap_or(world);
-    // Who was waited for by an order is checked soon.
+    // A server whose check a command has enabled is checked soon.
     let ordered = matches!(event, Event::Order(Order::Check(true)));
     let now = Time::from_millis(clock::tick());
     let (changes, view, was_leaving) = {
@@ -183,7 +187,7 @@ pub fn happen(
         server.checks.outages.set(down, now);
         (changes, health.view(), was_leaving)
     };
-    // So is who comes out of maintenance: it gets clients, and its check may wait for `downinter`.
+    // So is a server that leaves maintenance: it gets clients, and its check might otherwise wait for `downinter`.
     if ordered || changes.iter().any(|change| matches!(change, Change::Released { .. })) {
         server.checks.soon.notify_one();
     }
@@ -204,7 +208,7 @@ pub fn happen(
     let Some(pool) = follow(world, proxy, server, &changes, now) else { return changes };
     proxy.serve_queue();
     let since = || with_tracked(world, server).map(|it| it.checks.since).max().unwrap_or(0);
-    // What an agent orders is done before its answer counts as a check.
+    // An agent's commands take effect before its response counts as a check.
     let first = changes.iter().position(|change| !change.is_administrative());
     let first = first.unwrap_or(changes.len());
     for (number, change) in changes.iter().enumerate() {
@@ -215,7 +219,7 @@ pub fn happen(
             Change::Down(_) | Change::Maintained { .. } if server.config.shut_when_down => {
                 world.process.clients.cut_since(server, b'D', since());
             }
-            // Only when its clients find a server that is no backup.
+            // Only if the clients will find a server that is not a backup.
             Change::Up(_) | Change::Released { state: State::Running | State::Starting, .. }
                 if server.config.shut_backups_when_up
                     && !server.config.backup
@@ -230,7 +234,7 @@ pub fn happen(
         }
         if change.is_logged() && !why.silent {
             let level = match change.tail() {
-                // Nobody misses a server that got no new clients.
+                // Losing a server that already got no new clients is not an alert.
                 Tail::Left if !was_leaving => level::ALERT,
                 Tail::Left | Tail::Online | Tail::None => level::NOTICE,
             };
@@ -252,7 +256,7 @@ pub fn happen(
     if first == changes.len() {
         log_check();
     }
-    // A check that was only counted takes nothing from a backend that has been empty from the start.
+    // A check that was only counted must not report an outage of a backend that has been empty from the start.
     if changes != [Change::Counted]
         && let Some(is_empty) = note_outage(proxy, now)
         && !why.silent
@@ -261,7 +265,7 @@ pub fn happen(
     } else {
         world.process.availability_changed();
     }
-    // The last one that began to track is the first to follow.
+    // Tracking servers are updated in reverse order of declaration.
     for &(other, follower) in world.followers.iter().rev() {
         let other = &world.proxies[other];
         let follower = &other.servers[follower];
@@ -276,17 +280,17 @@ pub fn happen(
     changes
 }
 
-/// Records whether a backend is empty, and returns that if it is news. Under the lock of the pool: another thread may
-/// be changing it too.
+/// Records whether a backend is empty, and returns that if it has changed. Holds the pool's lock, since another thread
+/// may be changing the pool too.
 fn note_outage(proxy: &ProxyState, now: Time) -> Option<bool> {
     let pool = lock(&proxy.pool);
     let is_empty = pool.usable() == (0, 0);
     proxy.outages.set(is_empty, now).then_some(is_empty)
 }
 
-/// A backend has lost its last server, or has one again.
+/// Reports that a backend has lost its last server, or has one again.
 fn tell_outage(world: &World, proxy: &ProxyState, is_empty: bool) {
-    // Before those who depend on it act on that.
+    // Record the event before anything that depends on the backend reacts to it.
     world.process.events.tell_backend(proxy, is_empty);
     world.process.availability_changed();
     if is_empty {
@@ -297,7 +301,7 @@ fn tell_outage(world: &World, proxy: &ProxyState, is_empty: bool) {
     }
 }
 
-/// Tells the log, and standard error, where service managers collect what happens to servers.
+/// Logs to the proxy's targets and to standard error, where service managers collect server events.
 fn say(world: &World, proxy: &ProxyState, level: u8, text: &str) {
     log::warn!("{text}");
     world.logger().event(&proxy.config.logs, level, text);
@@ -310,7 +314,7 @@ fn section(proxy: &ProxyState) -> &'static str {
     }
 }
 
-/// What the log tells of the backend as it is now.
+/// The current figures of a backend, for log lines.
 struct Now {
     active: usize,
     backups: usize,
@@ -319,7 +323,7 @@ struct Now {
     queued: usize,
 }
 
-/// Makes the choice of servers follow. `None`: the server is not in it any more.
+/// Applies health changes to the pool. `None`: the server is no longer in it.
 fn follow(
     world: &World,
     proxy: &ProxyState,
@@ -339,7 +343,7 @@ fn follow(
             _ => {}
         }
     }
-    // Looked at only here: of two that come at the same time the last one must see what both have changed.
+    // Read only under the pool's lock: of two concurrent events, the later one must see the changes of both.
     let (usable, throttle) = {
         let health = lock(&server.health);
         (health.usable(), health.throttle(now))
@@ -362,7 +366,7 @@ fn follow(
     })
 }
 
-/// Gives a pool the health of its servers.
+/// Copies the health of a proxy's servers to its pool.
 pub fn align_pool(proxy: &ProxyState) {
     let mut pool = lock(&proxy.pool);
     for place in 0..proxy.servers.len() {
@@ -374,13 +378,13 @@ pub fn align_pool(proxy: &ProxyState) {
     proxy.serve_queue();
 }
 
-/// A configuration begins and ends outages too, although nothing happens to a server.
+/// Starts and ends outages for a new generation, which can change them without any server event.
 pub fn align_outages(world: &World, proxy: &ProxyState) {
     if proxy.servers.is_empty() {
         return;
     }
     let now = Time::from_millis(clock::tick());
-    // Both under the locks: what happens meanwhile has the last word.
+    // Read and set under the lock, so that a concurrent event wins.
     for server in &proxy.servers {
         let health = lock(&server.health);
         if health.state() == State::Stopped || health.is_maintained() {
@@ -389,11 +393,11 @@ pub fn align_outages(world: &World, proxy: &ProxyState) {
             server.checks.outages.set(false, now);
         }
     }
-    // HAProxy would see such a server fail once more.
+    // HAProxy would see such a server fail again after a reload.
     align_backend(world, proxy, proxy.servers.iter().any(|server| has_failed(world, server)));
 }
 
-/// Whether it is down after a check or an agent was asked, and not only by a file.
+/// Whether a server is down after a check or agent has run, and not only because of a file.
 fn has_failed(world: &World, server: &ServerState) -> bool {
     let is_down = {
         let health = lock(&server.health);
@@ -405,7 +409,8 @@ fn has_failed(world: &World, server: &ServerState) -> bool {
             .any(|verdict| lock(verdict).is_some())
 }
 
-/// Begins or ends the outage of a backend, as its pool is now. One that begins is counted and told if it `is_failure`.
+/// Starts or ends a backend's outage to match its pool. A new outage is counted and reported only if `is_failure` is
+/// set.
 pub fn align_backend(world: &World, proxy: &ProxyState, is_failure: bool) {
     let now = Time::from_millis(clock::tick());
     let pool = lock(&proxy.pool);
@@ -488,10 +493,10 @@ fn checked(proxy: &ProxyState, server: &ServerState, check: &Check<'_>) -> Strin
     )
 }
 
-/// What a server sees of the one that it tracks.
+/// The state of the server that this one tracks.
 pub fn tracked_view(world: &World, server: &ServerState) -> Option<View> {
     let (backend, tracked) = world.tracked_by(server)?;
-    // Nobody checks the servers of a backend that is `disabled`: only their own `disabled` takes them out.
+    // The servers of a `disabled` backend are not checked: only their own `disabled` takes them out.
     let unchecked = Settings { disabled: tracked.config.disabled, ..Settings::default() };
     Some(match backend.config.disabled {
         true => Health::new(unchecked, time()).view(),

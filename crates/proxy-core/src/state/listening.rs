@@ -1,4 +1,4 @@
-//! The sockets of a frontend, and which of them are the same for a client after a reload.
+//! The listeners of a frontend, and which of them are equivalent for a client after a reload.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -11,33 +11,34 @@ use super::Counters;
 /// A socket that a frontend listens on.
 #[derive(Debug)]
 pub struct Listening {
-    /// `id`, or its place.
+    /// `id`, or else its position in the frontend.
     pub id: u32,
     /// `name`
     pub name: Option<Arc<String>>,
-    /// Where it listens.
+    /// The address that it listens on.
     pub endpoint: Endpoint,
-    /// Who can come in there.
+    /// The settings that decide which clients can connect, and how.
     pub(crate) access: Access,
     /// `maxconn`
     pub limit: Option<u32>,
-    /// What it counts with `option socket-stats`.
+    /// The counters for `option socket-stats`.
     pub counters: Arc<Counters>,
 }
 
 impl Listening {
-    /// Whether a client of the `other` one could have come in here in the same way.
+    /// Whether a client of `other` could have connected to this listener in the same way.
     pub fn is_like(&self, other: &Self) -> bool {
         self.endpoint == other.endpoint && self.access == other.access
     }
 
-    /// Its name in statistics.
+    /// The listener's name in statistics.
     pub fn title(&self) -> Cow<'_, str> {
         self.name.as_deref().map_or_else(|| format!("sock-{}", self.id).into(), Cow::from)
     }
 }
 
-/// Where the clients of a `bind` line come from, what they must begin with, and what their sockets inherit.
+/// The settings of a `bind` line that decide where clients come from, what they must send first, and what their sockets
+/// inherit.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Access {
     network: Network,
@@ -53,6 +54,7 @@ pub struct Access {
 }
 
 impl Access {
+    /// Extracts these settings from a `bind` line.
     pub fn of(bind: &Bind) -> Self {
         // All fields are named, so that a new one needs a decision.
         let Bind {
@@ -62,17 +64,17 @@ impl Access {
             permissions,
             accept_proxy: proxy,
             accept_netscaler: netscaler,
-            // What is in it is compared by `ServerTls::demands`.
+            // The TLS settings themselves are compared by `ServerTls::demands`.
             ref tls,
             ref protocol,
             mss,
             user_timeout,
-            // `Listening` has these.
+            // `ListenerState` has these.
             endpoints: _,
             name: _,
             id: _,
             maxconn: _,
-            // These do not concern a client of a frontend that has come in.
+            // These do not affect a client that is already connected.
             place: _,
             backlog: _,
             defer_accept: _,

@@ -1,7 +1,7 @@
-//! Log lines of traffic and events: rendered where they arise, sent by a thread for each target.
+//! Traffic and event logs. A line is rendered where it arises, and sent by one thread per target.
 //!
-//! Whoever logs never waits for a target: lines go into a queue in memory; what does not fit is
-//! dropped and counted (`DroppedLogs` of `show info`).
+//! Logging never blocks on a target: lines go into a queue in memory, and those that do not fit are dropped and counted
+//! (`DroppedLogs` of `show info`).
 
 mod backend;
 mod ends;
@@ -50,27 +50,26 @@ pub mod level {
     pub const DEBUG: u8 = 7;
 }
 
-/// Takes log lines. Clones are the same logger.
+/// Accepts log lines. Clones share the same logger.
 #[derive(Clone, Debug, Default)]
 pub struct Logger(Arc<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// That of `standfast try` never is.
+    /// Whether `configure` was called. It never is in a dry run.
     is_configured: AtomicBool,
     /// Lines that could not be sent.
     dropped: Arc<AtomicU64>,
     identity: RwLock<Identity>,
     outlets: RwLock<Vec<Arc<Outlet>>>,
     rings: Arc<Rings>,
-    /// Who else gets what goes into a ring.
+    /// The outlets of each ring's servers, by ring name.
     followers: RwLock<HashMap<String, Vec<Arc<Outlet>>>>,
-    /// The servers that each ring had last. Sessions from before a reload may write to one that has left the file.
+    /// The last known servers of each ring. Sessions from before a reload may write to a ring that was removed.
     ring_servers: Mutex<HashMap<String, Vec<RingServer>>>,
     /// Backends of `mode log`, by name.
     backends: RwLock<HashMap<String, backend::Backend>>,
-    /// How many lines each target with `sample` has seen, by the target's place in memory: a reload
-    /// begins anew.
+    /// How many lines each target with `sample` has seen, keyed by the target's memory address. A reload resets it.
     seen: Mutex<HashMap<usize, u32>>,
     /// The clients of `log-forward`.
     forwarding: ends::Ends,
@@ -94,8 +93,8 @@ impl Logger {
         !self.0.forwarding.are_among(&stream::OWN)
     }
 
-    /// Takes over `log-tag`, `log-send-hostname` and the sizes of rings, and opens all targets, which
-    /// may be out of reach after `chroot`. Call it at the start and after each reload.
+    /// Applies `log-tag`, `log-send-hostname` and the ring sizes, and opens all targets, which may be unreachable after
+    /// `chroot`. Call it at the start and after each reload.
     pub fn configure(&self, config: &Config) {
         self.0.is_configured.store(true, Ordering::Relaxed);
         let Global { log_tag, log_host, .. } = &config.global;
@@ -123,7 +122,7 @@ impl Logger {
             if let Sink::Ring(name) = &target.sink
                 && config.rings.iter().all(|ring| ring.name != *name)
             {
-                // New sessions write to it too, and their lines are not for servers that have left the file.
+                // New sessions write to this ring too, and their lines must not go to servers that were removed.
                 proxy_io::lock::lock(&self.0.ring_servers).remove(name);
             }
         }
@@ -131,7 +130,7 @@ impl Logger {
             let followers = self.0.followers.read().unwrap_or_else(PoisonError::into_inner);
             wanted.extend(followers.values().flatten().cloned());
         }
-        // Sessions of the configuration before open theirs again if they still need them.
+        // Sessions of the previous generation reopen their outlets if they still need them.
         self.0.outlets.write().unwrap_or_else(PoisonError::into_inner).retain(|outlet| {
             let stays = wanted.iter().any(|it| Arc::ptr_eq(it, outlet));
             if !stays {
@@ -147,7 +146,7 @@ impl Logger {
         self.0.seen.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
-    /// A server of a ring keeps its outlet, and so the lines that wait, when its settings of TLS change.
+    /// Updates the TLS settings of ring servers in place, so that each keeps its outlet and queued lines.
     fn renew_followers(&self, config: &Config) {
         let followers = self.0.followers.read().unwrap_or_else(PoisonError::into_inner);
         let secured = config.rings.iter().flat_map(|ring| {
@@ -155,7 +154,7 @@ impl Logger {
         });
         for (ring, sink, tls) in secured.clone() {
             for outlet in followers.get(ring).into_iter().flatten() {
-                // Another ring may share it, and still want it as it is.
+                // Another ring may share the outlet and still need its old settings.
                 if !secured.clone().any(|(_, sink, tls)| outlet.is(sink, Some(tls))) {
                     outlet.renew(sink, tls);
                 }
@@ -163,14 +162,14 @@ impl Logger {
         }
     }
 
-    /// Logs that somebody connects: what a frontend without a log format tells, and all that it tells.
+    /// Logs a new connection. This is the only line of a frontend without a log format.
     pub fn arrival(&self, proxy: &Proxy, record: &Record) {
         self.event(&proxy.logs, level::INFO, &line::connect(proxy, record));
     }
 
-    /// Logs a session or a request as its frontend wants it, with `option dontlog-normal` and
-    /// `option log-separate-errors`, at the level that `http-request set-log-level` gave. `malformed`: there was
-    /// no request, and `error-log-format` is used.
+    /// Logs a session or request as its frontend is configured, honouring `option dontlog-normal`,
+    /// `option log-separate-errors` and the level from `http-request set-log-level`. `malformed`: there was no valid
+    /// request, so `error-log-format` is used.
     pub fn traffic(&self, proxy: &Proxy, inputs: &Inputs<'_>, wanted: Option<u8>, malformed: bool) {
         let special = proxy.logs.error_format.as_ref().filter(|_| malformed);
         let format = special.or(proxy.logs.format.as_ref());
@@ -189,11 +188,12 @@ impl Logger {
         });
     }
 
-    /// Logs a connection that ended before a session began: a failed handshake, a wrong PROXY header.
+    /// Logs a connection that ended before a session started, as after a failed handshake or an invalid PROXY header.
     pub fn refused(&self, proxy: &Proxy, inputs: &Inputs<'_>, why: &str) {
-        /// What HAProxy calls connections on which nobody said anything, or not in time; 0: a rule refused it before that.
+        /// HAProxy's error codes for connections that sent nothing, or nothing in time; 0: a rule rejected it before
+        /// that.
         const SILENT: [u8; 9] = [0, 11, 12, 13, 18, 19, 20, 24, 26];
-        // Without any format a frontend tells only of sessions that begin.
+        // Without any format a frontend logs only sessions that start.
         let is_plain = proxy.logs.format.is_none() && proxy.logs.error_format.is_none();
         if is_plain || proxy.options.dont_log_null && SILENT.contains(&inputs.client.error) {
             return;
@@ -243,7 +243,7 @@ impl Logger {
         self.send(&sink, &line);
     }
 
-    /// Waits until everything is sent, but not for long: for the end of the process.
+    /// Waits up to `timeout` per target until all lines are sent. For use at process exit.
     pub fn flush(&self, patience: Duration) {
         let outlets = self.0.outlets.read().unwrap_or_else(PoisonError::into_inner).clone();
         for outlet in outlets {
@@ -266,13 +266,13 @@ impl Logger {
         self.0.rings.names()
     }
 
-    /// What a ring holds from a message on, a line for each, and the number of the next one; `None`: there is no
-    /// such ring.
+    /// The lines of a ring from message number `from` on, and the number of the next message. `None`: there is no such
+    /// ring.
     pub fn ring(&self, name: &str, from: usize) -> Option<(Vec<u8>, usize)> {
         self.0.rings.read(name, from)
     }
 
-    /// Rings when there are new messages in rings.
+    /// Notified when any ring gets new messages.
     pub fn ring_news(&self) -> &tokio::sync::Notify {
         &self.0.rings.news
     }
@@ -288,7 +288,7 @@ impl Logger {
         message.clear();
         structured.clear();
         write(message, structured);
-        // Each line gets one below.
+        // Each line gets its newline below.
         while message.pop_if(|last| *last == b'\n').is_some() {}
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let identity = self.0.identity.read().unwrap_or_else(PoisonError::into_inner);
@@ -331,8 +331,8 @@ impl Logger {
         }
     }
 
-    /// `sample`: those of these targets that get this line. All count it at once: with the line of another thread in
-    /// between, targets that take turns would get one line twice and the other not at all.
+    /// `sample`: selects the targets that get this line. All counters advance under one lock: if another thread's line
+    /// came in between, alternating targets would get one line twice and the other not at all.
     fn sampled<'a>(
         &self,
         targets: impl Iterator<Item = &'a Target> + Clone,

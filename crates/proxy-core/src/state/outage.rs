@@ -6,9 +6,9 @@ use proxy_io::clock::Millis;
 use sample::record::Record;
 use status::proxy;
 
-/// A window lasts at least this long,
+/// The minimum duration of a window.
 const SUSTAINED: Millis = 5000;
-/// and has at least this many failed requests, so it is longer on a quiet site.
+/// The minimum number of failed requests in a window, which is therefore longer on a quiet site.
 const FAILURES: u64 = 5;
 /// An outage ends this long after its last failed request, even if no request has succeeded.
 const EXPIRY: Millis = 60_000;

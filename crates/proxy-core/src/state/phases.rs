@@ -22,7 +22,7 @@ pub(crate) enum RequestPhase {
     MonitorUri,
     /// `option http-buffer-request`
     BufferRequest,
-    /// Shows expressions the part of the body that has arrived.
+    /// Exposes the part of the body that has arrived to expressions.
     ShowBody,
     /// `http-request`
     HttpRequest,
@@ -67,7 +67,7 @@ pub(crate) struct Phases {
 pub(crate) struct Features {
     /// A proxy has `filter spoe`.
     pub(crate) has_agents: bool,
-    /// An expression looks at bodies. `req.len` counts one too, but does not make rules wait for it.
+    /// An expression reads bodies. `req.len` counts too, but does not make rules wait for the body.
     pub(crate) reads_bodies: bool,
     /// A CA or another node may ask for the token of an ACME challenge.
     pub(crate) has_acme: bool,
@@ -142,7 +142,7 @@ impl Phases {
     }
 }
 
-/// A frontend has them too: it takes the place of the backend for a cache hit or a report.
+/// The response phases. A frontend has them too: it acts as the backend for a cache hit or a report.
 fn response_phases(proxy: &Proxy, features: Features) -> Box<[ResponsePhase]> {
     use ResponsePhase::*;
 

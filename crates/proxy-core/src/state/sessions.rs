@@ -1,4 +1,4 @@
-//! Who is being served: for `show sess` and `shutdown session`, and for sessions that end with their
+//! The list of current sessions: for `show sess` and `shutdown session`, and to cancel sessions together with their
 //! server.
 
 use std::borrow::Borrow;
@@ -16,14 +16,14 @@ use rustc_hash::FxHashSet;
 use super::draining::Former;
 use super::{Counters, Label, Process, ProxyState, ServerState};
 
-/// Connections by their numbers, in several parts, so that threads rarely wait for each other.
+/// Sessions by number, sharded so that threads rarely wait for each other.
 #[derive(Debug, Default)]
 pub struct ClientList {
     next: AtomicU64,
     parts: [Mutex<FxHashSet<ByNumber>>; 16],
 }
 
-/// A connection that is found by its number. A map would keep each number twice.
+/// A session that hashes and compares by its number. A map would store each number twice.
 #[derive(Debug)]
 struct ByNumber(Arc<Served>);
 
@@ -47,29 +47,31 @@ impl PartialEq for ByNumber {
 
 impl Eq for ByNumber {}
 
-/// A client's connection. There is one for every client, idle ones too: it is kept small.
+/// The handle through which other tasks see and control a client's session. Every client has one, idle ones too, so it
+/// is kept small.
 #[derive(Debug)]
 pub struct Served {
-    /// Its number.
+    /// The session's number.
     pub number: u64,
     /// See [`Self::since`]. Six bytes last for 8,900 years.
     since: [u8; 6],
     /// See [`Self::client`].
     client: (Ipv6Addr, u16),
-    /// The frontend that has accepted it. Not all of that: it may stay over many reloads.
+    /// The frontend that accepted the connection. Only its label, since a connection may outlive many reloads.
     pub front: Arc<Label>,
-    /// What its socket counts (`option socket-stats`).
+    /// The listener's counters (`option socket-stats`).
     pub socket: Option<Arc<Counters>>,
-    /// [`ServerState::identity`] of its server; before it has one [`ProxyState::identity`] of its backend, or
-    /// [`UNDECIDED`]; 0 between two requests. Their numbers would not do: a reload may count them anew.
+    /// [`ServerState::identity`] of the server; before there is one, [`ProxyState::identity`] of the backend or
+    /// [`UNDECIDED`]; 0 between requests. Numeric ids would not do: a reload may renumber them.
     at: AtomicUsize,
-    /// The low bits of the number of the configuration that it goes by. Each `add server` makes another one.
+    /// The low bits of the id of the session's generation. Each `add server` creates a generation.
     generation: AtomicU32,
     /// The thread that serves it.
     pub thread: u16,
-    /// [`SERVED`], [`BEHIND`], [`LAGGING`], [`PARTING`] or [`ENDED`].
+    /// [`ACTIVE`], [`RELOAD_PENDING`], [`HAS_OLD_STREAMS`], [`CLOSING`] or [`ENDED`].
     state: AtomicU8,
-    /// Why its request is to end: the log's letter; 0: it is not. It may have [`WITH_SERVER`] too.
+    /// Why the request is cancelled, as the first character of a termination state; 0: it is not. May include
+    /// [`WITH_SERVER`].
     cut: AtomicU8,
     waker: OnceLock<Waker>,
 }
@@ -77,21 +79,21 @@ pub struct Served {
 /// The timer of a session.
 pub(crate) type Timer = proxy_io::timer::Timer<Served>;
 
-/// Where a client is that has begun something, and has no backend yet. It is the identity of nothing.
+/// The target of a session that has started a request but has no backend yet. No proxy or server has this identity.
 const UNDECIDED: usize = 1;
 
-/// A request is cut for the server that it is at, and for no other reason.
+/// Flag: the request is cancelled only because of its server.
 const WITH_SERVER: u8 = 0x80;
 
-/// Nothing is wanted of it.
+/// The normal state: nothing is pending.
 const SERVED: u8 = 0;
-/// Its task is to end without a word.
+/// The task must end at once, without a response.
 const ENDED: u8 = 1;
-/// It is to end if nothing is asked of us.
+/// The session must close once it is idle.
 const PARTING: u8 = 2;
-/// It is to go over to the configuration in force without waiting for a request.
+/// The session must move to the active generation without waiting for a request.
 const BEHIND: u8 = 3;
-/// It has gone over to a new configuration, but some of its streams go by a former one.
+/// The session has moved to a new generation, but some of its streams use an older one.
 const LAGGING: u8 = 4;
 
 impl ClientList {
@@ -99,7 +101,7 @@ impl ClientList {
         &self.parts[number as usize % self.parts.len()]
     }
 
-    /// A connection was accepted by the configuration with this number.
+    /// Registers a connection that this generation has accepted.
     pub fn enter(
         &self,
         generation: u64,
@@ -121,7 +123,7 @@ impl ClientList {
             socket,
             at: AtomicUsize::new(UNDECIDED),
             generation: AtomicU32::new(generation as u32),
-            // There are never so many.
+            // There are never that many threads.
             thread: u16::try_from(thread).unwrap_or(u16::MAX),
             state: AtomicU8::new(SERVED),
             cut: AtomicU8::new(0),
@@ -131,7 +133,7 @@ impl ClientList {
         served
     }
 
-    /// It is over.
+    /// Removes a finished session.
     pub fn leave(&self, served: &Served) {
         lock(self.part(served.number)).remove(&served.number);
     }
@@ -141,17 +143,17 @@ impl ClientList {
         self.parts.iter().map(|part| lock(part).len()).sum()
     }
 
-    /// One of them.
+    /// The session with this number.
     pub fn get(&self, number: u64) -> Option<Arc<Served>> {
         lock(self.part(number)).get(&number).map(|it| Arc::clone(&it.0))
     }
 
-    /// All of them, the oldest first.
+    /// All sessions, the oldest first.
     pub fn all(&self) -> Vec<Arc<Served>> {
         self.those(|_| true)
     }
 
-    /// Those that are wanted, the oldest first.
+    /// The matching sessions, the oldest first.
     fn those(&self, is_wanted: impl Fn(&Served) -> bool) -> Vec<Arc<Served>> {
         let mut those = Vec::new();
         for part in &self.parts {
@@ -161,34 +163,35 @@ impl ClientList {
         those
     }
 
-    /// Ends all that go by a configuration before this one, or by any, but not between two requests; returns how many they are.
+    /// Cancels the sessions of generations older than `before`, or of all, except those between requests. Returns their
+    /// number.
     pub fn hard_stop(&self, before: Option<u64>) -> usize {
         let all = self.those(|it| it.at() != 0 && before.is_none_or(|before| it.is_older(before)));
-        // The youngest first: nobody in a queue is to get the slot of one that ends.
+        // The youngest first, so that a queued session does not get the slot of a cancelled one.
         all.iter().rev().for_each(|served| served.cancel(b'K'));
         all.len()
     }
 
-    /// Ends all that a server serves now; `cause`: the log's letter.
+    /// Cancels all current sessions of a server. `cause` is the first character of the termination state.
     pub fn cut_with(&self, server: &ServerState, cause: u8) {
         self.cut_since(server, cause, 0);
     }
 
-    /// Likewise, but not those of configurations before the `first` one.
+    /// Like `cancel_on_server`, but spares sessions of generations before `first`.
     pub(crate) fn cut_since(&self, server: &ServerState, cause: u8, first: u64) {
         let at = server.identity();
         let is_meant = |it: &Served| it.at() == at && (first == 0 || !it.is_older(first));
-        // All are found before one ends: who gets its slot then is not among them.
+        // Collect all before cancelling any, so that a session that inherits a freed slot is not included.
         self.those(is_meant).iter().for_each(|served| served.cut_with_server(cause));
     }
 }
 
-/// The place of somebody who is served, until it is dropped.
+/// Removes a session from the list when it is dropped.
 #[derive(Debug)]
 pub(crate) struct Listed(Arc<Process>, Arc<Served>);
 
 impl Listed {
-    /// It was [entered](ClientList::enter).
+    /// Takes over a session that was [registered](SessionList::register).
     pub(crate) fn new(process: Arc<Process>, served: Arc<Served>) -> Self {
         Self(process, served)
     }
@@ -201,41 +204,41 @@ impl Drop for Listed {
 }
 
 impl Served {
-    /// When it was accepted.
+    /// When the connection was accepted.
     pub fn since(&self) -> Millis {
         let mut bytes = [0; 8];
         bytes[..6].copy_from_slice(&self.since);
         Millis::from_le_bytes(bytes)
     }
 
-    /// Its client; `None`: of a unix socket.
+    /// The client's address; `None` for a Unix socket.
     pub fn client(&self) -> Option<SocketAddr> {
         let (address, port) = self.client;
         (!address.is_unspecified()).then(|| SocketAddr::new(address.to_canonical(), port))
     }
 
-    /// It has gone over to the configuration with this number.
+    /// Records that the session has moved to this generation.
     pub(crate) fn goes_by(&self, generation: u64) {
         self.generation.store(generation as u32, Ordering::Relaxed);
     }
 
-    /// Whether it goes by a configuration before the one with this number.
+    /// Whether the session's generation is older than this one.
     pub fn is_older(&self, than: u64) -> bool {
         (than as u32).wrapping_sub(self.generation.load(Ordering::Relaxed)).cast_signed() > 0
     }
 
-    /// Another request begins to come.
+    /// Records that another request has started to arrive.
     pub(crate) fn goes_on(&self) {
         self.at.store(UNDECIDED, Ordering::Relaxed);
     }
 
-    /// It has got a backend, and perhaps a server.
+    /// Records the session's backend, and its server if it has one.
     pub fn goes_to(&self, back: &ProxyState, server: Option<&ServerState>) {
         let at = server.map_or_else(|| back.identity(), ServerState::identity);
         self.at.store(at, Ordering::Release);
     }
 
-    /// Its request is over, and what was to end with it.
+    /// Records that the request is over, and clears its cancellation.
     pub fn goes_nowhere(&self) {
         self.at.store(0, Ordering::Relaxed);
         self.cut.store(0, Ordering::Relaxed);
@@ -246,13 +249,14 @@ impl Served {
         self.at.load(Ordering::Acquire)
     }
 
-    /// There was a reload, which it may not have noticed.
+    /// Notifies the session of a reload, which it may not have noticed.
     pub fn remind(&self) {
         self.change(SERVED, BEHIND);
         self.wake();
     }
 
-    /// Whether it was [reminded](Self::remind) of a reload, and has not gone over.
+    /// Whether the session was [notified](Self::notify_reload) of a reload and has not fully moved to the new
+    /// generation.
     pub(crate) fn is_left_behind(&self, former: &Former) -> bool {
         match self.state.load(Ordering::Relaxed) {
             SERVED => false,
@@ -261,14 +265,14 @@ impl Served {
         }
     }
 
-    /// It has gone over, but once reminded it is left behind for as long as it `has_old` streams.
+    /// Called after moving to a new generation: a notified session keeps draining as long as it `has_old` streams.
     pub(crate) fn stay_with_streams(&self, has_old: impl FnOnce() -> bool) {
         if let state @ (BEHIND | LAGGING) = self.state.load(Ordering::Relaxed) {
             self.change(state, if has_old() { LAGGING } else { SERVED });
         }
     }
 
-    /// Whether it was [reminded](Self::remind) since this was last asked.
+    /// Whether the session was [notified](Self::notify_reload) of a reload since the last call.
     pub(crate) fn take_reminder(&self) -> bool {
         self.state.load(Ordering::Relaxed) == BEHIND && self.change(BEHIND, SERVED)
     }
@@ -277,7 +281,7 @@ impl Served {
         self.state.compare_exchange(from, to, Ordering::Relaxed, Ordering::Relaxed).is_ok()
     }
 
-    /// The process stops, or a reload has left it behind: it ends when nothing is asked of us any more.
+    /// Makes the session close once it is idle, because the process stops or the session is draining.
     pub fn part(&self) {
         let part = |state| (state != ENDED).then_some(PARTING);
         if self.state.fetch_update(Ordering::Relaxed, Ordering::Relaxed, part).is_ok() {
@@ -285,24 +289,24 @@ impl Served {
         }
     }
 
-    /// Whether it is to end when nothing is asked of us.
+    /// Whether the session must close once it is idle.
     pub fn is_parting(&self) -> bool {
         self.state.load(Ordering::Relaxed) == PARTING
     }
 
-    /// Ends it at once, without a word.
+    /// Ends the session at once, without a response.
     pub fn end(&self) {
         self.state.store(ENDED, Ordering::Relaxed);
         self.wake();
     }
 
-    /// Whether its task is to end at once. If not, the task is woken when it is.
+    /// Whether the task must end at once. If not, it is woken when it must.
     pub fn is_ended(&self, context: &Context<'_>) -> bool {
         self.wake_up(context);
         self.state.load(Ordering::Relaxed) == ENDED
     }
 
-    /// The task looks again at what is wanted of it.
+    /// Wakes the task so that it checks its state again.
     fn wake(&self) {
         fence(Ordering::SeqCst);
         if let Some(waker) = self.waker.get() {
@@ -310,7 +314,7 @@ impl Served {
         }
     }
 
-    /// This task is woken when something is wanted of it.
+    /// Registers the task to be woken when its state changes.
     fn wake_up(&self, context: &Context<'_>) {
         if self.waker.get().is_none() {
             let _ = self.waker.set(context.waker().clone());
@@ -318,19 +322,19 @@ impl Served {
         }
     }
 
-    /// Likewise, for the server that it is at. Another reason goes first.
+    /// Cancels the request because of its server, unless it is already cancelled.
     fn cut_with_server(&self, cause: u8) {
         let cut = cause | WITH_SERVER;
         let _ = self.cut.compare_exchange(0, cut, Ordering::Relaxed, Ordering::Relaxed);
         self.wake();
     }
 
-    /// Whether it is to end only for the server that it is at.
+    /// Whether the request is cancelled only because of its server.
     pub(crate) fn has_lost_server(&self) -> bool {
         self.cut.load(Ordering::Relaxed) & WITH_SERVER != 0
     }
 
-    /// Its request is sent again: it need not end with the sessions of the server that it was at.
+    /// Clears a cancellation that was due to the previous server, because the request is retried.
     pub(crate) fn outlive_server(&self) {
         let spared = |cut| (cut & WITH_SERVER != 0).then_some(0);
         let _ = self.cut.fetch_update(Ordering::Relaxed, Ordering::Relaxed, spared);

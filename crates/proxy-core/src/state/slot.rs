@@ -1,5 +1,4 @@
-//! Slots of servers: a permit to send one request, given back when it is dropped, and then handed to
-//! who waits.
+//! Server slots. A slot permits one request; when dropped, it is handed to the next queued request.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -16,11 +15,11 @@ use super::sessions::{Served, Timer};
 use super::{Counted, ProxyState, Seat, ServerState, Servers, time};
 use crate::pool::spec::ConnectSpec;
 
-/// The deadline of who does not wait for a slot at all.
+/// The deadline of a request that must not queue for a slot.
 pub(crate) const AT_ONCE: Millis = 0;
 
 thread_local! {
-    /// Backends where requests of this thread may be waiting, by their addresses.
+    /// Backends in which requests of this thread may be queued, by memory address.
     static AWAITED: RefCell<BTreeMap<usize, Weak<ProxyState>>> = const { RefCell::new(BTreeMap::new()) };
 }
 
@@ -38,35 +37,35 @@ pub(crate) struct Slot {
 pub(crate) enum NoSlot {
     /// No server can be used.
     Nobody,
-    /// `maxqueue`: as many as may wait for the only server that would do.
+    /// `maxqueue`: the queue of the only eligible server is full.
     Full(Option<Arc<ServerState>>),
-    /// `timeout queue`; with the server that was waited for, if it was no other.
+    /// `timeout queue`; with the server, if the request waited for a specific one.
     Timeout(Option<Arc<ServerState>>),
 }
 
-/// Somebody in a queue, as those see it who give slots back.
+/// A queued request, as seen by the tasks that release slots.
 #[derive(Debug)]
 pub struct Waiter {
     turn: oneshot::Sender<Seat>,
     served: Option<Arc<Served>>,
 }
 
-/// A place in the queue, which is left when this is dropped.
+/// An entry in the queue, which is removed when this is dropped.
 struct Waiting<'a> {
     back: &'a Arc<ProxyState>,
     ticket: Ticket,
     turn: oneshot::Receiver<Seat>,
     /// The server that is waited for; `None`: any.
     at: Option<Seat>,
-    /// [`Servers::dequeued`] when it came.
+    /// [`Servers::dequeued`] when the request was queued.
     dequeued: u32,
     /// `%sq` and `%bq`
     queued: &'a mut [u32; 2],
 }
 
 impl Waiting<'_> {
-    /// Leaves the queue, and notes which turn it had, or would have had next. With priorities that is not the place
-    /// where it entered.
+    /// Leaves the queue, and records the position at which the request was served, or would have been next. With
+    /// priorities that differs from the position at which it entered.
     fn leave(&mut self) {
         let mut pool = lock(&self.back.pool);
         let was_waiting = pool.withdraw(self.ticket);
@@ -86,8 +85,8 @@ impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         self.leave();
         lock(&self.back.waiters).remove(&self.ticket);
-        // The slot came when nobody looked any more (the client has gone): it is for the next one. Closed
-        // first, or it might come between this look and the end.
+        // A slot that arrived after the client left goes to the next request. Close the channel first, or a slot might
+        // arrive between this check and the drop.
         self.turn.close();
         if let Ok(seat) = self.turn.try_recv() {
             self.back.hand_over(self.back.release(&seat));
@@ -102,8 +101,8 @@ impl Slot {
         Self { back: Arc::clone(back), seat, session: Some(session) }
     }
 
-    /// Gets a slot of a server: at once, or when it is this request's turn. From that moment `served` ends with
-    /// the sessions of that server.
+    /// Acquires a slot of a server, at once or after queueing. From then on `handle` is cancelled together with that
+    /// server's sessions.
     ///
     /// # Errors
     /// See [`NoSlot`].
@@ -152,12 +151,12 @@ impl Slot {
         AWAITED.with_borrow_mut(|all| {
             all.entry(Arc::as_ptr(back).addr()).or_insert_with(|| Arc::downgrade(back));
         });
-        // With `minconn` there are more slots now that one more asks.
+        // With `minconn`, this additional request may have raised the number of slots.
         back.serve_queue();
         match timer.within(deadline, &mut waiting.turn).await {
             Ok(Ok(seat)) => Ok(Self::new(back, seat)),
             Ok(Err(_)) => Err(NoSlot::Nobody),
-            // It may have come in the last moment.
+            // The slot may have arrived at the last moment.
             Err(_) => match waiting.turn.try_recv() {
                 Ok(seat) => Ok(Self::new(back, seat)),
                 Err(_) => Err(NoSlot::Timeout(server)),
@@ -165,7 +164,7 @@ impl Slot {
         }
     }
 
-    /// How long the server took to begin its answer, or that it failed: for `balance leasttime`.
+    /// Reports the server's time to first byte, or its failure, for `balance leasttime`.
     pub(crate) fn report(&self, took: Duration, failed: bool) {
         if self.back.config.balance.algorithm == Algorithm::LeastTime {
             let mut pool = lock(&self.back.pool);
@@ -175,7 +174,7 @@ impl Slot {
         }
     }
 
-    /// Its server has a `maxconn`, and no slot is free.
+    /// Whether the server has a `maxconn` and no slot is free.
     pub(crate) fn is_last(&self) -> bool {
         if self.server().config.maxconn == 0 {
             return false;
@@ -185,8 +184,8 @@ impl Slot {
         place.is_some_and(|at| pool.limit(at).is_some_and(|limit| pool.served(at) >= limit))
     }
 
-    /// Its request gets a new connection: those that wait must not keep the server from taking it.
-    /// `is_shared`: threads take each other's (`tune.idle-pool.shared`).
+    /// Closes idle connections that could keep the server from accepting this request's new connection. `is_shared`:
+    /// threads take each other's idle connections (`tune.idle-pool.shared`).
     pub(crate) fn make_way(&self, spec: &ConnectSpec, is_shared: bool) {
         let server = self.server();
         let ServerState { config, idle, .. } = &**server;
@@ -197,25 +196,26 @@ impl Slot {
         let pool = lock(&self.back.pool);
         let place = pool.find(self.seat.0, |it| it.is(server));
         let free = place.and_then(|at| Some(pool.limit(at)?.saturating_sub(pool.served(at))));
-        // With the lock: nobody gets a slot meanwhile.
+        // Read under the lock, so that no slot is assigned meanwhile.
         let waiting = idle.count();
         drop(pool);
         match free {
             Some(free) if config.strict_maxconn => idle.trim(free),
-            // Only the one that the new one replaces: requests that have just got their slots need the others.
+            // Close only the one that the new connection replaces: requests that have just got their slots need the
+            // others.
             Some(free) if waiting > free.max(config.pool_low) => idle.close_one(spec),
             _ => {}
         }
     }
 
-    /// Other servers get the new requests now, and its own gets none.
+    /// Whether new requests now go to other servers, and none to this slot's server.
     pub(crate) fn is_passed_over(&self) -> bool {
         let pool = lock(&self.back.pool);
         let (place, in_use) = (pool.find(self.seat.0, |it| it.is(&self.seat.1)), pool.in_use());
         !in_use.is_empty() && place.is_none_or(|place| !in_use.contains(&place))
     }
 
-    /// The server, and where it stands in the backend.
+    /// The server and its index in the backend.
     pub(crate) fn seat(&self) -> &Seat {
         &self.seat
     }
@@ -228,13 +228,13 @@ impl Slot {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        // Before the next one begins on another thread, or `smax` would be above `maxconn`.
+        // End the session before the next one starts on another thread, or `smax` would exceed `maxconn`.
         self.session = None;
         self.back.hand_over(self.back.release(&self.seat));
     }
 }
 
-/// Gives a pool the progress of its servers' slow starts.
+/// Updates a pool with the progress of its servers' slow starts.
 pub(crate) fn follow_slow_starts(pool: &mut Servers) {
     let mut place = 0;
     while let Some(server) = pool.who(place) {
@@ -244,8 +244,8 @@ pub(crate) fn follow_slow_starts(pool: &mut Servers) {
     }
 }
 
-/// Slow starts go on for those who wait; to be called each second. The thread of the checks does not see to that in a pool
-/// that a reload has replaced, nor in a process that stops.
+/// Advances slow starts in backends with queued requests; call it once a second. The check thread does not do so for a
+/// pool that a reload has replaced, nor in a stopping process.
 pub fn warm_up_awaited() {
     AWAITED.with_borrow_mut(|all| {
         all.retain(|_, back| {
@@ -260,11 +260,11 @@ pub fn warm_up_awaited() {
     });
 }
 
-/// Who is next, and the server that waits for it.
+/// The next queued request, and the server assigned to it.
 type Next = Option<(Ticket, Seat)>;
 
 impl ProxyState {
-    /// Gives free slots to those who wait. To be called after each change of servers.
+    /// Assigns free slots to queued requests. Call it after each change of servers.
     pub fn serve_queue(&self) {
         loop {
             let next = {
@@ -279,14 +279,14 @@ impl ProxyState {
         }
     }
 
-    /// Tells waiters that there is no server for them.
+    /// Fails these queued requests because there is no server for them.
     pub(crate) fn refuse(&self, tickets: &[Ticket]) {
         for ticket in tickets {
             lock(&self.waiters).remove(ticket);
         }
     }
 
-    /// A slot is free again. Returns who has it now.
+    /// Frees a slot. Returns the queued request that gets it.
     fn release(&self, (place, server): &Seat) -> Next {
         let mut pool = lock(&self.pool);
         let next = match pool.find(*place, |it| it.is(server)) {
@@ -304,8 +304,8 @@ impl ProxyState {
         Some((ticket, self.seat(pool, place, served)?))
     }
 
-    /// The pool has given a slot at this place. That is noted while it is locked: who takes the server out next, and
-    /// ends its sessions, must find this one too, whose task may not have run yet.
+    /// Records that the pool has assigned a slot at this index. This happens under the pool's lock: a thread that next
+    /// takes the server out and cancels its sessions must find this one too, although its task may not have run yet.
     fn seat(&self, pool: &Servers, place: usize, served: Option<&Arc<Served>>) -> Option<Seat> {
         let server = pool.who(place)?;
         if let Some(served) = served {
@@ -314,7 +314,7 @@ impl ProxyState {
         Some((place, Arc::clone(server)))
     }
 
-    /// Tells a waiter that it has a slot. If it has gone, the next one gets it.
+    /// Sends a slot to a queued request. If that request is gone, the next one gets the slot.
     fn hand_over(&self, mut next: Next) {
         while let Some((ticket, seat)) = next {
             let waiter = lock(&self.waiters).remove(&ticket);

@@ -1,6 +1,5 @@
-//! Requests as they pass, for those who look on (`standfast tail`). Who serves a request never waits for them:
-//! what does not fit into their queue is counted and dropped. While nobody looks on, a request costs one look
-//! at a number.
+//! A live feed of finished requests (`standfast tail`). A session never waits for subscribers: what does not fit into
+//! their queues is counted and dropped. Without subscribers, a request costs one atomic load.
 
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
@@ -20,21 +19,21 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 use super::World;
 
-/// Requests that wait for one who looks on.
+/// The maximum number of queued requests per subscriber.
 const QUEUE: usize = 1024;
-/// The most that look on at once.
+/// The maximum number of subscribers.
 const MOST: usize = 16;
-/// The most requests in a batch.
+/// The maximum number of requests in a batch.
 const BATCH: usize = 64;
 
-/// Those who look on.
+/// All subscribers.
 #[derive(Debug, Default)]
 pub struct Tails {
     many: AtomicUsize,
     all: RwLock<Vec<Arc<Tail>>>,
 }
 
-/// One who looks on.
+/// One subscriber.
 #[derive(Debug)]
 struct Tail {
     filter: Filter,
@@ -42,7 +41,7 @@ struct Tail {
     missed: AtomicU64,
 }
 
-/// Where one who looks on gets the requests. They end when this is dropped.
+/// The receiving end of a subscription, which ends when this is dropped.
 #[derive(Debug)]
 pub struct Reader<'t> {
     tails: &'t Tails,
@@ -51,10 +50,10 @@ pub struct Reader<'t> {
 }
 
 impl Tails {
-    /// From now on somebody looks on.
+    /// Adds a subscriber.
     ///
     /// # Errors
-    /// A filter is not valid, in one sentence.
+    /// One sentence that says which filter is invalid, or that there are too many subscribers.
     pub fn begin(&self, choice: Choice, world: &World) -> Result<Reader<'_>, String> {
         let filter = Filter::new(choice, world)?;
         let mut all = self.all.write().unwrap_or_else(PoisonError::into_inner);
@@ -68,7 +67,7 @@ impl Tails {
         Ok(Reader { tails: self, tail, queue })
     }
 
-    /// A request has ended.
+    /// Offers a finished request to all subscribers.
     pub(crate) fn tell<'a>(&self, inputs: impl FnOnce() -> Inputs<'a>, spent: Spent) {
         if self.many.load(Relaxed) == 0 {
             return;
@@ -90,7 +89,7 @@ impl Reader<'_> {
     pub async fn next(&mut self) -> Batch {
         let mut batch = Batch { pid: std::process::id(), ..Batch::default() };
         self.queue.recv_many(&mut batch.requests, BATCH).await;
-        // Only a full queue loses something, and that is read on: no loss stays untold.
+        // Only a full queue drops requests, and it will be read again, so every loss is reported.
         batch.missed = self.tail.missed.swap(0, Relaxed);
         batch
     }
@@ -104,7 +103,7 @@ impl Drop for Reader<'_> {
     }
 }
 
-/// A [`Choice`] that was read.
+/// A parsed [`Choice`].
 #[derive(Debug, Default)]
 struct Filter {
     names: [Option<String>; 3],
@@ -139,7 +138,7 @@ impl Filter {
         })
     }
 
-    /// The cheap questions come first.
+    /// Whether a request matches. The cheap tests come first.
     fn wants(&self, inputs: &Inputs<'_>, total: u64) -> bool {
         let record = inputs.record;
         let found = [Some(&record.frontend), record.backend.as_ref(), record.server.as_ref()];
@@ -200,7 +199,7 @@ fn asked(record: &Record) -> Option<(&[u8], &[u8])> {
     words.next().zip(words.next())
 }
 
-/// Where the time of a request went that has ended.
+/// Splits the time of a finished request by phase.
 pub(crate) fn spent(record: &Record) -> Spent {
     let (total, client, server) = match record.http {
         true => (record.active, record.request, record.response),
@@ -209,7 +208,7 @@ pub(crate) fn spent(record: &Record) -> Spent {
     let known = [client, record.queue, record.connect, server, record.data];
     let mut times = known.map(|time| time.max(0) as u64);
     let total = (total.max(0) as u64).max(times.iter().sum());
-    // What was under way at the end took the rest.
+    // The phase in which the request ended gets the remaining time.
     times[match record.termination[1] {
         b'R' => 0,
         b'Q' | b'T' => 1,
@@ -243,8 +242,8 @@ fn passed(record: &Record, spent: Spent, values: bool) -> Passed {
     }
 }
 
-/// A target that can be shown to people. Without `values`: with the names of its parameters only, of those in
-/// the query and of those in the path (`;jsessionid=…`), and without a password before the host.
+/// Makes a target safe to display. Credentials before the host are removed. Without `values`, only the names of
+/// parameters remain, both in the query and in the path (`;jsessionid=…`).
 fn shown(target: &[u8], values: bool) -> String {
     let text = String::from_utf8_lossy(target);
     let text = without_user(&text);
@@ -280,7 +279,7 @@ fn without_values(mut rest: &str) -> String {
     out + rest
 }
 
-/// `name=…`. What has no name is a value: `?TOKEN`, also with the padding of base64 (`?TOKEN==`).
+/// `name=…`. A parameter without a name is a value: `?TOKEN`, also with base64 padding (`?TOKEN==`).
 fn without_value(parameter: &str) -> String {
     match parameter.split_once('=') {
         _ if parameter.is_empty() => String::new(),
@@ -291,8 +290,7 @@ fn without_value(parameter: &str) -> String {
     }
 }
 
-/// Characters that separate the parts of a target, with place and length: also `%3F`, and `%253F`, which some
-/// write by mistake.
+/// The separators in a target, with offset and length. Includes `%3F`, and `%253F`, which some clients send by mistake.
 fn signs(text: &str) -> impl Iterator<Item = (usize, usize, char)> {
     text.char_indices().filter_map(|(at, character)| match character {
         '?' | '#' | ';' | '&' | '=' => Some((at, 1, character)),

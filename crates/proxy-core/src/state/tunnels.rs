@@ -1,5 +1,5 @@
-//! Tunnels between two parts of one file. A backend in `mode tcp` may lead to a frontend of ours, as behind a choice by
-//! SNI, and a server may be a frontend of ours in `mode tcp`.
+//! Internal tunnels, which connect two proxies of one configuration. A backend in `mode tcp` may lead to one of our
+//! frontends, as in routing by SNI, and a server may be one of our frontends in `mode tcp`.
 
 use std::collections::HashSet;
 use std::ffi::OsString;
@@ -16,11 +16,11 @@ use super::{ProxyState, ServerState, World};
 /// Where a tunnel ends.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum TunnelEnd {
-    /// An address and a port. `None`: it depends on what the client asked.
+    /// An address and a port. `None`: it depends on the client's destination.
     Ip(Option<IpAddr>, Option<u16>),
-    /// A unix socket without its folder: with `chroot`, `server` and `bind` have different paths to it.
+    /// A Unix socket without its directory: with `chroot`, `server` and `bind` have different paths to it.
     File(OsString),
-    /// A name in the abstract space.
+    /// A name in the abstract namespace.
     Abstract(Vec<u8>),
 }
 
@@ -47,14 +47,14 @@ impl TunnelEnd {
         proxies.flat_map(|proxy| &proxy.servers).filter_map(|server| Self::of(server)).collect()
     }
 
-    /// All that may stand for this address.
+    /// All tunnel ends that match this address.
     fn at(address: SocketAddr) -> [Self; 3] {
         let (ip, port) = (Some(address.ip().to_canonical()), Some(address.port()));
         [Self::Ip(ip, port), Self::Ip(None, port), Self::Ip(ip, None)]
     }
 }
 
-/// Where frontends in `mode tcp` listen. A port without an address is at all those of this machine.
+/// The listeners of frontends in `mode tcp`. A port without an address covers all local addresses.
 pub(crate) struct Entrances(HashSet<TunnelEnd>);
 
 impl Entrances {
@@ -72,7 +72,8 @@ impl Entrances {
         Self(ends.collect())
     }
 
-    /// Whether connections to this server may be tunnels of our own, which go by their old file as long as they are kept.
+    /// Whether connections to this server may be internal tunnels, which use their old configuration as long as they
+    /// stay open.
     pub(crate) fn may_include(&self, server: &ServerState) -> bool {
         match TunnelEnd::of(server) {
             Some(TunnelEnd::Ip(Some(ip), port)) => {
@@ -89,8 +90,9 @@ impl Entrances {
 }
 
 impl World {
-    /// Whether this client may have come through a tunnel of our own. That goes by its old file for as long as the
-    /// connection is kept: new bans and routes would not count, and `hard-stop-after` would cut it amid a request.
+    /// Whether this client may have come through an internal tunnel. The tunnel uses its old configuration as long as
+    /// the connection stays open: new bans and routes would not apply, and `hard-stop-after` would close it in the
+    /// middle of a request.
     pub(crate) fn is_own_tunnel(&self, front: &ProxyState, client: &Connection) -> bool {
         let ends = self.tunnel_ends.get_or_init(|| TunnelEnd::all(self));
         let socket = front.listening.iter().find(|it| it.id == client.listener);

@@ -30,7 +30,7 @@ pub(crate) fn is_local(mut address: SocketAddr) -> bool {
     match address {
         // With `ip_nonlocal_bind` any address can be bound, but no route starts at a foreign one.
         SocketAddr::V4(_) => UdpSocket::bind(address).and_then(|it| it.connect(address)).is_ok(),
-        // In IPv6 one does. There the system reaches an address of its own from that address.
+        // In IPv6 a route can. But there the kernel reaches a local address from that same address.
         SocketAddr::V6(_) => {
             let socket = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0));
             socket.is_ok_and(|it| is_reached_from_itself(&it, address))
@@ -38,14 +38,14 @@ pub(crate) fn is_local(mut address: SocketAddr) -> bool {
     }
 }
 
-/// Connects a new socket to the address, and tells whether it gets that one for its own.
+/// Connects a new socket to the address, and returns whether that becomes its source address too.
 pub(crate) fn is_reached_from_itself(socket: &UdpSocket, address: SocketAddr) -> bool {
     let from = socket.connect(address).and_then(|()| socket.local_addr());
     from.is_ok_and(|from| from.ip() == address.ip())
 }
 
 impl World {
-    /// What expressions can look at where there is no client.
+    /// Calls `evaluate` with the inputs that expressions have when there is no client.
     pub(crate) fn without_connection<T>(
         &self,
         variables: &RefCell<Variables>,
@@ -97,15 +97,15 @@ impl World {
         }
     }
 
-    /// By what expressions ask the system about a connection; `None`: none of them does.
+    /// The identifier with which expressions query the kernel about a connection. `None`: no expression does.
     pub fn socket_id(&self, socket: &socket2::Socket) -> Option<Box<Transport>> {
         let is_wanted = self.config.needs.contains(Needs::SOCKET);
         let cookie = is_wanted.then(|| sys::accept::cookie(socket))?.ok()?;
         Some(Box::new(Transport::Socket(SocketId { descriptor: socket.as_raw_fd(), cookie })))
     }
 
-    /// The process stops, and this client is to go at the next opportunity: all of them, or with
-    /// `close-spread-time` some now and some later.
+    /// Whether the process is stopping and this client should be closed at the next opportunity. With
+    /// `close-spread-time`, clients are picked at random over that period.
     pub(crate) fn sends_away(&self) -> bool {
         if !self.process.stopping.load(Relaxed) {
             return false;
@@ -116,22 +116,22 @@ impl World {
         age >= window || fastrand::u64(0..window) < age
     }
 
-    /// How much of a body agents get: what HAProxy's buffer holds beside the head and its reserve. With more, a message that
-    /// has head and body would not fit into a frame.
+    /// How much of a body agents get: what HAProxy's buffer holds beside the head and its reserve. With more, a message
+    /// with head and body would not fit into a frame.
     pub(crate) fn body_room(&self, head: &http::Head) -> usize {
         let tune = &self.config.global.tune;
         let reserve = tune.rewrite.max(LEAST_RESERVE.min(tune.buffer / 4));
         tune.buffer.saturating_sub(reserve + taken_by(head))
     }
 
-    /// A proxy by its name: the one with servers first.
+    /// The proxy with this name; a backend is preferred to a frontend.
     pub fn proxy(&self, name: &str) -> Option<&Arc<ProxyState>> {
         let place = self.backends.get(name).or_else(|| self.frontends.get(name))?;
         self.proxies.get(*place)
     }
 }
 
-/// The name of this machine as it was when somebody asked first: `hostname` and `%H`.
+/// The name of this machine, cached at first use: `hostname` and `%H`.
 fn host() -> &'static str {
     static NAME: OnceLock<String> = OnceLock::new();
     NAME.get_or_init(sys::users::host_name)
@@ -170,7 +170,7 @@ impl inputs::ProcessView for World {
     fn capacity(&self, backend: &str) -> Option<Capacity> {
         let pool = lock(&Self::proxy(self, backend)?.pool);
         let slots = |place: usize| Some(pool.limit(place)?.saturating_sub(pool.served(place)));
-        // Backups and drained servers count too, and `maxconn` as it is written.
+        // Backups and drained servers count too, with `maxconn` as configured.
         let members = (0..).map_while(|place| Some((place, pool.member(place)?)));
         let places = members.filter(|(_, it)| it.usable != Usable::No).map(|(place, it)| {
             let taken = pool.served(place) + pool.queued_at(place) as u32;
@@ -314,7 +314,8 @@ impl inputs::ProcessView for World {
 
 /// Bytes of a frame that head and body leave to other arguments, however small `tune.maxrewrite` is.
 const LEAST_RESERVE: usize = 1024;
-/// Bytes of HAProxy's buffer that describe a message, and each of its fields. They too are left to other arguments.
+/// HAProxy's buffer overhead in bytes for a message, and for each of its headers. These bytes too are left to other
+/// arguments.
 const OVERHEAD: (usize, usize) = (72, 8);
 
 /// The bytes that a head takes of HAProxy's buffer.

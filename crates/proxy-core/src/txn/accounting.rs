@@ -14,12 +14,12 @@ use crate::state::tail::spent;
 use crate::state::{Counters, ProxyState, count};
 
 impl Transaction {
-    /// Counts it among those of the process, which gives it its number (`%rt`).
+    /// Counts the request in the process, which gives it its number (`%rt`).
     pub(crate) fn take_number(&mut self) {
         self.record.number = self.world.process.requests.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Notes for the log how long everything took until now.
+    /// Records the total time and the data transfer time so far, for the log.
     pub(crate) fn take_times(&mut self) {
         let total = (clock::now() - self.accepted) as i64;
         let record = &mut self.record;
@@ -34,7 +34,7 @@ impl Transaction {
         }
     }
 
-    /// Notes for the log how many connections there are: of the process, frontend, backend and server.
+    /// Records the connection counts of the process, frontend, backend and server, for the log.
     pub(crate) fn see_connections(&mut self) {
         let sessions = |counters: &Counters| counters.sessions.load(Ordering::Relaxed);
         self.record.connections = [
@@ -45,8 +45,8 @@ impl Transaction {
         ];
     }
 
-    /// One that the frontend's `tcp-request content` has let in counts: who is refused there for too many
-    /// requests is let in again when it has made fewer.
+    /// Counts a request that the frontend's `tcp-request content` has accepted. Refused requests do not count, so a
+    /// client over a rate limit is admitted again once its rate has dropped.
     pub(crate) fn count_request(&self) {
         let front = &self.front.front;
         front.request_rate.count();
@@ -54,15 +54,15 @@ impl Transaction {
         self.count(Data::RequestCount, 1);
     }
 
-    /// Stick tables count what the server answers, whatever rules make of it.
+    /// Counts the server's status in stick tables, regardless of how rules change it.
     pub(crate) fn judge_answer(&self) {
         for data in counters_of(self) {
             self.count(data, 1);
         }
     }
 
-    /// A response has begun, or none will. Proxies count the status that the log tells, the server the one that it
-    /// sent: a page for errors must not hide them.
+    /// Counts a response that has started, or a request that gets none. Proxies count the logged status, and the server
+    /// the one that it sent: an error page must not hide its errors.
     pub(crate) fn responded(&self) {
         let back = self.back.as_ref().map(|back| &back.back);
         let server = self.server.as_ref().map(|server| &server.counters);
@@ -77,14 +77,14 @@ impl Transaction {
         }
     }
 
-    /// What has come of a body counts as uploaded, although no server gets it.
+    /// Counts the received part of a body as uploaded, although no server gets it.
     pub(crate) fn count_unsent(&mut self, input: &Buffer, body: Framing) {
         let came = framing::payload(input.bytes(), body);
         self.record.bytes_uploaded += came.len() as u64;
     }
 
-    /// Adds up what went through, and writes the log line. To be called when server and slot are free
-    /// again.
+    /// Adds the request to the statistics and writes its log line. Call it after the server connection and slot are
+    /// released.
     pub(crate) fn conclude(&mut self, up: u64, down: u64) {
         self.record.bytes_uploaded += up;
         self.record.bytes_read += down;
@@ -105,7 +105,7 @@ impl Transaction {
             true => (record.response >= 0, record.active),
             false => (record.connect >= 0, record.total),
         };
-        // Alerts take these times for those of servers, and the longest one stays.
+        // Alerts treat these as server times, and the maximum persists, so only served requests count.
         for counters in [back, server].into_iter().flatten().filter(|_| served) {
             counters.times.add([record.queue, record.connect, record.response, total]);
         }
@@ -144,13 +144,13 @@ impl Transaction {
     pub(crate) fn log_early(&mut self) {
         self.take_times();
         self.record.early = true;
-        // It may fail yet, and is logged at its end then.
+        // The request may still fail, and is then logged at its end.
         if self.front.config.options.dont_log_normal && !self.record.has_failed() {
             return;
         }
         self.see_connections();
         self.log();
-        // Nothing rests on a log line: the rules that follow must not hear of it.
+        // An error in the log format must not affect later rules.
         self.record.rule_error.set(None);
         self.overrides.log_level = Some(None);
     }
@@ -185,7 +185,7 @@ impl Transaction {
     }
 }
 
-/// What counts the server's answer in a stick table.
+/// The stick table counters that the response's status increments.
 pub(crate) fn counters_of(txn: &Transaction) -> impl Iterator<Item = Data> + use<> {
     let (status, codes) = (txn.response.status(), &txn.world.config.global.counted_codes);
     let counts = |which: usize, usual: bool| {

@@ -1,10 +1,10 @@
-//! `option checkcache`: a cookie for one client must not come out of a cache for others.
+//! `option checkcache`: a shared cache must not serve one client's cookie to others.
 
 use http::Head;
 use http::cache_control::{Directive, directives};
 
-/// The response sets a cookie, and a cache on its way may keep it. What says nothing of caches passes, as in
-/// HAProxy.
+/// Whether the response sets a cookie and a cache may store it. As in HAProxy, a response without caching headers
+/// passes.
 pub(crate) fn leaks_cookie(request: &Head, response: &Head) -> bool {
     let sets = response.has(b"set-cookie") || response.has(b"set-cookie2");
     if !sets || has_plain_pragma(response) {
@@ -26,29 +26,30 @@ pub(crate) fn leaks_cookie(request: &Head, response: &Head) -> bool {
     may_keep && lasts
 }
 
-/// `Pragma: no-cache`, and no list: other caches may not find it there.
+/// Whether the response has `Pragma: no-cache` as a whole value. Other caches may not find it in a list.
 pub(crate) fn has_plain_pragma(response: &Head) -> bool {
     response.all(b"pragma").any(|value| value.eq_ignore_ascii_case(b"no-cache"))
 }
 
-/// It has something by which a cache can guess how long it lasts.
+/// Whether the response has a header from which a cache can estimate its lifetime.
 pub(crate) fn has_hint(response: &Head) -> bool {
     [&b"etag"[..], b"last-modified", b"expires"].iter().any(|name| response.has(name))
 }
 
-/// By method and status a cache may keep this response. With `public` it may keep any: a redirection too.
+/// Whether the method and status make the response cacheable. With `public`, any response is, including a redirect.
 pub(crate) fn is_usually_kept(request: &Head, response: &Head) -> bool {
-    // Caches in front of us know nothing of `set-method`.
+    // Downstream caches see the method from before `set-method`.
     matches!(request.asked_method(), b"GET" | b"HEAD" | b"OPTIONS" | b"TRACE")
         && is_lasting(response.status())
 }
 
-/// A cache may keep an answer with this status unasked (RFC 9110, section 15.1).
+/// Whether this status is heuristically cacheable (RFC 9110, section 15.1).
 pub(crate) fn is_lasting(status: u16) -> bool {
     matches!(status, 200 | 203 | 204 | 206 | 300 | 301 | 404 | 405 | 410 | 414 | 501)
 }
 
-/// `private="…"` and `no-cache="…"` keep only the fields that they name out of caches.
+/// Whether the header list names `Set-Cookie`. `private="…"` and `no-cache="…"` keep only the named headers out of
+/// caches.
 fn names_cookie(fields: &[u8]) -> bool {
     let mut names = fields.split(|byte| b"\", \t".contains(byte));
     names.any(|name| name.to_ascii_lowercase().starts_with(b"set-cookie"))
@@ -58,7 +59,7 @@ fn names_cookie(fields: &[u8]) -> bool {
 mod tests {
     use super::*;
 
-    /// Each was shown to HAProxy 2.6.12.
+    /// Each case was checked against HAProxy 2.6.12.
     #[test]
     fn cookies_that_caches_would_keep_are_found() {
         for (method, status, name, value, leaks) in [

@@ -6,35 +6,34 @@ use sample::{Condition, Format, Holds, Series, Value};
 
 use super::Transaction;
 
-/// The bytes that rules can look at.
+/// The received bytes that rules can read.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Received<'a> {
-    /// Of the stream, where rules inspect it.
+    /// The stream's bytes, where rules inspect them.
     pub payload: Option<Bytes<'a>>,
-    /// Of the message's body.
+    /// The message body.
     pub body: Bytes<'a>,
 }
 
 impl<'a> Received<'a> {
-    /// What an expression can look at.
+    /// The inputs for evaluating an expression on these bytes.
     pub(crate) fn inputs(self, txn: &'a Transaction) -> Inputs<'a> {
         let nothing = Bytes { data: &[], complete: true };
         txn.inputs(self.payload.unwrap_or(nothing), self.body)
     }
 }
 
-/// Whether a condition holds. What needs bytes that have not come yet, and cannot be waited for, does
-/// not hold.
+/// Whether a condition holds. One that needs bytes which have not arrived does not.
 pub fn holds(condition: Option<&Condition>, txn: &Transaction, received: Received<'_>) -> bool {
     condition.is_none_or(|condition| condition.holds(&received.inputs(txn)) == Holds::Yes)
 }
 
-/// Whether a line counts.
+/// Whether the condition of a configuration line holds. A dry run records the result.
 pub fn applies(when: &When, txn: &Transaction, received: Received<'_>) -> bool {
     applies_in(&mut Series::new(&received.inputs(txn)), when, txn)
 }
 
-/// What `take` makes of the first of these lines that counts. With `None` it passes a line over.
+/// Calls `take` on each line whose condition holds, and returns its first result that is not `None`.
 pub(crate) fn first_applying<'a, T, U>(
     lines: &'a [T],
     when: impl Fn(&T) -> &When,
@@ -58,14 +57,14 @@ fn applies_in<'a>(series: &mut Series<'_, 'a>, when: &'a When, txn: &Transaction
     applies
 }
 
-/// Text from a format.
+/// Renders a format.
 pub fn text(format: &Format, txn: &Transaction, received: Received<'_>) -> Vec<u8> {
     let mut out = Vec::new();
     format.render(&received.inputs(txn), &mut out);
     out
 }
 
-/// Sets a variable, or forgets it.
+/// Sets a variable, or unsets it with `None`.
 pub fn set_variable(
     txn: &mut Transaction,
     name: &sample::variables::Name,

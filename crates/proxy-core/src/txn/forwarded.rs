@@ -1,4 +1,4 @@
-//! `option forwarded`: tells a server of the client in one field (RFC 7239).
+//! `option forwarded`: describes the client to the server in the `Forwarded` header (RFC 7239).
 
 use haproxy_cfg::model::proxy::{Forwarded, ForwardedValue};
 use http::forwarded::{Name, Port, is_hidden, is_valid};
@@ -6,7 +6,8 @@ use sample::Value;
 
 use super::Transaction;
 
-/// Adds what is to be told, to what others have told if that can be believed to be whole.
+/// Appends this hop's element to the last `Forwarded` header if all existing ones are valid, and otherwise adds a new
+/// header.
 pub(crate) fn tell(told: &Forwarded, txn: &mut Transaction) {
     let mut parts = Vec::new();
     if told.scheme {
@@ -17,7 +18,7 @@ pub(crate) fn tell(told: &Forwarded, txn: &mut Transaction) {
         ForwardedValue::Yes => own,
         ForwardedValue::As(expression) => {
             expression.eval(&txn.plain()).value().map(|value| match value {
-                // An address in brackets is one of IPv6 wherever it stands.
+                // Brackets mark an IPv6 address in every parameter.
                 Value::Address(ip) if ip.is_ipv6() => format!("[{ip}]").into_bytes(),
                 value => value.into_bytes().into_owned(),
             })
@@ -61,7 +62,7 @@ pub(crate) fn tell(told: &Forwarded, txn: &mut Transaction) {
     }
 }
 
-/// What may stand in the field as it is, or else as a hidden name.
+/// Returns `text` if it is valid in the header, or else as an obfuscated identifier if it can be one.
 fn word(text: Option<Vec<u8>>, is_valid: impl Fn(&[u8]) -> bool) -> Option<String> {
     let text = text?;
     let word = String::from_utf8(text).ok()?;

@@ -1,5 +1,4 @@
-//! What the proxy does to the fields of heads that pass it: connection headers, `x-forwarded-for`,
-//! captures; and what of a body came already.
+//! Edits and captures the headers of forwarded messages: `Connection`, `X-Forwarded-For`, body framing.
 
 use haproxy_cfg::model::Proxy;
 use haproxy_cfg::model::proxy::{Capture, ForwardedFor};
@@ -12,19 +11,20 @@ use sample::pattern::Net;
 
 use super::Transaction;
 
-/// A rule wants the connection to end after this message: reading took away what came with it.
+/// Whether a rule has set `Connection: close`. The parser removed the peer's own value.
 pub(crate) fn closes(head: &Head) -> bool {
     head.all(b"connection").any(|value| list::has(value, b"close"))
 }
 
-/// A rule makes an exception from `option httpclose` or `http-server-close`, as for a login by NTLM.
+/// Whether a rule has set `Connection: keep-alive` to override `option httpclose` or `http-server-close`, as for an
+/// NTLM login.
 pub(crate) fn keeps_alive(head: &Head) -> bool {
     head.all(b"connection").any(|value| list::has(value, b"keep-alive"))
 }
 
-/// Takes `close` and `keep-alive` out of `Connection`; its other words stay where they are.
+/// Removes `close` and `keep-alive` from `Connection`, and leaves its other tokens in place.
 fn clean_connection(head: &mut Head) {
-    // What the other side said about its connection went when the head was read.
+    // The parser has already removed the peer's own connection options.
     if !head.fields().any(|(name, _)| name == b"connection") {
         return;
     }
@@ -39,7 +39,7 @@ fn clean_connection(head: &mut Head) {
     head.retain(|name, value| name != b"connection" || !value.is_empty());
 }
 
-/// Says to a server whether its connection stays open.
+/// Sets a request's `Connection` header for the server.
 pub(crate) fn to_server(head: &mut Head, keep_alive: bool, upgrade: bool) {
     clean_connection(head);
     match (keep_alive, head.version()) {
@@ -51,7 +51,7 @@ pub(crate) fn to_server(head: &mut Head, keep_alive: bool, upgrade: bool) {
     }
 }
 
-/// Says to a client whether its connection stays open. `asked`: the version of its request.
+/// Sets a response's `Connection` header for the client.
 pub(crate) fn to_client(head: &mut Head, keep_alive: bool, asked: Version, upgraded: bool) {
     clean_connection(head);
     let old = asked == Version::Http10 || head.version() == Version::Http10;
@@ -63,8 +63,8 @@ pub(crate) fn to_client(head: &mut Head, keep_alive: bool, asked: Version, upgra
     }
 }
 
-/// A server of HTTP/1 that agrees to WebSocket without an answer to the client's key does not speak it. Clients judge
-/// the answer themselves, but not those of HTTP/2.
+/// Whether an HTTP/1 server accepted a WebSocket upgrade without `Sec-WebSocket-Accept`. HTTP/1 clients verify its
+/// value themselves. For HTTP/2 and HTTP/3 clients, a wrong value is detected here too.
 pub(crate) fn lacks_key(request: &Head, response: &Head) -> bool {
     let websocket = |value: &[u8]| value.eq_ignore_ascii_case(b"websocket");
     response.status() == 101
@@ -78,8 +78,8 @@ pub(crate) fn lacks_key(request: &Head, response: &Head) -> bool {
         }
 }
 
-/// `option forwardfor` and `option originalto` of both sides: the backend's header counts first, exceptions of
-/// both count, and `if-none` only where both say it.
+/// Applies `option forwardfor`, `originalto` and `forwarded`. The backend's header name takes precedence, the
+/// exceptions of both proxies apply, and `if-none` applies only if both have it.
 pub(crate) fn forwarded(front: &Proxy, back: &Proxy, txn: &mut Transaction) {
     let Transaction { request, client, .. } = txn;
     let is_mapped = client.mapped.zip(client.source).is_some_and(|(own, now)| now.ip() == own);
@@ -87,7 +87,7 @@ pub(crate) fn forwarded(front: &Proxy, back: &Proxy, txn: &mut Transaction) {
         let both = both.into_iter().flatten();
         let (Some(settings), Some(address)) = (both.clone().next(), address) else { return };
         let name = settings.header.as_bytes();
-        // Unlike in ACLs, a network covers only its own family: the server believes what an excepted client says.
+        // Unlike in ACLs, a network covers only its own family: the server trusts the header of an excepted client.
         let mut excepted = both.clone().flat_map(|it| &it.except).filter(|net| match net {
             Net::V4 { .. } => address.is_ipv4(),
             Net::V6 { .. } => address.is_ipv6() || is_mapped,
@@ -107,7 +107,7 @@ pub(crate) fn forwarded(front: &Proxy, back: &Proxy, txn: &mut Transaction) {
     }
 }
 
-/// `capture request header` and `capture response header`: the last field of each name.
+/// `capture request header` and `capture response header`: captures the last header of each name.
 pub(crate) fn capture(wanted: &[Capture], head: &Head, slots: &mut [Option<Vec<u8>>]) {
     for (capture, slot) in wanted.iter().zip(slots) {
         if !capture.header.is_empty()
@@ -118,7 +118,7 @@ pub(crate) fn capture(wanted: &[Capture], head: &Head, slots: &mut [Option<Vec<u
     }
 }
 
-/// `capture cookie`: name and value.
+/// `capture cookie`: returns `name=value` of the first matching cookie, truncated to `length`.
 pub(crate) fn cookie(
     head: &Head,
     field: &[u8],
@@ -140,20 +140,20 @@ pub(crate) fn cookie(
     Some(pair)
 }
 
-/// Whether responses with this status have no body, whatever their fields say.
+/// Whether responses with this status have no body, whatever their headers say.
 pub(crate) fn is_bodiless(status: u16) -> bool {
     matches!(status, 100..=199 | 204 | 304)
 }
 
-/// Lets a head say where its body ends, and only that: rules may have taken the field away, or written
-/// another one, and what is left of the body would be taken for the next message.
+/// Makes `Content-Length` and `Transfer-Encoding` match `framing` exactly. Rules may have removed or changed them, and
+/// the rest of the body would then be taken for the next message.
 pub(crate) fn frame(head: &mut Head, framing: Framing) {
     let (mut right, mut wrong) = (0, 0);
     for (name, value) in head.fields() {
         match (name, framing) {
             (b"content-length", Framing::Length(length)) if is_number(value, length) => right += 1,
             (b"transfer-encoding", Framing::Chunked) if value == b"chunked" => right += 1,
-            // A request may say so, a 204 may not.
+            // A request may have `Content-Length: 0`; a 204 may not.
             (b"content-length", Framing::None) if head.status() == 0 && is_number(value, 0) => {}
             (b"content-length" | b"transfer-encoding", _) => wrong += 1,
             _ => {}

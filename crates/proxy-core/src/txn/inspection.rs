@@ -1,4 +1,4 @@
-//! Shows expressions the bytes that have arrived before rules are through: a body, or a request at the start of a stream.
+//! Exposes received bytes to expressions while rules run: a body, or a request at the start of a stream.
 
 use http::Version;
 use http::h1::{self, Framing, Limits};
@@ -9,13 +9,14 @@ use proxy_transport::side::Side;
 use super::Transaction;
 
 impl Transaction {
-    /// How large a head may be.
+    /// The limits on a head's size and number of headers.
     pub(crate) fn limits(&self) -> Limits {
         let tune = &self.world.config.global.tune;
         Limits { head: tune.buffer.saturating_sub(tune.rewrite), fields: tune.header_fields }
     }
 
-    /// Takes the request that these bytes begin with, if any. `true`: more bytes may make one of them.
+    /// Parses the request that `bytes` start with, if any. `true`: the head is incomplete, and more bytes may complete
+    /// it.
     pub(crate) fn read_opening(&mut self, bytes: &[u8]) -> bool {
         if bytes.starts_with(&PREFACE[..18]) {
             self.request.begin_request(b"PRI", b"*", Version::Http2);
@@ -31,7 +32,7 @@ impl Transaction {
         is_partial
     }
 
-    /// Shows expressions what has come of the body.
+    /// Exposes the received part of the body to expressions.
     pub(crate) fn show_body(&mut self, client: &mut Side, framing: Framing) {
         if framing == Framing::None || !self.world.features.reads_bodies {
             return;
@@ -41,7 +42,7 @@ impl Transaction {
         self.body = framing::payload(client.input.bytes(), framing).into_owned();
     }
 
-    /// The same with what has come since the head was read, as far as a buffer holds it. It does not wait.
+    /// Like [`Self::expose_body`], but first reads what has arrived since the head, up to one buffer. Does not wait.
     pub(crate) fn show_latest_body(&mut self, client: &mut Side, framing: Framing) {
         let most = self.limits().head;
         client.read_for_rules();

@@ -1,4 +1,4 @@
-//! Answers of our own: pages, redirects, what `return` and `deny` say.
+//! Builds the proxy's own responses: error pages, redirects, `return` and `deny`.
 
 use std::borrow::Cow;
 
@@ -9,11 +9,11 @@ use sample::{Format, raw};
 use super::conditions::{self, Received};
 use super::{Transaction, pages};
 
-/// An answer: its head stands in [`Transaction::response`].
+/// The body of a local response. Its head is in [`Transaction::response`].
 pub(crate) type Body = Vec<u8>;
 
-/// The answer for a status: as `errorfile` and the like of the backend or the frontend say, or built in.
-/// `None`: the connection closes without a word.
+/// Builds the response for a status from the backend's or frontend's `errorfile` and related keywords, or else the
+/// built-in page. `None`: the connection closes without a response.
 pub(crate) fn error(txn: &mut Transaction, status: u16) -> Option<Body> {
     let own = |errors: &[(u16, Reply)]| {
         let (_, reply) = errors.iter().rev().find(|(of, _)| *of == status)?;
@@ -23,7 +23,7 @@ pub(crate) fn error(txn: &mut Transaction, status: u16) -> Option<Body> {
     match back.or_else(|| own(&txn.front.config.errors)) {
         None => Some(page(&mut txn.response, status)),
         Some(custom) => {
-            // The log tells what happened, and not where the client was sent.
+            // Log the error's status, not that of a redirect to an error page.
             txn.record.status = status;
             reply(txn, &custom)
         }
@@ -43,14 +43,14 @@ pub(crate) fn page(head: &mut Head, status: u16) -> Body {
     head.add(b"content-length", body.len().to_string().as_bytes());
     head.add(b"cache-control", b"no-cache");
     head.add(b"content-type", b"text/html");
-    // The client is lost, or does not speak HTTP.
+    // The client has timed out, or does not speak HTTP.
     if matches!(status, 400 | 408) {
         head.add(b"connection", b"close");
     }
     body
 }
 
-/// What `return`, `deny` or `http-error` say. `None`: nothing at all.
+/// Builds the response of `return`, `deny` or `http-error`. `None`: nothing is sent.
 pub(crate) fn reply(txn: &mut Transaction, reply: &Reply) -> Option<Body> {
     let fields = |txn: &mut Transaction| -> Vec<_> {
         reply.headers.iter().map(|(name, format)| (name, text(txn, format, reply.status))).collect()
@@ -58,9 +58,9 @@ pub(crate) fn reply(txn: &mut Transaction, reply: &Reply) -> Option<Body> {
     let body: Cow<'_, [u8]> = match &reply.content {
         Content::Default => return error(txn, reply.status),
         Content::Raw(raw) => {
-            // The log tells what the rule says, whatever status the file has.
+            // Log the rule's status, whatever status the file has.
             txn.record.status = reply.status;
-            // `/dev/null`: the connection closes without a word.
+            // `/dev/null`: the connection closes without a response.
             return (!raw.is_empty()).then(|| file(&mut txn.response, reply.status, raw));
         }
         Content::Elsewhere(place) => {
@@ -98,7 +98,7 @@ pub(crate) fn reply(txn: &mut Transaction, reply: &Reply) -> Option<Body> {
     Some(body.into_owned())
 }
 
-/// A part of an answer whose head is not there yet: `%ST` is the status that it will have.
+/// Renders part of a response whose head does not exist yet. `%ST` is the status that it will have.
 fn text(txn: &mut Transaction, format: &Format, status: u16) -> Vec<u8> {
     let logged = std::mem::replace(&mut txn.record.status, status);
     let mut text = Vec::new();
@@ -107,7 +107,7 @@ fn text(txn: &mut Transaction, format: &Format, status: u16) -> Vec<u8> {
     text
 }
 
-/// A whole answer that was read from a file.
+/// Parses a complete response that was read from a file.
 fn file(head: &mut Head, status: u16, raw: &[u8]) -> Body {
     let limits = h1::Limits { head: raw.len(), fields: 1000 };
     let Ok(Some(parsed)) = h1::parse_response(raw, head, b"GET", &limits, true) else {
@@ -115,7 +115,7 @@ fn file(head: &mut Head, status: u16, raw: &[u8]) -> Body {
     };
     let (told, body) = raw.split_at(parsed.length);
     let body = body.to_vec();
-    // Reading took it away.
+    // The parser removed `Connection: close`.
     let closes = |line: &[u8]| line.trim_ascii().eq_ignore_ascii_case(b"connection: close");
     if told.split(|&byte| byte == b'\n').any(closes) {
         head.add(b"connection", b"close");
@@ -127,7 +127,7 @@ fn file(head: &mut Head, status: u16, raw: &[u8]) -> Body {
     body
 }
 
-/// Asks for a name and a password: 401, or 407 from a client that takes us for its proxy.
+/// Builds a Basic authentication challenge: 401, or 407 for a client that uses this frontend as its proxy.
 pub(crate) fn authenticate(txn: &mut Transaction, realm: &str) -> Option<Body> {
     let (status, name): (_, &[u8]) = match txn.record.to_proxy {
         true => (407, b"proxy-authenticate"),
@@ -138,7 +138,7 @@ pub(crate) fn authenticate(txn: &mut Transaction, realm: &str) -> Option<Body> {
     Some(body)
 }
 
-/// `redir` of a server: the client is to go there itself.
+/// A server's `redir`: redirects the client to that server's prefix.
 pub(crate) fn elsewhere(txn: &mut Transaction, prefix: &str) -> Body {
     // `//a` would name a host.
     let prefix = if prefix == "/" { "" } else { prefix };
@@ -152,7 +152,7 @@ pub(crate) fn elsewhere(txn: &mut Transaction, prefix: &str) -> Body {
     Body::new()
 }
 
-/// `redirect`. `None`: there is nowhere to go to, and `ignore-empty` says to go on.
+/// Builds the response of `redirect`. `None`: the location is empty, and `ignore-empty` skips the rule.
 pub(crate) fn redirect(
     txn: &mut Transaction,
     rule: &Redirect,

@@ -1,8 +1,8 @@
-//! The answers that are built in, word for word as HAProxy 2.6 sends them; 414 and 431 as 3.2 does.
+//! The built-in error pages, exactly as HAProxy 2.6 sends them; 414 and 431 as 3.2 does.
 
 use http::reason;
 
-/// Reason and text of a status that has a page.
+/// The reason phrase and message of a status that has a built-in page.
 pub(crate) fn page(status: u16) -> Option<(&'static str, &'static str)> {
     Some(match status {
         200 => ("OK", "Service ready."),
@@ -36,13 +36,13 @@ pub(crate) fn page(status: u16) -> Option<(&'static str, &'static str)> {
     })
 }
 
-/// The body of such a page.
+/// The HTML body of a built-in page.
 pub(crate) fn body(status: u16) -> String {
     let (reason, text) = page(status).unwrap_or(("", ""));
     format!("<html><body><h1>{status} {reason}</h1>\n{text}\n</body></html>\n")
 }
 
-/// The whole answer to somebody who does not speak HTTP, or not in time.
+/// The complete HTTP/1 response to a malformed or late request.
 pub(crate) fn raw(status: u16) -> Vec<u8> {
     let (reason, body) = (page(status).map_or("", |(reason, _)| reason), body(status));
     format!(
@@ -53,7 +53,7 @@ pub(crate) fn raw(status: u16) -> Vec<u8> {
     .into_bytes()
 }
 
-/// The reason of a redirection.
+/// The reason phrase of a redirect.
 pub(crate) fn moved(status: u16) -> &'static str {
     if status == 302 { "Found" } else { reason(status) }
 }

@@ -1,4 +1,5 @@
-//! Moves a kept client connection to a newer generation, if a new connection would have started the same way there.
+//! Migrates a keep-alive connection to a newer generation, if a new connection would have been set up the same way
+//! there.
 
 use std::sync::Arc;
 
@@ -14,9 +15,10 @@ use super::{Transaction, unique_id};
 use crate::state::{ProxyState, World};
 
 impl Transaction {
-    /// Goes over to the configuration that is in force now, for the next request of a connection that
-    /// stands. `false`: that request is the last one, as the frontend is gone, has lost our socket, would not let
-    /// this client in, would count it in other tables, or asks more or less in a handshake than it did of this one.
+    /// Migrates the connection to the active generation for its next request.
+    ///
+    /// Returns `false` if that request must be the last: the frontend is gone, no longer has this socket, would reject
+    /// this client, would track it in other tables, or has different TLS requirements.
     pub fn renew(&mut self) -> bool {
         let Some(world) = self.world.process.newer(&self.world) else { return true };
         self.variables.get_mut().refresh();
@@ -34,7 +36,7 @@ impl Transaction {
             served.goes_by(world.generation);
         }
         if world.loaded != self.world.loaded {
-            // What streams under way set by the old rules is not for the new ones.
+            // Variables that running streams set under the old rules must not reach new streams.
             self.variables.replace_with(|it| it.detached());
             self.tracked.move_to(&self.world, &world);
         }
@@ -43,7 +45,7 @@ impl Transaction {
         true
     }
 
-    /// Our frontend in a newer configuration, if this connection can [go over](Self::renew) to it.
+    /// This frontend in a newer generation, if the connection can [migrate](Self::migrate) to it.
     pub(crate) fn front_in(&mut self, world: &World) -> Option<Arc<ProxyState>> {
         let place = world.frontends.get(&self.front.config.name);
         let front = place.map(|place| Arc::clone(&world.proxies[*place]));
@@ -60,29 +62,29 @@ impl Transaction {
         })
     }
 
-    /// The number of our socket in a newer frontend. Sockets are numbered by their place, which may be another one.
+    /// The id of this connection's listening socket in a newer frontend. Ids are positions, which a reload may change.
     fn socket_in(&self, front: &ProxyState) -> Option<u32> {
         let old = self.front.listening.iter().find(|it| it.id == self.client.listener)?;
         let same = front.listening.iter().filter(|it| it.is_like(old));
         same.min_by_key(|it| (it.name != old.name, it.id != old.id)).map(|it| it.id)
     }
 
-    /// Whether new clients of our socket come to this frontend. If not, a connection that is kept would go on with other
-    /// rules than theirs for as long as it likes.
+    /// Whether new clients of this listening socket reach `front`. If not, a keep-alive connection could use other
+    /// rules than they do indefinitely.
     fn leads_to(&self, front: &ProxyState) -> bool {
         let has_socket = self.front.listening.iter().any(|it| it.id == self.client.listener);
         (!has_socket || self.socket_in(front).is_some()) && !front.config.disabled
     }
 
-    /// Whether the frontend has changed, and rejects this client now, expects another header, tracks it otherwise or
-    /// might give it other variables or addresses: who is banned by a reload must not go on over a connection that it
-    /// keeps, and rules must not miss what they count on.
+    /// Whether the frontend has changed so that it would reject this client, expect another header, track it
+    /// differently, or possibly give it other variables or addresses. A client that a reload bans must not continue on
+    /// a keep-alive connection, and rules must not miss state that they rely on.
     fn would_begin_otherwise(&mut self, front: &Arc<Proxy>) -> bool {
         let before = Arc::clone(&self.front.config);
         if Arc::ptr_eq(front, &before) {
             return false;
         }
-        // First: a condition that counts or bans must not be evaluated for the same connection again.
+        // Check this first: a condition that counts or bans must not be evaluated twice for one connection.
         if sets_early(front) || sets_early(&before) {
             return true;
         }
@@ -91,23 +93,23 @@ impl Transaction {
                 || would_expect(new, txn) != would_expect(old, txn)
                 || would_track(new, txn).ne(would_track(old, txn))
         };
-        // Rules of the connection come before a PROXY header: they judge who has sent it, not whom it names.
+        // Connection rules run before the PROXY header: they see its sender, not the client that it names.
         let named = (self.client.source, self.client.destination);
         (self.client.source, self.client.destination) = self.client.ends();
         let for_sender = differ(&front.connection_rules, &before.connection_rules, self);
-        // Those of the session come before a request's `set-src`.
+        // Session rules run before a request's `set-src`.
         (self.client.source, self.client.destination) = self.session_ends.unwrap_or(named);
         let for_client = differ(&front.session_rules, &before.session_rules, self);
         (self.client.source, self.client.destination) = named;
         for_sender
             || for_client
-            // The old rules have made them: a login, or the name of a backend.
+            // The old rules set these variables, for example to a login or a backend name.
             || self.variables.get_mut().iter().any(|(name, _)| name.scope == Scope::Session)
     }
 }
 
-/// Whether a connection that began `before` has what it would get `now`: its settings of HTTP/2, and what is noted
-/// only where an expression asks for it.
+/// Whether a connection that started under `before` has what it would get `now`: the same buffer size and HTTP/2
+/// settings, and the data that is collected only if an expression needs it.
 fn sets_up_alike(before: &Config, now: &Config) -> bool {
     let settings =
         |config: &Config| proxy_transport::mux::settings(&config.global.tune, Role::Server);
@@ -116,21 +118,22 @@ fn sets_up_alike(before: &Config, now: &Config) -> bool {
         && before.needs.contains(now.needs & (Needs::SOCKET | Needs::KEYS))
 }
 
-/// Whether a list of `tcp-request connection` or `session` would end this connection if it came now. No action is run.
+/// Whether `tcp-request connection` or `session` rules would reject this connection if it arrived now. Runs no action.
 fn would_reject(rules: &[Rule], txn: &Transaction) -> bool {
     rejecting(rules, txn).next().is_some()
 }
 
-/// Likewise, but not by a rule that would have ended it in the `old` list too. That one has let it in: it is a limit for
-/// newcomers, which this connection itself may have filled. A list of addresses is none: `add acl` has changed it since.
+/// Like [`would_reject`], but ignores a rule that would also reject the connection in the `old` list. That rule
+/// admitted it, so it is a limit for new connections, which this one may itself have reached. An address list is no
+/// such limit: `add acl` has changed it since.
 pub(crate) fn would_ban(new: &[Rule], old: &[Rule], txn: &Transaction) -> bool {
     let limits: Vec<_> = rejecting(old, txn).collect();
     let is_listed = |it: &Condition| it.holds_by_addresses(&Received::default().inputs(txn));
     rejecting(new, txn).any(|it| it.is_some_and(is_listed) || !limits.contains(&it))
 }
 
-/// The conditions of all rules that would end this connection, up to the first `accept` that holds.
-/// One that has an effect is not evaluated again: it has let the connection in.
+/// The conditions of all rules that would reject this connection, up to the first matching `accept`. A condition with
+/// side effects is not evaluated again: it has admitted the connection.
 fn rejecting<'a>(
     rules: &'a [Rule],
     txn: &'a Transaction,
@@ -146,12 +149,12 @@ fn rejecting<'a>(
     rules.map(|rule| rule.condition.as_ref())
 }
 
-/// Whether its condition changes a counter or a variable, or runs a fetch of Lua.
+/// Whether a rule's condition changes a counter or a variable, or runs a Lua fetch.
 fn condition_has_effect(rule: &Rule) -> bool {
     rule.condition.as_ref().is_some_and(|it| it.needs().contains(Needs::EFFECT))
 }
 
-/// Whether these rules would want the header of another proxy from this client: an `accept` before them may exempt it.
+/// Whether these rules would expect a PROXY or NetScaler header from this client. An earlier `accept` may exempt it.
 fn would_expect(rules: &[Rule], txn: &Transaction) -> bool {
     let decides = |rule: &&Rule| {
         matches!(rule.action, Action::Allow | Action::ExpectProxy | Action::ExpectNetscaler)
@@ -160,8 +163,8 @@ fn would_expect(rules: &[Rule], txn: &Transaction) -> bool {
     rules.iter().find(decides).is_some_and(|rule| !matches!(rule.action, Action::Allow))
 }
 
-/// The counters and tables by which a frontend follows connections from their beginning. One that began with others would
-/// escape limits and bans for as long as it is kept.
+/// The counters and tables in which a frontend tracks connections from their start. A connection that started with
+/// others would escape limits and bans for as long as it stays open.
 fn counted_in<'a>(
     front: &'a ProxyState,
     world: &'a World,
@@ -174,8 +177,8 @@ fn counted_in<'a>(
     })
 }
 
-/// The counters, keys and tables by which rules would follow this client: conditions, or an `accept` before them, may
-/// exempt it.
+/// The counters, keys and tables with which rules would track this client. Conditions or an earlier `accept` may exempt
+/// it.
 fn would_track<'a>(
     rules: &'a [Rule],
     txn: &'a Transaction,
@@ -190,8 +193,8 @@ fn would_track<'a>(
     })
 }
 
-/// Whether a frontend gives connections something at their beginning: variables, other addresses, marks. A condition
-/// may do so too, as by `src_inc_gpc0`.
+/// Whether a frontend's connection or session rules set variables, addresses or marks. A condition may have side
+/// effects too, as with `src_inc_gpc0`.
 fn sets_early(front: &Proxy) -> bool {
     let mut rules = front.connection_rules.iter().chain(&front.session_rules);
     rules.any(|rule| {

@@ -11,29 +11,29 @@ use super::Transaction;
 use super::local_response::Body;
 use crate::state::{ProxyState, count};
 
-/// How a session or a request ends before its time. The log's letters are set already.
+/// How a session or request ends early. The termination state is already set.
 #[derive(Debug)]
 pub(crate) enum End {
-    /// Without a word.
+    /// Close without a response.
     Close,
-    /// With this answer, whose head stands in [`Transaction::response`]. `None`: nothing is sent.
+    /// Send a local response with this body. Its head is in [`Transaction::response`]. `None`: nothing is sent.
     Answer(Option<Body>),
 }
 
-/// Why an exchange ended before its time.
+/// Why an exchange ended early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Halt {
     /// The client closed or broke its connection.
     Client,
-    /// The server did.
+    /// The server closed or broke its connection.
     Server,
-    /// The client sent something that cannot be.
+    /// The client sent invalid data.
     BadClient,
-    /// The server did.
+    /// The server sent invalid data.
     BadServer,
-    /// The client was silent for too long.
+    /// The client timed out.
     ClientTimeout,
-    /// The server was.
+    /// The server timed out.
     ServerTimeout,
 }
 
@@ -44,27 +44,28 @@ impl Transaction {
         self.served.as_ref()?.cause()
     }
 
-    /// The client has given its stream up: it wants no answer.
+    /// Whether the client has reset its stream, and so wants no response.
     pub(crate) fn is_given_up(&self) -> bool {
         self.cut() == Some(GIVEN_UP)
     }
 
-    /// Sets the log's letters: cause and phase.
+    /// Sets the termination state for the log: cause and phase.
     pub(crate) fn letters(&mut self, &[cause, phase]: &[u8; 2]) {
         let cut = self.cut();
         let record = &mut self.record;
         let letters = match cut {
-            // `LR` stays: health checks take only the beginning of a report.
+            // Keep `LR`: health checks read only the start of a report.
             None if self.is_report => return,
             None => [cause, phase],
-            // As in HAProxy, also while the head of the answer is awaited.
+            // As in HAProxy, also while the response head is awaited.
             Some(GIVEN_UP) if record.connect >= 0 => *b"CD",
             Some(cause) => [cause, if record.http { phase } else { b'-' }],
         };
         record.termination[..2].copy_from_slice(&letters);
     }
 
-    /// The letters of an exchange that was cut short: phase `D` with data, `H` before the response.
+    /// Counts an exchange that ended early, and sets its termination state. `phase` is `D` during data, `H` before the
+    /// response.
     pub(crate) fn halted(&mut self, halt: Halt, phase: u8) {
         let cause = match halt {
             Halt::Client => b'C',
@@ -108,10 +109,10 @@ impl Transaction {
         }
     }
 
-    /// A session that is cut has no time left: what it waited for has ended as if that had timed out.
+    /// Checks for cancellation, which ends every wait as if it had timed out.
     ///
     /// # Errors
-    /// It is cut, and ends in this phase.
+    /// The session is cancelled, and ends in this phase.
     pub(crate) fn unless_cut(&mut self, phase: u8) -> Result<(), End> {
         if self.cut().is_none() {
             return Ok(());
@@ -120,27 +121,27 @@ impl Transaction {
         Err(self.error(503))
     }
 
-    /// After a rule has waited: the wait of a stream that is given up ends as if its time were over.
+    /// Checks for a stream reset after a rule has waited. A reset ends the wait as if it had timed out.
     ///
     /// # Errors
-    /// It is given up, and ends in this phase. Later rules would count on what was not waited for.
+    /// The stream is reset, and ends in this phase. Later rules would rely on data that was not waited for.
     pub(crate) fn unless_given_up(&mut self, phase: u8) -> Result<(), End> {
         if self.is_given_up() { self.unless_cut(phase) } else { Ok(()) }
     }
 
-    /// `option abortonclose`: the request is given up when its client closes the connection.
+    /// `option abortonclose`: whether the request is aborted when its client closes the connection.
     pub(crate) fn aborts_on_close(&self) -> bool {
         self.back.as_ref().unwrap_or(&self.front).config.options.abort_on_close
             && self.record.http
             && self.trace.is_none()
-            // Scripts that ask for statistics often close their direction at once.
+            // Scripts that request statistics often half-close at once.
             && !self.is_report
     }
 
-    /// When the client ends a try to connect to a server by leaving. `None`: never.
+    /// Which kind of client disconnect aborts an attempt to connect to a server. `None`: no kind does.
     pub(crate) fn gone_at_try(&self, back: &ProxyState) -> Option<Gone> {
         let aborts = back.config.options.abort_on_close;
-        // The first try is more lenient: who closes its direction at once may still want an answer.
+        // The first attempt is more lenient: a client that half-closes at once may still want a response.
         let is_retry = self.record.retries > 0;
         match back.config.mode {
             Mode::Udp => None,
@@ -150,7 +151,8 @@ impl Transaction {
         }
     }
 
-    /// We answer, and no server does. The frontend counts what it did not pass to a backend.
+    /// Records that the proxy responds itself (`LR`). Without a backend, the frontend counts the request as
+    /// intercepted.
     pub(crate) fn answer_here(&mut self) {
         self.letters(b"LR");
         if self.back.is_none() {
@@ -158,7 +160,7 @@ impl Transaction {
         }
     }
 
-    /// A rule of this proxy denied the request.
+    /// Counts a request that a rule of `proxy` denied.
     pub(crate) fn denied(&mut self, proxy: &ProxyState) {
         self.capture_cookie();
         self.count_front(|counters| &counters.denied_requests);
@@ -167,7 +169,7 @@ impl Transaction {
         }
     }
 
-    /// A rule denied the response: everybody counts that.
+    /// Counts a denied response in the frontend, backend and server.
     pub(crate) fn denied_response(&self) {
         self.count_front(|counters| &counters.denied_responses);
         let back = self.back.as_ref().map(|back| &back.back);

@@ -1,5 +1,5 @@
-//! What rules looked at, decided and changed: for `standfast try`. Traffic has no trace, and pays one
-//! comparison for each rule.
+//! Records what rules read, decided and changed in a dry run (`standfast try`). Real traffic has no trace, and pays one
+//! comparison per rule.
 
 use std::cell::{Cell, RefCell};
 
@@ -10,7 +10,7 @@ use sample::inputs::AclTrace;
 
 use super::Transaction;
 
-/// What was heard of one attempt.
+/// The record of one dry run.
 #[derive(Debug, Default)]
 pub struct Trace {
     steps: RefCell<Vec<Step>>,
@@ -19,57 +19,57 @@ pub struct Trace {
     is_partial: Cell<bool>,
 }
 
-/// A line that was judged.
+/// A configuration line that was evaluated.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Step {
-    /// Where it stands.
+    /// The line's location in the configuration.
     pub place: Span,
-    /// Whether its condition held; `NotYet`: it never came to that.
+    /// Whether its condition held. `NotYet`: it was never decided.
     pub holds: Holds,
-    /// What its condition looked at.
+    /// The ACLs that its condition evaluated.
     pub looks: Vec<AclTrace>,
-    /// What is different since then.
+    /// What its action changed.
     pub changes: Vec<Change>,
-    /// It answered or ended the request, or chose where it goes.
+    /// Whether it responded to, ended or routed the request.
     pub decides: bool,
 }
 
 /// Something that a rule changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// What, as in `header x-forwarded-proto` or `txn.user`.
+    /// The property's name, such as `header x-forwarded-proto` or `txn.user`.
     pub what: String,
-    /// What it was; `None`: it was not there.
+    /// The old value. `None`: it was added.
     pub before: Option<String>,
-    /// What it is; `None`: it is not there.
+    /// The new value. `None`: it was removed.
     pub after: Option<String>,
 }
 
-/// Something that rules can change, and its value.
+/// The name and value of something that rules can change.
 pub type Fact = (String, String);
 
 impl Trace {
-    /// Where conditions tell what they look at.
+    /// The list in which conditions record the ACLs that they evaluate.
     pub(crate) fn looks(&self) -> &RefCell<Vec<AclTrace>> {
         &self.looks
     }
 
-    /// Whether something was left out: see [`Transaction::leaves_out`].
+    /// Whether the dry run skipped something: see [`Transaction::skip_in_dry_run`].
     pub(crate) fn is_partial(&self) -> bool {
         self.is_partial.get()
     }
 
-    /// A line was judged.
+    /// Records the result of a line's condition.
     pub(crate) fn judged(&self, place: Span, holds: Holds) {
         let looks = self.looks.take();
         let mut steps = self.steps.borrow_mut();
         let decides = false;
-        // What had to wait for more bytes is judged again.
+        // A line that had to wait for more bytes is evaluated again.
         steps.pop_if(|last| last.place == place && last.holds == Holds::NotYet);
         steps.push(Step { place, holds, looks, changes: Vec::new(), decides });
     }
 
-    /// The last line has done its work, and perhaps decided what becomes of the request.
+    /// Records what the last line's action changed, and whether it decided the request's fate.
     pub(crate) fn acted(&self, txn: &Transaction, decides: bool) {
         let now = facts_of(txn);
         let before = self.known.replace(now.clone());
@@ -79,7 +79,7 @@ impl Trace {
         }
     }
 
-    /// A line that does nothing but decide: `use_backend`, `redirect`, `use-server`, …
+    /// Records a line that only makes a choice, such as `use_backend`, `redirect` or `use-server`.
     pub(crate) fn chose(&self, place: Span, holds: bool) {
         self.judged(place, if holds { Holds::Yes } else { Holds::No });
         if let Some(step) = self.steps.borrow_mut().last_mut() {
@@ -87,30 +87,30 @@ impl Trace {
         }
     }
 
-    /// What has changed since the last line, by no line of its own.
+    /// Takes the changes since the last line, which belong to no line.
     pub(crate) fn rest(&self, txn: &Transaction) -> Vec<Change> {
         let now = facts_of(txn);
         changes(self.known.replace(now.clone()), now)
     }
 
-    /// Everything that rules can change, as it is now.
+    /// The latest snapshot of everything that rules can change.
     pub(crate) fn facts(&self) -> Vec<Fact> {
         self.known.borrow().clone()
     }
 
-    /// The line that decided last, if nothing was judged after it.
+    /// The last evaluated line, if it was decisive.
     pub(crate) fn decisive(&self) -> Option<Span> {
         self.steps.borrow().last().filter(|step| step.decides).map(|step| step.place)
     }
 
-    /// All lines that were judged, in that order.
+    /// All evaluated lines, in order.
     pub(crate) fn steps(&self) -> Vec<Step> {
         self.steps.borrow().clone()
     }
 }
 
 impl Transaction {
-    /// Whether the request is only tried, so that nobody may be asked or waited for. The report tells that.
+    /// Whether this is a dry run, in which the caller must skip its query or wait. If so, marks the trace as partial.
     pub(crate) fn leaves_out(&self) -> bool {
         self.trace.as_ref().inspect(|trace| trace.is_partial.set(true)).is_some()
     }

@@ -17,53 +17,53 @@ use crate::state::log::level;
 /// The least time between two warnings about errors in rules: any client can cause them.
 const WARNING_PAUSE: Millis = 60_000;
 
-/// What came of a list.
+/// Why the evaluation of a list stopped, and what the caller must do next.
 #[derive(Debug)]
 pub enum Verdict<'a> {
-    /// Go on.
+    /// The list is finished, and the session continues.
     Pass,
     /// More bytes are needed.
     Wait,
-    /// Likewise, by an action: the list does not start over for them.
+    /// An action needs more bytes. The list resumes at the same rule.
     WaitHere,
-    /// Wait for the body: so long, and for at least so many bytes.
+    /// Wait for the body, with this timeout and minimum number of bytes.
     Body(Option<std::time::Duration>, Option<u64>),
-    /// A service is to be asked whether the request may go on.
+    /// Ask an authorization service whether the request may continue.
     Ask(&'a AuthRequest),
-    /// This name is to be looked up first, for an [`Action::Resolve`].
+    /// Resolve this name for an [`Action::Resolve`].
     Resolve(&'a Action, String),
-    /// The connection ends without an answer.
+    /// End the connection without a response.
     Reject(Disconnect),
-    /// This answer was denied (`deny`) or is what was asked for. `None`: nothing is sent.
+    /// Send a local response.
     Answer {
-        /// Its head stands in [`Transaction::response`].
+        /// The body. The head is in [`Transaction::response`]. `None`: nothing is sent.
         body: Option<Body>,
-        /// It is a refusal.
+        /// Whether the response is a denial, as from `deny`.
         denied: bool,
     },
-    /// This answer comes after `timeout tarpit`.
+    /// Send this response after `timeout tarpit`.
     Tarpit(&'a Reply),
     /// A PROXY header must follow.
     ExpectProxy,
     /// NetScaler's header must follow.
     ExpectNetscaler,
-    /// The session goes on as HTTP, with this `proto`.
+    /// Continue the session as HTTP, with this `proto`.
     Http(Option<&'a str>),
-    /// The metrics are wanted.
+    /// Respond with the Prometheus metrics.
     Prometheus,
-    /// The next rule comes after so many milliseconds.
+    /// Wait this many milliseconds before the next rule.
     Pause(Millis),
-    /// An agent is to get a group of messages: the engine and the group.
+    /// Send a group of messages to an SPOE agent: the engine and the group.
     SendGroup(&'a str, &'a str),
-    /// The client is to be told of the early hints so far.
+    /// Send the early hints collected so far.
     Hint,
-    /// The server's connection ends; what came over it goes on, and no further rule counts.
+    /// Close the server connection and skip the remaining rules. Bytes already received are still forwarded.
     Part,
-    /// A script is to be run: [`Action::Script`].
+    /// Run the script of an [`Action::Script`].
     Script(&'a Action),
-    /// This service answers.
+    /// This service responds.
     Service(&'a Arc<str>),
-    /// The next rule.
+    /// Continue with the next rule.
     Go,
 }
 
@@ -73,14 +73,14 @@ impl Verdict<'_> {
         if let Self::Reject(how) = self { *how } else { Disconnect::Reset }
     }
 
-    /// No further rule of the list counts.
+    /// Whether the verdict ends the list.
     pub(crate) fn is_final(&self) -> bool {
         use Verdict::{Answer, Pass, Prometheus, Reject, Service, Tarpit};
         matches!(self, Pass | Answer { .. } | Reject(_) | Tarpit(_) | Prometheus | Service(_))
     }
 }
 
-/// Refuses the message if an error has occurred, such as in `rule`.
+/// Denies the message if an evaluation error is pending. `rule` is the rule that caused it, if known.
 #[inline]
 pub(crate) fn rule_error(
     txn: &mut Transaction,
@@ -88,7 +88,7 @@ pub(crate) fn rule_error(
     rule: Option<&Rule>,
 ) -> Option<Verdict<'static>> {
     let error = txn.record.rule_error.take()?;
-    // The server has carried the request out: a script that only edits the response must not withhold it.
+    // The server has executed the request: a failed script that only edits the response must not withhold it.
     if of_response && matches!(error, RuleError::Script) && !rule.is_some_and(controls_access) {
         return None;
     }

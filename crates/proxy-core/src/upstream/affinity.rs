@@ -1,4 +1,4 @@
-//! The server that a client belongs to: by a cookie, `use-server` or a stick table.
+//! Session persistence: finds a client's server by a cookie, `use-server` or a stick table.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -18,25 +18,25 @@ use crate::txn::conditions::{Received, applies, text};
 /// Why a client belongs to a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AffinityReason {
-    /// Its cookie names it.
+    /// A cookie names the server.
     Cookie,
     /// `use-server`
     UseServer,
-    /// A stick table says so.
+    /// A stick table entry names the server.
     StickTable,
 }
 
-/// What a rule says of clients that come back.
+/// A rule that overrides persistence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PersistRule {
-    /// `force-persist`: to their server and no other, usable or not.
+    /// `force-persist`: use the client's server and no other, even if it is down.
     Force,
-    /// `ignore-persist`: their cookies say nothing, and get no other value.
+    /// `ignore-persist`: the cookie is neither used nor updated.
     Ignore,
 }
 
 impl PersistRule {
-    /// The first one that applies.
+    /// The first rule that applies.
     pub(crate) fn of(txn: &Transaction, back: &ProxyState) -> Option<Self> {
         let mut rules = back.config.persistence.iter();
         let (force, _) = rules.find(|(_, when)| applies(when, txn, Received::default()))?;
@@ -44,17 +44,17 @@ impl PersistRule {
     }
 }
 
-/// Where a client belongs.
+/// The persistence of a request.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Affinity {
-    /// The first rule of its kind that applies.
+    /// The first `force-persist` or `ignore-persist` rule that applies.
     pub rule: Option<PersistRule>,
-    /// The server and why, until another one is asked.
+    /// The server's index and the reason, until the request is redispatched.
     pub server: Option<(usize, AffinityReason)>,
 }
 
 impl Affinity {
-    /// What `use-server` says. It still sees the client's cookie.
+    /// Evaluates the `use-server` rules, which still see the client's cookie.
     pub(crate) fn by_rule(txn: &Transaction, back: &ProxyState, rule: Option<PersistRule>) -> Self {
         let config = &back.config;
         let counts = |when: &When| applies(when, txn, Received::default());
@@ -68,14 +68,14 @@ impl Affinity {
                     str::from_utf8(&name).ok().and_then(|name| back.server_named(name))
                 }
             };
-            // A server that cannot be used leaves it to the next rule, a name that none has to `balance`.
+            // An unusable server defers to the next rule, an unknown name to `balance`.
             place.is_none_or(|place| affinity.can_be(back, place)).then_some(place)
         });
         affinity.server = named.flatten().map(|place| (place, AffinityReason::UseServer));
         affinity
     }
 
-    /// What cookies of remote desktops and stick tables say, if nobody else knows.
+    /// Falls back to the RDP cookie and to stick tables if no server is known yet.
     pub(crate) fn complete(
         &mut self,
         txn: &Transaction,
@@ -106,7 +106,7 @@ impl Affinity {
             }
             let (table, key) = stick_key(txn, back, rule, Received::default())?;
             let stores = rule.kind != StickKind::Match;
-            // Of the lines that store in one table only the first with a key counts, also if that key is new.
+            // Of the rules that store in one table, only the first with a key counts, even if that key is new.
             if stores && keys.iter().any(|(known, _)| Arc::ptr_eq(known, &table)) {
                 return None;
             }
@@ -129,18 +129,18 @@ impl Affinity {
         places.reduce(|first, _| first)
     }
 
-    /// Clients go to their server even when it is down.
+    /// Whether the client goes to its server even when that is down.
     pub(crate) fn is_kept(&self, back: &ProxyState) -> bool {
         self.rule == Some(PersistRule::Force) || back.config.options.persist
     }
 
-    /// A client may belong to this server now.
+    /// Whether persistence may select this server now.
     pub(crate) fn can_be(&self, back: &ProxyState, place: usize) -> bool {
         self.is_kept(back) || is_up(back, place)
     }
 }
 
-/// The server at this place of the configuration serves those who belong to it.
+/// Whether the server at this index of the configuration accepts persistent clients.
 pub(crate) fn is_up(back: &ProxyState, place: usize) -> bool {
     let server = back.servers.get(place);
     server.is_some_and(|server| serves(&lock(&back.pool), &(place, Arc::clone(server))))
@@ -151,7 +151,7 @@ pub(crate) fn serves(pool: &Servers, (place, server): &Seat) -> bool {
     place.and_then(|place| pool.member(place)).is_some_and(|member| member.usable != Usable::No)
 }
 
-/// The server that the cookie of a remote desktop names.
+/// The server that the RDP cookie names.
 fn desktop_server(txn: &Transaction, back: &ProxyState) -> Option<usize> {
     let Found::Value(cookie) = back.config.desktop_cookie.as_ref()?.eval(&txn.plain()) else {
         return None;
@@ -161,8 +161,8 @@ fn desktop_server(txn: &Transaction, back: &ProxyState) -> Option<usize> {
     back.servers.iter().position(is_there)
 }
 
-/// The server that a remote desktop names in its cookie: `3640205228.15629.0000` are the bytes of address and
-/// port as a little machine reads them.
+/// Parses the address in an RDP cookie: in `3640205228.15629.0000`, the bytes of address and port are read as
+/// little-endian numbers.
 fn desktop_address(cookie: &[u8]) -> Option<SocketAddr> {
     let mut parts = std::str::from_utf8(cookie).ok()?.split('.');
     let ip: u32 = parts.next()?.parse().ok()?;

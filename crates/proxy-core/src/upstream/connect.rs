@@ -1,4 +1,4 @@
-//! Connections to servers: made for a request, kept for the next ones.
+//! Opens connections to servers, and keeps them for later requests.
 
 mod coalesce;
 
@@ -42,19 +42,20 @@ use crate::txn::Transaction;
 
 pub(crate) use self::coalesce::connect_or_join;
 
-/// Room for the streams of [`let_end`]: each takes memory, and a descriptor may carry any number.
+/// Limits the streams of [`linger_stream`]: each takes memory, and one descriptor may carry any number.
 static LATE: Semaphore = Semaphore::const_new(1 << 17);
 
-/// Who asks for a connection of HTTP/2 to a server, and which ones it may join.
+/// Describes the client that asks for a multiplexed connection, and which connections it may join.
 pub(crate) fn visitor(txn: &Transaction, back: &ProxyState) -> Visitor {
-    // A server that is a proxy itself ties a login to our connection. FastCGI has no such logins.
+    // A server that is itself a proxy ties connection-based authentication to our connection. FastCGI has no such
+    // authentication.
     let logs_in = back.config.application.is_none() && private::logs_in(&txn.request);
     let reuse = if logs_in { Reuse::Never } else { back.config.reuse };
     let most_own = txn.front.config.own_connections;
     Visitor { client: txn.connection(), reuse, first: txn.first, most_own }
 }
 
-/// A connection that waits, if the request may use one.
+/// Takes an idle connection or a stream of a multiplexed one, if the request may reuse one.
 pub(crate) fn waiting(
     txn: &Transaction,
     server: &ServerState,
@@ -76,7 +77,7 @@ pub(crate) fn waiting(
     server.idle.take(spec, least, shared.then_some(server.config.pool_low))
 }
 
-/// A stream of a connection that takes another request.
+/// Wraps a new stream of an existing multiplexed connection.
 fn joined(
     spec: &ConnectSpec,
     (stream, connection): (proxy_transport::mux::Stream, Arc<Connection>),
@@ -99,9 +100,10 @@ pub(crate) fn keep(mut link: Held, server: &ServerState) {
     }
 }
 
-/// Lets go of a stream whose answer is whole. Its server may end it only when its work is done: a reset would break
-/// that work off, and servers close connections that bring many. Nobody waits for that end, which may take `patience`.
-/// Until then it keeps its `slot`, and is a session: it ends with the others of its server, and a soft stop waits for it.
+/// Keeps a stream whose response is complete open in the background, for `timeout` at most. The server may end it only
+/// when its work is done: a reset would abort that work, and servers close connections with many resets. Until then the
+/// stream keeps its `slot` and counts as a session: it is shut down with the server's other sessions, and a soft stop
+/// waits for it.
 pub(crate) fn let_end(
     link: Held,
     slot: Option<Slot>,
@@ -128,7 +130,7 @@ pub(crate) fn let_end(
     });
 }
 
-/// Connects to a server, or without one to where `dispatch` leads.
+/// Connects to a server or, without one, to the `dispatch` address.
 ///
 /// # Errors
 /// See [`NoLink`].
@@ -140,15 +142,15 @@ pub(crate) async fn connect(
     visitor: Option<Visitor>,
     timer: &mut Timer,
 ) -> Result<Held, NoLink> {
-    // On the heap: every session would hold the room for it as long as it lives.
+    // Box the future, or every session would reserve its size for life.
     Box::pin(make(spec, world, back, server, visitor, timer)).await
 }
 
-/// Waits until a server of HTTP/2 or FastCGI has told what it takes. As in HAProxy the connection is not made before
-/// that: no request has gone yet, so any may be tried again. The last try has more patience: the server may just be busy.
+/// Waits for the settings of an HTTP/2 or FastCGI server. As in HAProxy, the connection is not established before that:
+/// no request has been sent, so any can be retried. The last attempt waits longer: the server may just be busy.
 ///
 /// # Errors
-/// It takes nothing, or has said nothing in time.
+/// The server accepts no requests, or has sent nothing in time.
 pub(crate) async fn greeted(
     link: &Link,
     back: &ProxyState,
@@ -161,14 +163,14 @@ pub(crate) async fn greeted(
     let limit = if is_last { times.server } else { connect.or(times.server) };
     let deadline = clock::now().saturating_add(clock::span(limit));
     let waited = timer.within(deadline, poll_fn(|context| stream.poll_greeted(context))).await;
-    // A request that was given up has not shown that anything is wrong with the connection.
+    // A cancelled request does not show that the connection is faulty.
     let judges = !link.reused && timer.cut().is_none();
     match stream.greeting() {
         Greeting::Welcome => return Ok(()),
         _ if judges => stream.give_up_connection(),
-        // Who has joined and has no try left is repeated with a new connection if this one takes nothing.
+        // A request that has joined and has no retry left is repeated on a new connection if this one accepts nothing.
         Greeting::WithoutRoom if is_last => return Ok(()),
-        // Giving it up is left to who has made it, who may wait longer.
+        // Only the request that opened the connection gives it up: it may wait longer.
         _ => {}
     }
     let why = if waited.is_ok() { NoLink::Refused } else { NoLink::Timeout };
@@ -198,7 +200,7 @@ async fn make(
                 if spec.watched {
                     socket.listen_in();
                 }
-                // Handshakes that fail or are given up must not use up the ports to this server.
+                // Failed or cancelled handshakes must not exhaust the ports to this server.
                 if let Some(options) = socket.options() {
                     sys::closing::by_reset(&*options);
                 }
@@ -259,7 +261,7 @@ async fn make(
         Protocol::Http2(settings) => Some(Codec::http2(settings)),
         Protocol::Agreed(settings) if agreed => Some(Codec::http2(settings)),
         Protocol::FastCgi(settings) => {
-            // FastCGI has no windows: all that is read at once may have to wait for a client.
+            // FastCGI has no flow control: all that is read at once may have to wait for a client.
             side.input.keep_small(true);
             Some(Codec::FastCgi(http::fcgi::Connection::new(settings), spec.listener.clone()))
         }
@@ -292,14 +294,15 @@ async fn make(
     Ok(Box::new(Link::new(side, connection, spec)))
 }
 
-/// Whether the server may have refused a handshake that its check is spared. Without a `session` it has, with or without an
-/// alert. In TLS 1.3 it judges our certificate when the handshake is over for us.
+/// Whether the server may have refused a full handshake, which its health check skips by resuming. Without a `session`
+/// it has, with or without an alert. In TLS 1.3 it verifies our certificate after our side of the handshake is
+/// complete.
 fn casts_doubt(server: &ServerState, session: Option<&Tls>) -> bool {
     let has_certificate = server.config.tls.as_ref().is_some_and(|tls| tls.certificate.is_some());
     session.is_none_or(|it| has_certificate && !it.resumed && it.version == "TLSv1.3")
 }
 
-/// Sets what streams and datagrams have in common.
+/// Sets the socket options that TCP and UDP have in common.
 pub(crate) fn prepare(socket: &SockRef<'_>, spec: &ConnectSpec, to: SocketAddr) -> io::Result<()> {
     if let Some(size) = spec.buffers.0 {
         socket.set_recv_buffer_size(size as usize)?;
@@ -318,7 +321,7 @@ pub(crate) fn prepare(socket: &SockRef<'_>, spec: &ConnectSpec, to: SocketAddr) 
     Ok(())
 }
 
-/// Opens the socket; with its own address.
+/// Connects a socket, and returns it with its local address.
 async fn open(
     spec: &ConnectSpec,
     world: &World,
@@ -344,7 +347,7 @@ async fn open(
     let mut tries = PortTries::new(spec.from, spec.last_port);
     let stream = loop {
         match Tcp::connect(tcp_socket(spec, world, back, server, to)?, next).await {
-            // Servers share a range, so that only this tells that a port leads to this one already.
+            // Servers share a port range, so only this error shows that the port is already connected to this server.
             Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable && tries.again() => {}
             Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {
                 if back.back.failures.may_complain() {
@@ -382,7 +385,7 @@ fn tcp_socket(
     prepare(&raw, spec, to)?;
     if let Some(from) = spec.from {
         socket.set_reuse_address(true)?;
-        // A port that is chosen only when the server is known can lead to each server once.
+        // A port that is chosen at connect time can be used once for each server.
         let _ = setsockopt(&socket, IpBindAddressNoPort, &true);
         bind(|from| socket.bind(&from.into()), from, spec.last_port).inspect_err(|error| {
             if back.back.failures.may_complain() {
@@ -398,24 +401,24 @@ fn tcp_socket(
         raw.set_tcp_user_timeout(spec.user_timeout)?;
     }
     if let Some(probes) = &spec.probes {
-        // As in HAProxy, a value that the system refuses keeps nobody from the server.
+        // As in HAProxy, a value that the kernel rejects does not prevent the connection.
         let _ = sockopt::probe(&raw, probes);
     }
-    // With `tfo` nothing leaves before the first write, and only the first read tells whether anybody is there.
+    // With `tfo` nothing is sent before the first write, and only the first read shows whether the server is up.
     let retry = &back.config.retry_on;
     let may_defer =
         spec.tls.is_some() || back.config.mode == Mode::Http && retry.empty && retry.timeout;
     if server.is_some_and(|server| server.config.fast_open) && may_defer {
-        // The system may not allow it.
+        // The kernel may not allow it.
         let _ = sys::accept::set(&socket, Choice::FastConnect);
     }
     Ok(socket)
 }
 
-/// Opens a socket for datagrams to a server.
+/// Opens a UDP socket to a server.
 ///
 /// # Errors
-/// The system has no such socket or address.
+/// The socket cannot be created, bound or connected.
 fn udp_socket(spec: &ConnectSpec, to: SocketAddr) -> io::Result<std::net::UdpSocket> {
     let socket =
         socket2::Socket::new(Domain::for_address(to), Type::DGRAM, Some(socket2::Protocol::UDP))?;
@@ -431,7 +434,7 @@ fn udp_socket(spec: &ConnectSpec, to: SocketAddr) -> io::Result<std::net::UdpSoc
 }
 
 impl Link {
-    /// It carries this request: expressions and logs see it.
+    /// Records this connection in the transaction, for expressions and logs.
     pub(crate) fn show(&self, txn: &mut Transaction) {
         txn.record.backend_address = self.connection.source;
         txn.record.server_address = self.connection.destination;
@@ -446,7 +449,8 @@ mod tests {
 
     use super::*;
 
-    /// Drops a link whose server has read nothing yet. What the server reads then, and what was written.
+    /// Drops a connection whose server has read nothing yet. Returns how many bytes the server then reads, and how many
+    /// were written.
     fn read_late(has_uploaded: bool) -> (std::io::Result<u64>, u64) {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let mut ours = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();

@@ -1,4 +1,4 @@
-//! `cookie`: the client comes back to its server by a cookie that the server or we have set.
+//! `cookie`: persistence by a cookie that the server or the proxy sets.
 
 use haproxy_cfg::model::server::{Cookie, CookieMode};
 use http::Head;
@@ -10,15 +10,15 @@ use super::affinity::{Affinity, AffinityReason, PersistRule, is_up};
 use crate::state::ProxyState;
 use crate::txn::checkcache::{has_hint, has_plain_pragma, is_usually_kept};
 
-/// The fields that set a cookie; the second is that of RFC 2965.
+/// The headers that set a cookie; the second is from RFC 2965.
 const SETTERS: [&[u8]; 2] = [b"set-cookie", b"set-cookie2"];
 
 /// When the client's cookie was set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CookieDates {
-    /// For the first time (`maxlife`), in seconds since 1970.
+    /// When it was first set (`maxlife`), in seconds since 1970.
     first: Option<u64>,
-    /// It is to be set again, to move its dates.
+    /// The cookie must be set again to update its dates.
     refresh: bool,
 }
 
@@ -34,7 +34,7 @@ fn age(date: Option<u64>) -> Option<u64> {
     date.map(|date| now().saturating_sub(date))
 }
 
-/// What a client's cookie says.
+/// The parsed value of a client's cookie.
 struct Value<'a> {
     /// The server's `cookie`.
     id: &'a [u8],
@@ -56,7 +56,7 @@ impl<'a> Value<'a> {
         Self { id, last: date(), first: date() }
     }
 
-    /// The letter for the log, if it is beyond `maxidle` or `maxlife`.
+    /// The flag for the termination state, if the cookie is beyond `maxidle` or `maxlife`.
     fn expired(&self, cookie: &Cookie) -> Option<u8> {
         let over = |limit: Option<std::time::Duration>, date: Option<u64>| {
             limit.is_some_and(|limit| age(date).is_some_and(|age| age > limit.as_secs()))
@@ -68,13 +68,13 @@ impl<'a> Value<'a> {
     }
 }
 
-/// It is not only read: responses may change, and logs have letters for it.
+/// Whether the cookie is more than read: responses may be changed, and the termination state has flags for it.
 pub(crate) fn is_managed(cookie: &Cookie) -> bool {
     cookie.mode != CookieMode::Passive || cookie.indirect
 }
 
-/// Reads the cookie of a request, and takes it out where servers must not see it. It says where the client
-/// belongs, unless a rule does. The letter is for the log.
+/// Reads a request's cookie, and removes it if servers must not see it. The cookie selects the server, unless a rule
+/// has. Returns its dates, and the flag for the termination state.
 pub(crate) fn read(
     cookie: &Cookie,
     proxy: &ProxyState,
@@ -99,7 +99,7 @@ pub(crate) fn read(
     if affinity.server.is_some() || affinity.rule == Some(PersistRule::Ignore) {
         return (dates, b'U');
     }
-    // Several servers may share a value: the first that can be used has it.
+    // Several servers may share a value: take the first usable one.
     let mut named = named(cookie, proxy, id);
     let Some(first) = named.next() else { return (dates, b'I') };
     let server = std::iter::once(first).chain(named).find(|&place| affinity.can_be(proxy, place));
@@ -107,7 +107,7 @@ pub(crate) fn read(
     (dates, if server.is_some_and(|place| is_up(proxy, place)) { b'V' } else { b'D' })
 }
 
-/// The places of the servers whose cookie is `id`.
+/// The indexes of the servers whose cookie is `id`.
 fn named(cookie: &Cookie, proxy: &ProxyState, id: &[u8]) -> impl Iterator<Item = usize> {
     let is_number = id.len() == 16 && id.iter().all(|it| matches!(it, b'0'..=b'9' | b'a'..=b'f'));
     let digits = is_number.then(|| std::str::from_utf8(id).ok()).flatten();
@@ -122,8 +122,8 @@ fn named(cookie: &Cookie, proxy: &ProxyState, id: &[u8]) -> impl Iterator<Item =
     })
 }
 
-/// The value of the cookie. Where a browser has several of the name: the first that has not expired and
-/// names a server which can be used, or else any server.
+/// The value of the cookie. If a browser sends several of that name: the first unexpired one that names a usable
+/// server, or else any server.
 fn telling<'a>(
     cookie: &Cookie,
     proxy: &ProxyState,
@@ -151,7 +151,7 @@ fn telling<'a>(
     unusable.or(Some(first))
 }
 
-/// Takes out of every `Cookie` field what servers must not see.
+/// Removes what servers must not see from every `Cookie` header.
 fn hide(cookie: &Cookie, request: &mut Head) {
     let name = &*raw::show(cookie.name.as_bytes());
     let mut emptied = false;
@@ -169,12 +169,12 @@ fn hide(cookie: &Cookie, request: &mut Head) {
     }
 }
 
-/// The server's own value, which stands behind ours.
+/// The server's own value, which follows our prefix.
 fn without_prefix(value: &[u8]) -> &[u8] {
     value.iter().position(|&byte| byte == b'~').map_or(value, |at| &value[at + 1..])
 }
 
-/// Gives each field of this name the value that `new` makes of it, if it makes one.
+/// Replaces the value of each header of this name with the result of `new`, if there is one.
 fn change(head: &mut Head, name: &[u8], mut new: impl FnMut(&[u8]) -> Option<Vec<u8>>) {
     let mut next = 0;
     loop {
@@ -187,7 +187,8 @@ fn change(head: &mut Head, name: &[u8], mut new: impl FnMut(&[u8]) -> Option<Vec
     }
 }
 
-/// Sets, changes or removes the cookie of a response. `id`: that of the server. The letter is for the log.
+/// Sets, changes or removes the cookie of a response. `id` is the server's cookie value. Returns the flag for the
+/// termination state.
 pub(crate) fn write(
     cookie: &Cookie,
     (dates, affinity): (CookieDates, Affinity),
@@ -209,7 +210,7 @@ pub(crate) fn write(
         letter = b'P';
         match (cookie.mode, id) {
             _ if cookie.preserve => return letter,
-            // The server's own cookie of this name would fight with ours.
+            // The server's own cookie of this name would conflict with ours.
             (mode, _) if mode == CookieMode::Insert || stays && cookie.indirect => {
                 response.retain(|field, line| !ours((field, line)));
                 letter = b'D';
@@ -229,7 +230,7 @@ pub(crate) fn write(
                 }
                 letter = b'R';
             }
-            // It has no cookie of its own that could be written, or nobody writes any.
+            // The server has no cookie value, or this mode rewrites nothing.
             _ => {}
         }
     }
@@ -273,12 +274,12 @@ pub(crate) fn write(
     if stays && id.is_some() { b'U' } else { b'I' }
 }
 
-/// A cache may keep this response, and would give our cookie to others.
+/// Whether a shared cache may store this response, and so give our cookie to other clients.
 fn is_cacheable(request: &Head, response: &Head) -> bool {
     let (mut is_public, mut shared, mut any) = (false, None, None);
     for directive in directives(response) {
         match directive {
-            // `private="a"` and `no-cache="a"` are about single fields: the response may be kept.
+            // `private="a"` and `no-cache="a"` concern single headers: the response may be stored.
             Directive::Private(None) | Directive::NoCache(None) | Directive::NoStore => {
                 return false;
             }
@@ -307,7 +308,7 @@ fn read_date(text: &[u8]) -> Option<u64> {
     }
     let digit = |byte: &u8| DIGITS.iter().position(|digit| digit == byte).map(|digit| digit as u64);
     let steps = text.iter().try_fold(0, |sum, byte| Some(sum << 6 | digit(byte)?))?;
-    // Only 30 bits are there: the rest is that of today.
+    // The date has only 30 bits: the high bits come from the current time.
     Some((now() >> 32 << 32) | steps << 2)
 }
 

@@ -1,5 +1,5 @@
-//! Servers that are applications of FastCGI: what they are told of a request (`fcgi-app`), and what their
-//! scripts write for the log. Everything else goes the way of HTTP/2, see [`proxy_transport::mux`].
+//! FastCGI servers (`fcgi-app`): the parameters of a request, and logging of the scripts' standard error. Everything
+//! else is handled as for HTTP/2, see [`proxy_transport::mux`].
 
 use std::cell::Cell;
 use std::fmt;
@@ -22,8 +22,8 @@ use crate::state::log::{Logger, level};
 use crate::txn::Transaction;
 use crate::txn::conditions::{self, Received};
 
-/// Fields that applications do not see without `pass-header`: those about a connection, those that tell a
-/// password, and one that programs would take for a setting of their own.
+/// Headers that applications do not see without `pass-header`: hop-by-hop headers, credentials, and `Proxy`, which
+/// programs would mistake for their `HTTP_PROXY` setting.
 const HIDDEN: [&str; 9] = [
     "connection",
     "keep-alive",
@@ -36,7 +36,7 @@ const HIDDEN: [&str; 9] = [
     "upgrade",
 ];
 
-/// Hears what the scripts of an application write for the log.
+/// Logs what an application's scripts write to standard error.
 #[derive(Clone)]
 pub struct Listener {
     application: Arc<Application>,
@@ -50,7 +50,7 @@ impl fmt::Debug for Listener {
 }
 
 impl Listener {
-    /// `None`: nobody wants to know.
+    /// `None`: the application has no log target.
     pub(crate) fn new(application: &Arc<Application>, world: &World) -> Option<Self> {
         let wanted = !application.logs.targets.is_empty();
         wanted
@@ -68,7 +68,7 @@ impl Stderr for Listener {
     }
 }
 
-/// How an application is spoken to.
+/// The FastCGI connection settings for an application.
 pub(crate) fn settings(application: &Application, tune: &Tune) -> Settings {
     Settings {
         keep: application.keep,
@@ -79,7 +79,7 @@ pub(crate) fn settings(application: &Application, tune: &Tune) -> Settings {
     }
 }
 
-/// How large the head of an answer may be.
+/// The size limits of a response head.
 pub fn limits(tune: &Tune) -> Limits {
     Limits { head: tune.buffer.saturating_sub(tune.rewrite), fields: tune.header_fields }
 }
@@ -91,7 +91,7 @@ fn split(groups: &[Option<Range<usize>>]) -> Option<Script> {
     Some(Script { name, rest })
 }
 
-/// Who has sent a request, by its `Authorization`.
+/// The user of a request, from its `Authorization` header.
 fn login(request: &Head) -> Option<Login> {
     let value = http::list::values(request.get(b"authorization")?).next()?;
     let space = value.iter().position(|&byte| byte == b' ')?;
@@ -104,12 +104,12 @@ fn login(request: &Head) -> Option<Login> {
     Some(Login { scheme: "Basic", user })
 }
 
-/// The software that applications are told of.
+/// The value of `SERVER_SOFTWARE`.
 fn software() -> String {
     format!("HAProxy {}", haproxy_cfg::VERSION)
 }
 
-/// The parameters of a request whose body has so many bytes.
+/// Encodes the parameters of a request whose body has `length` bytes.
 pub(crate) fn parameters(
     txn: &Transaction,
     application: &Application,
@@ -128,7 +128,7 @@ pub(crate) fn parameters(
             own.push((name.clone(), conditions::text(format, txn, Received::default())));
         }
     }
-    // As if they were not written.
+    // An empty value is treated as if the parameter were not configured.
     own.retain(|(_, value)| !value.is_empty());
     let told = CgiContext {
         root: &application.root,
@@ -150,7 +150,7 @@ fn write(
     application: &Application,
     request: &Head,
 ) -> Result<Vec<u8>, Refused> {
-    // What hides a line end matches as if it ended there.
+    // A path with an encoded newline would match as if it ended there.
     let strange = application.path_info.is_some()
         && request.path().windows(3).any(|escape| escape.eq_ignore_ascii_case(b"%0a"));
     if strange {
@@ -182,7 +182,7 @@ pub fn of_check(
     write(&told, application, request).ok()
 }
 
-/// Gives an answer the date that scripts leave out.
+/// Adds the `Date` header if the script has left it out.
 pub(crate) fn complete(response: &mut Head) {
     if !response.has(b"date") {
         let now = clock::date(clock::now()).duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -190,7 +190,7 @@ pub(crate) fn complete(response: &mut Head) {
     }
 }
 
-/// How long a body is. One in chunks must be there as a whole.
+/// The length of a body. A chunked body must be completely buffered.
 pub(crate) fn length(input: &[u8], framing: Framing) -> Option<u64> {
     match framing {
         Framing::None => Some(0),

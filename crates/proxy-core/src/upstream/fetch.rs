@@ -7,7 +7,7 @@ use http::Head;
 use http::h1::{self, Body, Framing, Limits};
 use proxy_transport::side::Side;
 
-/// Reads once, and waits no longer than `silence` for it.
+/// Reads once, waiting for `idle_timeout` at most.
 async fn more(side: &mut Side, silence: Option<Duration>) -> io::Result<usize> {
     let reading = side.input.fill(&mut side.stream);
     match silence {
@@ -16,10 +16,10 @@ async fn more(side: &mut Side, silence: Option<Duration>) -> io::Result<usize> {
     }
 }
 
-/// The body of an answer, whole.
+/// Reads the whole body of a response.
 ///
 /// # Errors
-/// It ended too early, cannot be understood, is longer than `most` bytes, or has stalled for `silence`.
+/// The body is truncated, invalid, longer than `max_size` bytes, or has stalled for `idle_timeout`.
 pub(crate) async fn body(
     side: &mut Side,
     framing: Framing,
@@ -45,10 +45,10 @@ pub(crate) async fn body(
     Ok(data)
 }
 
-/// The final answer to a request with this method, whole.
+/// Reads the whole final response to a request with this method.
 ///
 /// # Errors
-/// See [`body`].
+/// The response is truncated, invalid, has a body longer than `max_size` bytes, or has stalled for `idle_timeout`.
 pub async fn answer(
     side: &mut Side,
     method: &[u8],
@@ -58,7 +58,7 @@ pub async fn answer(
     let broken = |_| io::Error::from(io::ErrorKind::InvalidData);
     let mut head = Head::default();
     let framing = loop {
-        // What has room in the buffer, which follows `tune.bufsize`.
+        // The head is limited only by the buffer, which follows `tune.bufsize`.
         let limits = Limits { head: usize::MAX, fields: usize::MAX };
         let parsed = h1::parse_response(side.input.bytes(), &mut head, method, &limits, true);
         if let Some(parsed) = parsed.map_err(broken)? {

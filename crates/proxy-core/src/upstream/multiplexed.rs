@@ -1,8 +1,8 @@
-//! Connections of HTTP/2 to servers. Each carries requests of many clients of its thread, and ends when
-//! nobody has used it for a while.
+//! Multiplexed (HTTP/2 and FastCGI) connections to servers. Each carries requests of many clients of its thread, and
+//! closes when it has been idle for a while.
 //!
-//! As in HAProxy a connection is for one client at a time unless the configuration says `http-reuse always`,
-//! and as with HTTP/1 a client's first request rests on no connection that has waited.
+//! As in HAProxy, a connection serves one client at a time unless the configuration has `http-reuse always`, and as
+//! with HTTP/1, a client's first request does not rely on an idle connection.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -25,21 +25,22 @@ use crate::pool::idle::{Idle, SharedWaiting};
 use crate::pool::spec::ConnectSpec;
 use crate::state::sessions::Timer;
 
-/// The frames that end a connection have no more bytes than this, with TLS.
+/// The maximum size of the frames that close a connection, including TLS overhead.
 const FAREWELL: u32 = 256;
 
-/// A server that takes nothing more of a connection that we have ended is waited for so long at most.
+/// The longest wait for a server that stops reading from a connection that we have closed.
 const LAST_PAUSE: Millis = 60_000;
 
 thread_local! {
-    /// Those of this thread that take more requests. Each client with a long stream has one: no request can look at all.
+    /// This thread's connections that accept more requests. They are indexed because each client with a long stream has
+    /// one: too many to scan for each request.
     static UPSTREAMS: RefCell<BTreeMap<Key, Rc<Upstream>>> = const { RefCell::new(BTreeMap::new()) };
-    /// How many there have been.
+    /// The number of the next connection.
     static BEGUN: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Who finds a connection, its digest, and its number. Each is listed for its last client, and also for `None` while
-/// others may take it.
+/// The client that can find a connection, its digest, and its number. Each connection is listed for its last client,
+/// and also for `None` while other clients may take it.
 type Key = (Option<Client>, u64, u64);
 
 /// A connection to a server.
@@ -49,18 +50,18 @@ pub(crate) struct Upstream {
     waits: Waits,
     /// [`ConnectSpec::digest`]
     digest: u64,
-    /// The oldest one is taken first, so that those which are not needed end.
+    /// The creation order. The oldest connection is used first, so that surplus ones expire.
     number: u64,
 }
 
 /// The number of a client's connection.
 pub(crate) type Client = u64;
 
-/// Who asks for a connection.
+/// The client that asks for a connection.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Visitor {
     pub(crate) client: Client,
-    /// `http-reuse`; `Never` for a request that may log in with its connection.
+    /// `http-reuse`; `Never` for a request that may authenticate its connection.
     pub reuse: Reuse,
     /// It is the client's first request.
     pub first: bool,
@@ -68,14 +69,14 @@ pub(crate) struct Visitor {
     pub most_own: usize,
 }
 
-/// For which requests a connection waits after its first one.
+/// The settings and state that decide which later requests may reuse a connection.
 #[derive(Debug)]
 pub struct Waits {
-    /// Those that ask for this.
+    /// The spec that a request must match.
     pub spec: ConnectSpec,
-    /// What expressions see of it.
+    /// What expressions see of the connection.
     pub connection: Arc<Connection>,
-    /// Of its server: it does not wait when that has gone, or needs fewer.
+    /// The server's idle pool. The connection is not kept if the pool is closed, or needs fewer connections.
     pub idle: Arc<Idle>,
     /// `pool-low-conn`
     pub low: u32,
@@ -83,30 +84,31 @@ pub struct Waits {
     pub high: u32,
     /// `max-session-srv-conns`
     pub most_own: usize,
-    /// So long at most.
+    /// How long the connection may stay idle.
     pub delay: Millis,
-    /// Whose request it carried last.
+    /// The client of the last request.
     pub client: Cell<Client>,
     /// `http-reuse`
     pub reuse: Reuse,
-    /// That client has gone, or needs its place for another one.
+    /// That client has gone, or another of its private connections has evicted this one.
     pub left: Cell<bool>,
-    /// How many requests it carried.
+    /// How many requests the connection has carried.
     pub uses: Cell<u32>,
-    /// `max-reuse`: it carries so many.
+    /// The most requests that it may carry, from `max-reuse`.
     pub most: u32,
 }
 
-/// How a connection ends.
+/// How a connection is closed.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Ending {
-    /// So long the server may pause before it takes what is still to be sent.
+    /// How long the server may pause before it reads the remaining data.
     pub patience: Millis,
-    /// Not with a reset, although that blocks our port for a minute.
+    /// Close without a reset, although that holds our port for a minute.
     pub in_order: bool,
 }
 
-/// Takes a connection over, and gives a stream for its first request. Without `waits` it ends with that.
+/// Takes over a connection, and returns a stream for its first request. Without `reuse_state`, the connection closes
+/// after that request.
 pub fn begin(side: Side, codec: Codec, waits: Option<Waits>, ending: Ending) -> Stream {
     let carrier = Carrier::to_server(side, codec);
     let shared = Arc::clone(carrier.shared());
@@ -116,9 +118,9 @@ pub fn begin(side: Side, codec: Codec, waits: Option<Waits>, ending: Ending) -> 
     stream
 }
 
-/// The connection of a client has ended: nobody needs what only that client may use.
+/// Releases the private connections of a client whose connection has ended.
 pub(crate) fn leave(client: Client) {
-    // A thread that ends has none any more.
+    // A thread that is exiting has none left.
     let _ = UPSTREAMS.try_with(|upstreams| {
         let own = (Some(client), 0, 0)..=(Some(client), u64::MAX, u64::MAX);
         for (_, upstream) in upstreams.borrow().range(own) {
@@ -131,8 +133,8 @@ pub(crate) fn leave(client: Client) {
     });
 }
 
-/// The first result of `look` for the connections that only this client may use and that take another request, the newest
-/// first. `is_login`: those with which it logs in; else those of `http-reuse never`.
+/// The first result of `look` for this client's private connections that accept another request, newest first.
+/// `is_login` selects the authenticated connections; otherwise those of `http-reuse never`.
 pub(crate) fn find_own<T>(
     client: Client,
     is_login: bool,
@@ -154,7 +156,7 @@ pub(crate) fn find_own<T>(
 }
 
 impl Upstream {
-    /// One that carries its first request.
+    /// Registers a connection that carries its first request.
     fn listed(shared: Arc<Mutex<Shared>>, waits: Waits) -> Rc<Self> {
         let (digest, number) = (waits.spec.digest(), BEGUN.replace(BEGUN.get() + 1));
         let upstream = Rc::new(Self { shared, waits, digest, number });
@@ -174,7 +176,7 @@ impl Upstream {
         UPSTREAMS.with_borrow_mut(|all| all.remove(&(client, self.digest, self.number)));
     }
 
-    /// It is free. `None`: nobody needs it any more.
+    /// Marks the connection as idle. `None`: it is no longer needed.
     fn wait(self: &Rc<Self>) -> Option<SharedWaiting> {
         let waits = &self.waits;
         if waits.uses.get() >= waits.most {
@@ -186,8 +188,8 @@ impl Upstream {
         waits.idle.keep_shared(waits.low, waits.high).inspect(|_| self.list(None))
     }
 
-    /// Whether it may wait beside the others of its client, who can have one made for each server and each name in SNI.
-    /// For one on which a server has asked for a login, another one ends.
+    /// Whether the connection may stay idle beside its client's other private ones: a client can cause one for each
+    /// server and SNI name. A connection on which the server has asked for authentication evicts another.
     fn finds_place(&self) -> bool {
         let client = Some(self.waits.client.get());
         let is_private = |it: &Self| lock(&it.shared).private;
@@ -210,12 +212,12 @@ impl Upstream {
         })
     }
 
-    /// Only its last client may use it.
+    /// Whether only the last client may use the connection.
     fn is_own(&self) -> bool {
         self.waits.reuse == Reuse::Never || lock(&self.shared).private
     }
 
-    /// Whether this client may use it now.
+    /// Whether this client may use the connection now.
     fn is_for(&self, visitor: &Visitor) -> bool {
         let (waits, shared) = (&self.waits, lock(&self.shared));
         if waits.uses.get() >= waits.most || !shared.has_room() {
@@ -236,12 +238,12 @@ impl Upstream {
     }
 }
 
-/// A stream of a connection that was made in this way and takes another request.
+/// Opens a stream on a connection that matches `spec` and accepts another request.
 pub(crate) fn join(spec: &ConnectSpec, visitor: &Visitor) -> Option<(Stream, Arc<Connection>)> {
     join_if(spec, visitor, |_| true)
 }
 
-/// As [`join`], of a connection that `fits`.
+/// Like [`join`], but only on a connection that `fits`.
 pub(crate) fn join_if(
     spec: &ConnectSpec,
     visitor: &Visitor,
@@ -256,7 +258,8 @@ pub(crate) fn join_if(
             it.waits.spec == *spec && fits(&it.waits.connection) && it.is_for(visitor)
         };
         let find = |client| listed(client).find(|it| suits(it));
-        // Its own first: it may have logged in there. One that was made for that goes before one that a late 401 has added.
+        // Prefer the client's private connections: it may have authenticated there. One that was opened for that comes
+        // before one that a late 401 has made private.
         let own = listed(Some(visitor.client))
             .filter(|it| it.is_own() && suits(it))
             .min_by_key(|it| it.waits.reuse != Reuse::Never);
@@ -278,7 +281,7 @@ pub(crate) fn join_if(
     Some((Stream::to_server(Arc::clone(&upstream.shared)), Arc::clone(&waits.connection)))
 }
 
-/// Moves what the connection carries, until it is over.
+/// Drives the connection until it ends.
 pub(crate) async fn carry(mut carrier: Carrier, upstream: Option<Rc<Upstream>>, ending: Ending) {
     let mut timer = Timer::default();
     let mut used = clock::now();
@@ -286,13 +289,13 @@ pub(crate) async fn carry(mut carrier: Carrier, upstream: Option<Rc<Upstream>>, 
     let is_left =
         |upstream: &Option<Rc<Upstream>>| upstream.as_ref().is_some_and(|it| it.waits.left.get());
     loop {
-        // It is looked at each second: the server may have gone.
+        // Check every second: the server may have been removed.
         let look = clock::now() + 1000;
         let news = poll_fn(|context| {
             if let Poll::Ready(news) = carrier.poll(context) {
                 return Poll::Ready(Some(news));
             }
-            // It has become free, or is used again.
+            // The connection has become idle, or is in use again.
             let is_news = match carrier.is_used() {
                 true => waiting.is_some(),
                 false => waiting.is_none() || is_left(&upstream),
@@ -320,7 +323,7 @@ pub(crate) async fn carry(mut carrier: Carrier, upstream: Option<Rc<Upstream>>, 
         let may_linger = place.is_some() && !lock(carrier.shared()).is_given_up;
         let patience = if may_linger { ending.patience } else { 0 };
         if ended && used.max(carrier.last()).saturating_add(patience) <= clock::now() {
-            // Or the system would go on keeping what the server does not take.
+            // Otherwise the kernel would keep the data that the server does not read.
             carrier.reset_on_drop();
             break;
         }
@@ -344,8 +347,8 @@ pub(crate) async fn carry(mut carrier: Carrier, upstream: Option<Rc<Upstream>>, 
     }
     let is_given_up = lock(carrier.shared()).is_given_up;
     let mut side = carrier.into_side();
-    // A server that has answered early may still be reading an upload, whose rest a reset would throw away.
-    // But the system must not deliver a request later that was given up.
+    // A server that has responded early may still be reading an upload, whose rest a reset would discard. But the
+    // kernel must not deliver a cancelled request later.
     let under_way = side.stream.options().and_then(|it| sys::accept::unacknowledged(&*it).ok());
     if ending.in_order || under_way.is_none_or(|bytes| bytes > FAREWELL && !is_given_up) {
         let _ = timer.within(clock::now() + 1000, side.stream.close()).await;
@@ -353,13 +356,13 @@ pub(crate) async fn carry(mut carrier: Carrier, upstream: Option<Rc<Upstream>>, 
             see_off(&mut side, &mut timer, ending.patience.min(LAST_PAUSE)).await;
         }
     } else if !side.stream.is_closed_there() {
-        // As with HTTP/1: under load there would be no port left to this server.
+        // As with HTTP/1: without a reset, the ports to this server would run out under load.
         side.stream.reset_on_drop();
     }
 }
 
-/// If the system still has something for the server, waits until that closes, or has taken nothing for `patience`. A
-/// closed socket would answer its next frame with a reset, and throw the rest away.
+/// If the kernel still has data for the server, waits until the server closes, or has read nothing for `timeout`. A
+/// closed socket would respond to the server's next frame with a reset, and discard the rest.
 async fn see_off(side: &mut Side, timer: &mut Timer, patience: Millis) {
     let Some(mut took) = side.last_taken() else { return };
     while clock::now() < took + patience {
@@ -368,7 +371,7 @@ async fn see_off(side: &mut Side, timer: &mut Timer, patience: Millis) {
         if matches!(heard.await, Ok(Ok(0) | Err(_))) {
             return;
         }
-        // A server that talks fast must not keep the thread.
+        // A server that sends fast must not monopolize the thread.
         tokio::task::yield_now().await;
         took = side.last_taken().unwrap_or(took);
     }

@@ -1,5 +1,5 @@
-//! Connections to servers that only one client may use: after a login with the connection itself (NTLM), and with
-//! `http-reuse never`. They belong to the client's connection, so all its streams see the same ones.
+//! Server connections that only one client may use: after connection-based authentication (NTLM), and with
+//! `http-reuse never`. They belong to the client's connection, so all its streams share them.
 
 use std::cell::RefCell;
 use std::rc::{Rc, Weak};
@@ -11,33 +11,33 @@ use crate::pool::connection::{Held, Link};
 use crate::pool::spec::ConnectSpec;
 
 thread_local! {
-    /// The clients of this thread for which something may wait.
+    /// The lists of this thread's clients that may have idle private connections.
     static OCCUPIED: RefCell<Vec<Weak<RefCell<Kept>>>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Closes this thread's connections that their servers closed, or that a reload has not kept: a client may stay for hours,
-/// and never ask for them again. To be called once a second.
+/// Closes this thread's connections that their servers have closed, or that a reload has not kept: a client may stay
+/// for hours without using them again. Call it once a second.
 pub fn purge() {
     OCCUPIED.with_borrow_mut(|clients| {
         clients.retain(|kept| kept.upgrade().is_some_and(|kept| kept.borrow_mut().purge()));
     });
 }
 
-/// See the module. Most clients of HTTP/1 have none, and need no memory for that.
+/// A client's private connections. Most HTTP/1 clients have none, and allocate nothing.
 #[derive(Debug, Default)]
 pub(crate) struct OwnLinks(Option<Rc<RefCell<Kept>>>);
 
-/// Those that wait for a request.
+/// The idle private connections of a client.
 #[derive(Debug, Default)]
 struct Kept {
     /// The oldest first.
     links: Vec<Held>,
-    /// It is in [`OCCUPIED`].
+    /// Whether the list is in [`IDLE_LISTS`].
     is_listed: bool,
 }
 
 impl Kept {
-    /// [`purge`] for this client. `true`: some still wait.
+    /// [`purge`] for this client. `true`: some connections remain.
     fn purge(&mut self) -> bool {
         let is_closed = |link: &Held| {
             link.pool.as_ref().is_some_and(|pool| pool.upgrade().is_none_or(|it| it.is_closed()))
@@ -49,29 +49,29 @@ impl Kept {
 }
 
 impl OwnLinks {
-    /// The same ones, for a stream.
+    /// Another handle to the same connections, for a stream.
     pub(crate) fn share(&mut self) -> Self {
         Self(Some(Rc::clone(self.0.get_or_insert_default())))
     }
 
-    /// None waits.
+    /// Whether there is no idle connection.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.as_ref().is_none_or(|kept| kept.borrow().links.is_empty())
     }
 
-    /// The first result of `look`, which begins with the one that was used last.
+    /// The first result of `select`, starting with the most recently used connection.
     pub(crate) fn find_latest<T>(&self, look: impl FnMut(&Held) -> Option<T>) -> Option<T> {
         self.0.as_ref()?.borrow().links.iter().rev().find_map(look)
     }
 
-    /// The one that was used last of those that were made in this way.
+    /// Takes the most recently used connection that matches `spec`.
     pub(crate) fn take(&self, spec: &ConnectSpec) -> Option<Held> {
         let mut kept = self.0.as_ref()?.borrow_mut();
         let at = kept.links.iter().rposition(|link| link.spec == *spec)?;
         Some(kept.links.remove(at))
     }
 
-    /// Keeps one, and no more than `most` in all.
+    /// Keeps a connection, and closes the oldest ones beyond `max`.
     pub(crate) fn keep(&mut self, link: Held, most: usize) {
         let kept = &*self.0.get_or_insert_default();
         let Kept { links, is_listed } = &mut *kept.borrow_mut();
@@ -84,27 +84,29 @@ impl OwnLinks {
     }
 }
 
-/// After this request and its answer the server may take all that comes over the connection for this client's.
+/// Whether, after this request and response, the server may attribute everything on the connection to this client.
 pub(crate) fn is_login(link: &Link, request: &Head, response: &Head) -> bool {
-    // Streams stay balanced. `link::visitor` has kept such a request from the connections of HTTP/2 that others use.
+    // Streams stay load-balanced. `connect::requester` has kept such a request off the HTTP/2 connections of other
+    // clients.
     !matches!(link.side.stream, Stream::Http2(_)) && logs_in(request)
         || matches!(response.status(), 401 | 407) && is_for_the_connection(response)
 }
 
-/// A client that answers this authenticates its connection, not its requests.
+/// Whether the response's challenge authenticates the connection rather than single requests.
 fn is_for_the_connection(response: &Head) -> bool {
     let name = if response.status() == 401 { "www-authenticate" } else { "proxy-authenticate" };
     response.all(name.as_bytes()).flat_map(http::list::values).any(is_scheme_of_connections)
 }
 
-/// It may authenticate its connection. With Kerberos one request is enough for that, and no server needs to have asked.
+/// Whether the request may authenticate its connection. With Kerberos one request is enough, even without a challenge.
 pub(crate) fn logs_in(request: &Head) -> bool {
     request.fields().any(|(name, value)| {
         matches!(name, b"authorization" | b"proxy-authorization") && is_scheme_of_connections(value)
     })
 }
 
-/// It has the first token of a login, such as a ticket of Kerberos: any server can take that, on any connection.
+/// Whether the request has an initial authentication token, such as a Kerberos ticket, which any server accepts on any
+/// connection.
 pub(crate) fn begins_login(request: &Head) -> bool {
     // Such a token begins with the byte 0x60 (RFC 2743, section 3.1), which is `Y` in Base64.
     let mut values = request.all(b"authorization").chain(request.all(b"proxy-authorization"));

@@ -1,5 +1,4 @@
-//! Which server: the one that the client belongs to, or the one that is chosen; then a slot of it and
-//! a connection, with retries.
+//! Selects a server by persistence or load balancing, then gets a slot and a connection, with retries.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -31,23 +30,23 @@ use crate::txn::{Transaction, local_response};
 /// The longest pause before the same server is tried again.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// What may still be tried for a request.
+/// The retry state of a request.
 #[derive(Debug)]
 pub(crate) struct Attempts {
-    /// So often.
+    /// The retries that are left.
     pub left: u32,
     /// When the wait for a server began.
     pub began: Millis,
-    /// The server that failed last; `true`: another one is to be asked.
+    /// The server that failed last, and whether the next attempt may be redispatched.
     last: Option<(Seat, bool)>,
-    /// The next one is counted as a retry already.
+    /// The next attempt is already counted as a retry.
     is_counted: bool,
-    /// `stick on` and `store-request`: by which keys the client is to be remembered.
+    /// `stick on` and `store-request`: the keys under which the server is to be stored.
     pub keys: Vec<StickKey>,
 }
 
 impl Attempts {
-    /// What is allowed for a new request.
+    /// The state for a new request.
     pub(crate) fn new(txn: &Transaction, back: &ProxyState) -> Self {
         let left = txn.overrides.retries.unwrap_or(back.config.retries);
         Self { left, began: clock::now(), last: None, is_counted: false, keys: Vec::new() }
@@ -68,7 +67,7 @@ pub(crate) struct Dispatch<'a> {
 }
 
 impl Dispatch<'_> {
-    /// Finds out where the client belongs, and what its request asks of the pool.
+    /// Resolves the client's persistence, and returns the criteria for selecting a server.
     pub(crate) fn wish(&mut self) -> SelectionCriteria {
         let by_rule =
             || Affinity::by_rule(self.txn, self.back, PersistRule::of(self.txn, self.back));
@@ -139,7 +138,7 @@ impl Dispatch<'_> {
         }
     }
 
-    /// `dispatch` is for clients that belong to no server, or have left theirs after a failure.
+    /// `dispatch` is for clients without persistence, or that are redispatched after a failure.
     fn fall_back_to_dispatch(&mut self, criteria: &mut SelectionCriteria) {
         if let Some(((_, failed), _)) = self.attempts.last.take_if(|(_, elsewhere)| *elsewhere) {
             count_try(self.back, Some(&failed), |counters| &counters.redispatches);
@@ -194,7 +193,7 @@ impl Dispatch<'_> {
     ) -> Option<Arc<ServerState>> {
         let ((place, server), elsewhere) = self.attempts.last.take()?;
         if !elsewhere {
-            // Its index in the pool is another one if a server was deleted meanwhile.
+            // The server's index has changed if another server was deleted meanwhile.
             criteria.server = self.back.servers.iter().position(|it| it.is(&server));
             return None;
         }
@@ -266,7 +265,7 @@ impl Dispatch<'_> {
             Err(error) => Err(NoLink::from(error).into()),
             Ok(spec) => match self.waiting(server, &spec) {
                 Some(link) => Ok(link),
-                // On the heap: most requests reuse a connection, and hold no room for this.
+                // Box the future: most requests reuse a connection, and should not reserve its size.
                 None => Box::pin(self.open(spec, slot)).await?,
             },
         };
@@ -330,7 +329,7 @@ impl Dispatch<'_> {
         if let Some(slot) = slot.filter(|_| !is_shared) {
             slot.report(Duration::ZERO, true);
         }
-        // Clients mostly choose the name, and another attempt would send the same.
+        // The SNI name mostly comes from the client, and another attempt would send the same.
         if !is_last && !matches!(why, NoLink::Handshake(tls::SNI_MISMATCH, _)) {
             return Ok(());
         }
@@ -380,9 +379,9 @@ impl Dispatch<'_> {
         (clock::now() - self.attempts.began) as i64
     }
 
-    /// Begins one more try of a request that a server has got. That counts as a retry wherever it leads.
+    /// Starts a retry of a request that a server has received. It counts as a retry even if it is redispatched.
     pub(crate) fn repeat(&mut self, slot: Option<&Slot>) {
-        // Log and statistics tell of the last try, which may not get as far.
+        // Logs and statistics describe the last attempt, which may not get as far.
         (self.txn.record.connect, self.txn.record.response) = (-1, -1);
         self.txn.outgoing = None;
         if self.again(slot) {
@@ -391,7 +390,7 @@ impl Dispatch<'_> {
         }
     }
 
-    /// Begins one more try. `true`: another server may be asked.
+    /// Starts another attempt. `true`: it may go to another server.
     fn again(&mut self, slot: Option<&Slot>) -> bool {
         self.attempts.left -= 1;
         self.attempts.is_counted = false;
@@ -400,14 +399,14 @@ impl Dispatch<'_> {
         if !elsewhere {
             count_try(self.back, slot.map(|slot| &**slot.server()), |counters| &counters.retries);
         } else if let Some(served) = &self.txn.served {
-            // It does not end with the sessions of the server that it has left.
+            // The session must not be shut down with those of the server that it has left.
             served.goes_to(self.back, None);
         }
         self.attempts.last = slot.map(|slot| (slot.seat().clone(), elsewhere));
         elsewhere
     }
 
-    /// `option redispatch`: whether the next try may ask another server than the one that failed.
+    /// `option redispatch`: whether the next attempt may go to another server than the one that failed.
     fn may_leave(&self, failed: &Slot) -> bool {
         let affinity = self.affinity.unwrap_or_default();
         if self.back.config.redispatch == 0 || affinity.rule == Some(PersistRule::Force) {
@@ -422,20 +421,20 @@ impl Dispatch<'_> {
             return true;
         }
         let pool = lock(&self.back.pool);
-        // A request that was there only because it was the server's turn need not wait for it.
+        // A request that is not bound to the server by persistence or a hash need not wait for it.
         let any_would_do =
             affinity.server.is_none() && pool.settings().algorithm != Algorithm::Hash;
         any_would_do && pool.usable().0 > 1 || !serves(&pool, failed.seat())
     }
 
-    /// The server that the client belongs to, if this slot is another's: too many wait there, or it went down
+    /// The client's persistent server, if the slot belongs to another: its queue was too long, or it went down
     /// meanwhile.
     fn left_home(&self, slot: &Slot) -> Option<Arc<ServerState>> {
         let (home, _) = (*self.affinity)?.server?;
         self.back.servers.get(home).filter(|home| !slot.server().is(home)).cloned()
     }
 
-    /// A try that might ask another server has got this one.
+    /// Counts a redispatch from `failed` to `server`, or a retry if they are the same.
     fn moved(&mut self, failed: &ServerState, server: &ServerState) {
         let record = &mut self.txn.record;
         record.queue = -1;
@@ -452,7 +451,7 @@ impl Dispatch<'_> {
         }
     }
 
-    /// The request has got a slot. Whether that is where the client belongs decides over its cookie.
+    /// Clears the affinity unless the slot is on the persistent server. That decides whether the cookie is set again.
     fn settle(&mut self, slot: Option<&Slot>) {
         let Some(affinity) = self.affinity.as_mut() else { return };
         affinity.server = affinity.server.filter(|(place, _)| {
@@ -461,8 +460,8 @@ impl Dispatch<'_> {
         });
     }
 
-    /// The server of a connection that only this client may use, if it is to stay there: it logs in with that
-    /// connection, or `option prefer-last-server` is set.
+    /// The server of one of the client's private connections, if the request should stay there: the connection is
+    /// authenticated, or `option prefer-last-server` is set.
     fn last_server(&self) -> Option<usize> {
         let server_of = |spec: &ConnectSpec, is_login: bool| {
             let place = self.back.servers.iter().position(|server| spec.is_of(server))?;
@@ -481,7 +480,7 @@ impl Dispatch<'_> {
         find(true).or_else(|| self.back.config.options.prefer_last_server.then(|| find(false))?)
     }
 
-    /// A connection that waits for a request such as this one: the client's own, or one that is shared.
+    /// Takes an idle connection that matches `spec`: a private one, or else a shared one.
     fn waiting(&mut self, server: Option<&Arc<ServerState>>, spec: &ConnectSpec) -> Option<Held> {
         let own = self.own.take(spec).and_then(|mut link| link.is_alive().then_some(link));
         let mut link = match (own, server) {
@@ -492,7 +491,7 @@ impl Dispatch<'_> {
             _ => return None,
         };
         link.reused = true;
-        // If this request is given up, the system must not deliver it later.
+        // If this request is cancelled, the kernel must not deliver it later.
         link.has_uploaded = false;
         if let Some(server) = server {
             count(&server.counters.reuses);
@@ -502,10 +501,10 @@ impl Dispatch<'_> {
     }
 }
 
-/// The server at this place of the pool keeps a client that has its own connection to it.
+/// Whether a client with a private connection to the server at this pool index may stay there.
 fn may_stay(back: &ProxyState, pool: &Servers, place: usize, logs_in: bool) -> bool {
     let Some(member) = pool.member(place) else { return false };
-    // A reload may have made it a backup. Only a login is worth staying there.
+    // A reload may have made the server a backup. Only an authenticated connection is worth staying for.
     let is_in_reserve = member.backup && pool.usable().0 > 0 && !logs_in;
     let usable = member.usable == Usable::Yes && member.weight > 0 && !is_in_reserve;
     let free = pool.limit(place).is_none_or(|limit| pool.served(place) < limit);

@@ -1,5 +1,5 @@
-//! What a connection to a server is made with. One that waits may serve a request only if it was made
-//! with all that the request asks for.
+//! Builds the parameters of a server connection. An idle connection may serve a request only if its parameters match
+//! the request's.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -23,11 +23,11 @@ use crate::state::{ProxyState, ServerState};
 use crate::txn::Transaction;
 
 impl ConnectSpec {
-    /// What this request asks for. Without a server it leads to where `dispatch` says, or to the
-    /// address that the client asked.
+    /// The parameters for this request. Without a server, the destination is the `dispatch` address, or the address
+    /// that the client connected to.
     ///
     /// # Errors
-    /// Nobody knows yet where the server is, or TLS cannot be spoken with it.
+    /// The server has no address yet, or its TLS settings are unusable.
     pub(crate) fn new(
         txn: &Transaction,
         back: &ProxyState,
@@ -71,7 +71,7 @@ impl ConnectSpec {
         let own = server.and_then(|server| server.config.source.as_ref());
         if let Some(source) = own.or(back.config.source.as_ref()) {
             let is_six = matches!(spec.to, To::Ip(SocketAddr::V6(_)));
-            // For a client without an address.
+            // The fallback for a client without an address.
             let ours = source.address.map(|ours| match is_six {
                 _ if ours.is_ipv6() == is_six => SocketAddr::new(ours.ip(), 0),
                 true => SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0)),
@@ -94,9 +94,10 @@ impl ConnectSpec {
             let sni = settings.and_then(|tls| tls.sni.as_ref()).or(host);
             spec.name = sni.and_then(|sni| match sni.eval(&txn.plain()) {
                 Found::Value(value) => {
-                    // What is no text is a name all the same: one that no server has.
+                    // Invalid UTF-8 still yields a name, but one that matches no server.
                     let mut name = String::from_utf8_lossy(&value.into_bytes()).into_owned();
-                    // `Host` may have a port. The TLS library would send no name at all, and servers go by the host.
+                    // `Host` may include a port, with which the TLS library would send no SNI at all. Servers use only
+                    // the host.
                     if let Some((host, port)) = name.split_once(':')
                         && port.parse::<u16>().is_ok()
                         && settings.is_some_and(|tls| tls.verify == Verify::None)
@@ -125,8 +126,7 @@ impl ConnectSpec {
         Ok(spec)
     }
 
-    /// `proto`, `alpn` and `ws`: which version of HTTP is spoken. A server may speak another one where it is
-    /// to become a WebSocket.
+    /// Chooses the HTTP version by `proto`, `alpn` and `ws`. A WebSocket upgrade may use another version.
     fn agree(&mut self, txn: &Transaction, server: &Server) {
         if server.protocol.is_none() && server.tls.is_none() && server.websocket.is_none() {
             return;
@@ -157,14 +157,14 @@ impl ConnectSpec {
         }
     }
 
-    /// It leads to this server.
+    /// Whether the connection goes to this server.
     pub(crate) fn is_of(&self, server: &ServerState) -> bool {
         self.owner == owner(server)
     }
 }
 
-/// `namespace`; `*` is the one that the client's PROXY header names, if the configuration has it too: who sends
-/// the header chooses among those, and no file.
+/// `namespace`. `*` means the one in the client's PROXY header, but only if the configuration names it too: the sender
+/// must not choose an arbitrary file.
 fn namespace(txn: &Transaction, server: &ServerState) -> Option<String> {
     match server.config.namespace.as_deref()? {
         "*" => {
@@ -175,12 +175,12 @@ fn namespace(txn: &Transaction, server: &ServerState) -> Option<String> {
     }
 }
 
-/// What connections know their server by. It stays over a reload if those that wait there do.
+/// The identity of a server for its connections. It survives a reload if the idle connections do.
 fn owner(server: &ServerState) -> usize {
     Arc::as_ptr(&server.idle).addr()
 }
 
-/// Where a server is for this client.
+/// The address of the server for this client.
 fn place(
     txn: &Transaction,
     server: Option<&ServerState>,
@@ -196,18 +196,18 @@ fn place(
         (_, Some(now)) if now.ip().is_unspecified() => asked.ok_or_else(missing)?.ip(),
         (_, Some(now)) => now.ip(),
         (Host::Ip(ip), None) => *ip,
-        // Only for `dispatch`. Where a server was at the start, another machine may be by now.
+        // Only for `dispatch`. A server's address from startup may belong to another machine by now.
         (Host::Name(_, Some(ip)), None) if server.is_none() => *ip,
         _ => return Err(missing()),
     };
     let port = match address.port {
         Port::Fixed(port) => now.map_or(port, |now| now.port()),
-        // Records of DNS may have one.
+        // DNS records may provide a port.
         Port::Offset(_) => now.map_or(0, |now| now.port()),
     };
     let offset = if let Port::Offset(offset) = address.port { offset } else { 0 };
     let port = match port {
-        // The one that the client asked, and so much more.
+        // The port that the client connected to, plus the offset.
         0 => u16::try_from(i32::from(asked.ok_or_else(missing)?.port()) + offset)
             .map_err(|_| missing())?,
         port => port,
@@ -215,7 +215,7 @@ fn place(
     Ok(SocketAddr::new(ip, port))
 }
 
-/// `usesrc`. `is_six`: the server has an address of IPv6.
+/// The source address for `usesrc`. `is_ipv6`: the server has an IPv6 address.
 fn from_client(txn: &Transaction, how: &UseSource, is_six: bool) -> Option<SocketAddr> {
     match how {
         UseSource::Client => txn.client.source,
@@ -227,7 +227,7 @@ fn from_client(txn: &Transaction, how: &UseSource, is_six: bool) -> Option<Socke
     }
 }
 
-/// `usesrc hdr_ip(name, place)`: counted from the first (1) or the last (−1) value.
+/// `usesrc hdr_ip(name, occurrence)`: counted from the first (1) or the last (−1) value.
 fn header_address(txn: &Transaction, name: &str, place: i32) -> Option<SocketAddr> {
     let values: Vec<_> = txn
         .request
@@ -261,7 +261,7 @@ pub fn proxy_values(txn: &Transaction, protocol: &ProxyProtocol) -> io::Result<V
     Ok(values)
 }
 
-/// The PROXY header that tells a server of this client.
+/// The PROXY header that describes this client to a server.
 fn header(txn: &Transaction, protocol: &ProxyProtocol) -> io::Result<Vec<u8>> {
     let values = proxy_values(txn, protocol)?;
     let wants = |option: &str| protocol.options.iter().any(|it| it == option);
@@ -285,7 +285,7 @@ fn header(txn: &Transaction, protocol: &ProxyProtocol) -> io::Result<Vec<u8>> {
         signature: ours.as_ref().filter(|_| wants("cert-sig")).map(|it| it.signature),
         cipher: tls.filter(|_| wants("ssl-cipher")).map(|tls| &*tls.cipher),
     };
-    // What a proxy before us has heard goes first.
+    // The name from an incoming PROXY header takes precedence over SNI.
     let heard = txn.client.origin.as_ref().and_then(|origin| origin.authority.as_deref());
     let authority = heard.or_else(|| Some(tls?.sni.as_ref()?.as_bytes()));
     let info = ClientInfo {

@@ -1,4 +1,4 @@
-//! What `stick` rules write into their tables: by which keys a client is known, and which server it has got.
+//! What `stick` rules store in their tables: the keys of a client, and its server.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::txn::conditions::{Received, applies};
 /// A key, and the table that it is for.
 pub(crate) type StickKey = (Arc<balance::stick::Table>, balance::stick::Key);
 
-/// `stick store-response`: by which keys the client is to be remembered.
+/// `stick store-response`: the keys under which the server is to be stored.
 pub(crate) fn stick_keys(
     txn: &Transaction,
     back: &ProxyState,
@@ -32,7 +32,7 @@ pub(crate) fn stick_keys(
     keys
 }
 
-/// Remembers that the client with these keys belongs to its server.
+/// Stores the request's server under these keys.
 pub(crate) fn remember(txn: &Transaction, keys: Vec<StickKey>) {
     let Some(server) = txn.server.as_ref().filter(|server| !server.config.non_stick) else {
         return;
@@ -44,7 +44,7 @@ pub(crate) fn remember(txn: &Transaction, keys: Vec<StickKey>) {
     }
 }
 
-/// What a table with `srvkey addr` knows a server by, if that has an address.
+/// The server's key in a table with `srvkey addr`, if it has an address.
 pub(crate) fn address_in(table: &balance::stick::Table, server: &ServerState) -> Option<Arc<str>> {
     let address = || server.address();
     let address = table.settings().by_address.then(address).flatten()?;

@@ -2,7 +2,7 @@ use std::io::Write as _;
 
 use super::*;
 
-/// Runs a test on a thread that has an outbox, with a connection whose peer has just asked something.
+/// Runs a test on a thread that has an outbox, with a connection whose peer has just sent a request.
 fn with_pair(test: impl AsyncFnOnce(Tcp, std::net::TcpStream)) {
     crate::runtime::runtime().unwrap().block_on(async {
         tokio::task::spawn_local(deliver());
@@ -29,7 +29,7 @@ async fn read(ours: &mut Tcp) -> io::Result<usize> {
     Ok(buffer.filled().len())
 }
 
-/// As a thread does that has written to somebody else before.
+/// Writes as a busy thread does.
 async fn write(ours: &mut Tcp, bytes: &[u8]) -> io::Result<usize> {
     BUSY.set(true);
     poll_fn(|context| ours.poll_write(context, &[IoSlice::new(bytes)])).await
@@ -39,17 +39,17 @@ fn waits(ours: &Tcp) -> bool {
     lock(&ours.shared.unsent).bytes.is_some()
 }
 
-/// Fills the system's buffers unnoticed by the event loop, and returns with how much.
+/// Fills the kernel's buffers without the event loop noticing, and returns the number of bytes.
 fn fill(ours: &Tcp) -> usize {
     let socket = ours.socket();
     socket.set_send_buffer_size(65536).unwrap();
     let filled = std::iter::from_fn(|| socket.send(&[0; 65536]).ok()).sum();
-    // What the peer's system still acknowledges makes no room then.
+    // Late acknowledgements from the peer must not make room.
     socket.set_send_buffer_size(1).unwrap();
     filled
 }
 
-/// All that comes until the end, while the event loop runs.
+/// Reads to the end of the stream, while the event loop runs.
 async fn all(mut peer: std::net::TcpStream) -> Vec<u8> {
     #[expect(clippy::disallowed_methods, reason = "a test may panic")]
     let reading = tokio::task::spawn_blocking(move || {

@@ -1,5 +1,5 @@
-//! A connection of TCP that is not in the event loop yet. Many end before they have to wait for anything, which saves the
-//! system calls to enter and to leave it.
+//! A TCP connection that is not registered with the event loop yet. Many close before they ever block, which saves the
+//! system calls to register and deregister them.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::net::TcpStream;
@@ -7,10 +7,10 @@ use std::net::TcpStream;
 use nix::libc::{MSG_MORE, MSG_NOSIGNAL};
 use socket2::SockRef;
 
-/// After so many reads and writes the event loop sees to it that others have a turn too.
+/// After this many reads and writes the socket joins the event loop, so that other tasks get to run.
 const ATTEMPTS: u8 = 16;
 
-/// One that was just accepted and does not block.
+/// A newly accepted, non-blocking connection.
 #[derive(Debug)]
 pub(super) struct Fresh {
     pub(super) stream: TcpStream,
@@ -19,7 +19,7 @@ pub(super) struct Fresh {
 }
 
 impl Fresh {
-    /// Reads or writes. `None`: it is time for the event loop.
+    /// Reads or writes. `None`: the socket must be registered with the event loop.
     pub(super) fn attempt<T>(
         &mut self,
         mut what: impl FnMut(&mut Self) -> io::Result<T>,
@@ -35,7 +35,7 @@ impl Fresh {
         None
     }
 
-    /// As `TCP_CORK`, without a system call of its own.
+    /// Acts like `TCP_CORK`, without a system call.
     pub(super) fn cork(&mut self) {
         self.is_corked = true;
     }

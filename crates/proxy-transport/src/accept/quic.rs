@@ -1,4 +1,4 @@
-//! The socket of an address: it takes datagrams for all connections, and begins new ones.
+//! A QUIC listener. It receives the datagrams of all connections on an address, and accepts new connections.
 
 mod keys;
 
@@ -36,13 +36,13 @@ use crate::tls::Secured;
 use crate::tls::quic::{Crypto, VERSION};
 use crate::transport::Stream;
 
-/// Datagrams of a connection that wait for its thread; more are lost.
+/// The most datagrams queued for a connection's thread; further ones are dropped.
 const WAITING: usize = 4096;
-/// Datagrams, or rows of equally long ones, that the system gives at once.
+/// How many datagrams, or GRO groups of them, one system call receives.
 const BATCH: usize = 8;
-/// No row is longer.
+/// The maximum length of a GRO group.
 const LONGEST: usize = 65536;
-/// Streams by which a client speaks of the connection. Three are known.
+/// How many unidirectional streams a client may open. HTTP/3 defines three.
 const OTHERS: u8 = 16;
 
 thread_local! {
@@ -50,13 +50,14 @@ thread_local! {
     static ROOM: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
-/// So long a new socket tells nobody that his connection is gone: it may be that of a process that is about to go.
+/// A new socket sends no stateless resets for this long: an unknown connection may belong to a process that is about to
+/// exit.
 const OVERLAP: Duration = Duration::from_secs(3);
 
-/// Tells a socket that nobody listens at its address any more.
+/// Notifies a listener that it must close.
 pub type Closing = Rc<Notify>;
 
-/// Takes datagrams from one socket until that is told to close, and then hears those who are being served.
+/// Receives datagrams on a socket until `closing` is notified, then serves the remaining connections until they end.
 pub async fn receive(shared: Current, closing: Closing) {
     let begin = || {
         let gate = Gate::new(UdpSocket::from(shared().socket().try_clone()?))?;
@@ -73,7 +74,7 @@ pub async fn receive(shared: Current, closing: Closing) {
     let mut socket = Socket::new(shared, &context, gate, sender);
     drop(context);
     socket.serve(&waiting, &mut told, &closing).await;
-    // Whoever listens there now is to get all that is not for our clients.
+    // The next listener on this address must get all datagrams that are not from our clients.
     drop(waiting);
     let ways = socket.part();
     while !ways.borrow().paths.is_empty()
@@ -83,7 +84,7 @@ pub async fn receive(shared: Current, closing: Closing) {
     }
 }
 
-/// To wait for what comes through a gate.
+/// Registers the socket with the event loop.
 fn listen_at(gate: &Gate) -> io::Result<Readable> {
     Readable::new(&gate.socket)
 }
@@ -106,13 +107,13 @@ fn read(waiting: &Readable, gate: &Gate, mut take: impl FnMut(&RecvMeta, &[u8]))
     })
 }
 
-/// The way to a connection.
+/// The channel to a connection.
 struct Path {
     sender: mpsc::UnboundedSender<Message>,
     waiting: Arc<AtomicUsize>,
-    /// Where the client is, and which of our addresses it asks.
+    /// The client's address, and the local address that it sends to.
     ends: (SocketAddr, Option<IpAddr>),
-    /// Who reads the connection's own socket.
+    /// The task that reads the connection's dedicated socket.
     reader: Option<AbortHandle>,
 }
 
@@ -124,17 +125,17 @@ impl Drop for Path {
     }
 }
 
-/// The ways to all connections of an address.
+/// Routes datagrams to the connections of one address.
 struct Ways {
     endpoint: Endpoint,
     paths: HashMap<ConnectionHandle, Path>,
     out: Vec<u8>,
-    /// From when on clients are told that their connection is gone. `None`: it may be one of who has taken our place.
+    /// When stateless resets start. `None`: never, because an unknown connection may belong to the next process.
     resets_from: Option<Instant>,
 }
 
 impl Ways {
-    /// A connection says something.
+    /// Handles an event from a connection.
     fn hear(&mut self, (handle, event): Told) {
         if event.is_drained() {
             self.paths.remove(&handle);
@@ -153,7 +154,7 @@ impl Ways {
         }
     }
 
-    /// Takes a datagram; returns whoever wants to begin a connection.
+    /// Routes a datagram. Returns the connection attempt if it starts one.
     fn take(&mut self, gate: &Gate, meta: &RecvMeta, datagram: &[u8]) -> Option<Incoming> {
         self.out.clear();
         let ecn = meta.ecn.and_then(|ecn| EcnCodepoint::from_bits(ecn as u8));
@@ -168,7 +169,7 @@ impl Ways {
                 self.pass(handle, event);
             }
             DatagramEvent::NewConnection(incoming) => return Some(incoming),
-            // All other answers have a long header.
+            // A stateless reset. All other responses have a long header.
             DatagramEvent::Response(_)
                 if self.out.first().is_some_and(|first| *first < 0x80)
                     && self.resets_from.is_none_or(|from| now < from) => {}
@@ -178,14 +179,14 @@ impl Ways {
     }
 }
 
-/// Takes datagrams of one client from the socket of its connection.
+/// Receives one client's datagrams on its dedicated socket.
 async fn read_own(ways: Rc<RefCell<Ways>>, waiting: Readable, gate: Arc<Gate>) {
     while waiting.readable().await.is_ok() {
         read(&waiting, &gate, |meta, bytes| {
             let mut ways = ways.borrow_mut();
             for datagram in bytes.chunks(meta.stride.max(1)) {
                 if let Some(incoming) = ways.take(&gate, meta, datagram) {
-                    // It asks again, and may find who has taken our place.
+                    // The client retransmits, and may reach the next process.
                     ways.endpoint.ignore(incoming);
                 }
             }
@@ -196,7 +197,7 @@ async fn read_own(ways: Rc<RefCell<Ways>>, waiting: Readable, gate: Arc<Gate>) {
 
 struct Socket {
     shared: Current,
-    /// What `config` was made for. Clients may stay away for long: it is not to keep a former configuration.
+    /// The frontend that `config` was built for. Weak, so that an idle listener does not keep an old generation alive.
     context: Weak<dyn Frontend>,
     config: Option<Arc<ServerConfig>>,
     keys: Keys,
@@ -206,7 +207,7 @@ struct Socket {
     sender: mpsc::UnboundedSender<Told>,
 }
 
-/// What clients of this line get.
+/// The QUIC settings of this `bind` line.
 fn config(context: &dyn Frontend) -> Option<Arc<ServerConfig>> {
     let bind = &context.bind_state().bind;
     let (global, own) = (&context.config().global, bind.quic.unwrap_or_default());
@@ -217,7 +218,7 @@ fn config(context: &dyn Frontend) -> Option<Arc<ServerConfig>> {
     };
     let number = |value: usize| VarInt::from_u32(value.min(u32::MAX as usize) as u32);
     let all = Window::new(tune).size();
-    // 0 is no limit (RFC 9000, section 18.2); for the library every first packet would be too old.
+    // 0 means no limit (RFC 9000, section 18.2), but quinn would treat every Initial packet as expired.
     let idle = quic.idle.as_millis() as usize;
     let idle = (idle > 0).then(|| IdleTimeout::from(number(idle)));
     let mut transport = TransportConfig::default();
@@ -236,8 +237,8 @@ fn config(context: &dyn Frontend) -> Option<Arc<ServerConfig>> {
     Some(Arc::new(config))
 }
 
-/// How often a client that waits gets a ping, with this `max-idle-timeout`. The client has a limit of its own, usually
-/// 30 s, and the shorter one counts.
+/// How often a waiting client is pinged, given `max-idle-timeout`. The client has its own limit, usually 30 s, and the
+/// shorter one applies.
 fn rhythm(idle: Duration) -> Duration {
     let theirs = Duration::from_secs(30);
     let shorter = if idle.is_zero() { theirs } else { idle.min(theirs) };
@@ -265,7 +266,7 @@ impl Socket {
         Self { shared, context, config, keys, gate, handshakes: Arc::default(), ways, sender }
     }
 
-    /// What counts now.
+    /// Switches to the active generation's settings, and returns its frontend.
     fn renew(&mut self) -> Rc<dyn Frontend> {
         let context = (self.shared)();
         if !std::ptr::addr_eq(Rc::as_ptr(&context), self.context.as_ptr()) {
@@ -277,7 +278,7 @@ impl Socket {
         context
     }
 
-    /// Takes datagrams until others may listen at the address.
+    /// Receives datagrams until the listener must close.
     async fn serve(
         &mut self,
         waiting: &Readable,
@@ -298,7 +299,7 @@ impl Socket {
                 }
                 () = &mut end => return,
             }
-            // After a failover the first datagrams are of connections that are gone.
+            // After a failover the first datagrams belong to connections that no longer exist.
             self.renew();
             for _ in 0..8 {
                 if !read(waiting, &gate, |meta, bytes| self.take(meta, bytes)) {
@@ -309,7 +310,7 @@ impl Socket {
         }
     }
 
-    /// Takes datagrams that came together from one client.
+    /// Handles a group of datagrams from one client.
     fn take(&mut self, meta: &RecvMeta, bytes: &[u8]) {
         if is_privileged(meta.addr)
             && (self.shared)().config().global.tune.quic.rejects_privileged_ports
@@ -323,10 +324,10 @@ impl Socket {
         }
     }
 
-    /// Gives each connection a socket of its own, and closes this one. Connections that can have none end.
+    /// Gives each connection a dedicated socket, and closes this one. A connection that cannot get one is closed.
     fn part(self) -> Rc<RefCell<Ways>> {
         let Self { gate, mut ways, shared, .. } = self;
-        // Until it is connected, such a socket gets datagrams of anybody.
+        // Until it is connected, a dedicated socket receives datagrams from any client.
         ways.resets_from = None;
         let context = shared();
         let namespace = context.bind_state().bind.network.namespace.as_deref();
@@ -353,7 +354,7 @@ impl Socket {
 
     fn begin(&mut self, incoming: Incoming) {
         let context = self.renew();
-        // Nobody waits in a queue: who gets no answer asks again.
+        // There is no accept queue: a client that gets no response retransmits.
         let room = context.free_places();
         if room == 0 {
             context.tell_limit("get no response");
@@ -376,7 +377,7 @@ impl Socket {
                 return;
             }
         };
-        // Whoever is nobody must not take the room of the others.
+        // Clients with unvalidated addresses must not use up the slots of the others.
         let most = tune.quic.retry.min(room / 2);
         let crowded = self.handshakes.load(Ordering::Relaxed) >= most;
         let proof = must_prove || crowded || bind.quic.is_some_and(|quic| quic.proof);
@@ -388,7 +389,7 @@ impl Socket {
         }
         let (sender, messages) = mpsc::unbounded_channel();
         let Some(entry) = Entry::new(&sender) else {
-            // It asks again, and may find who has taken our place.
+            // The client retransmits, and may reach the next process.
             return self.ways.endpoint.ignore(incoming);
         };
         let handshake = Handshake::begin(&self.handshakes);

@@ -1,5 +1,5 @@
-//! `mode udp`: datagrams from clients. What one client's address and port exchange with us is a session, which
-//! goes the way of a connection: rules, server, log line. It ends when nobody says anything for long enough.
+//! The listener of `mode udp`. The datagrams of one client address and port form a session, which is handled like a
+//! connection: rules, server, log line. It ends after an idle timeout.
 
 use std::collections::HashMap;
 use std::io::{self, IoSliceMut};
@@ -17,14 +17,14 @@ use super::Current;
 use crate::listen::{dedicated, persist};
 use crate::transport::Stream;
 
-/// No datagram is longer.
+/// The maximum length of a datagram.
 const LONGEST: usize = 65536;
-/// Sessions that have ended are forgotten when there are so many, and again when there are twice as many.
+/// Ended flows are removed when the table reaches this size, and again whenever it has doubled.
 const MANY: usize = 1024;
-/// A session that nobody listens for any more goes on without an answer for no longer than this.
+/// After its listener has closed, a flow continues at most this long without a response.
 const UNANSWERED: Millis = 10_000;
 
-/// Takes datagrams from one socket until the task is ended.
+/// Receives datagrams on one socket until the task is aborted.
 pub async fn receive(shared: Current) {
     let begin = || {
         let context = shared();
@@ -43,7 +43,7 @@ pub async fn receive(shared: Current) {
             if waiting.readable().await.is_err() {
                 return;
             }
-            // An error belongs to one datagram.
+            // An error affects only one datagram.
             let came = waiting.try_read(|| read(&talks.socket, &mut room));
             if let Ok((length @ 1.., Some(client), asked)) = came {
                 talks.pass(&shared, &room[..length], (client, asked));
@@ -82,17 +82,17 @@ fn read(
     Ok((came.bytes, client, asked))
 }
 
-/// The sessions of one socket.
+/// The flows of one socket.
 struct Talks {
     socket: Arc<UdpSocket>,
-    /// Where it is.
+    /// The socket's network namespace.
     namespace: Option<String>,
     all: HashMap<Origin, Path>,
     many: usize,
 }
 
 impl Talks {
-    /// Gives a datagram to the session that it belongs to, or begins one.
+    /// Passes a datagram to its flow, or starts a new one.
     fn pass(&mut self, shared: &Current, datagram: &[u8], origin: Origin) {
         if let Some(talk) = self.all.get(&origin)
             && !talk.is_closed()
@@ -100,7 +100,7 @@ impl Talks {
             return talk.send(datagram);
         }
         let context = shared();
-        // Nobody waits in a queue: who gets no answer asks again.
+        // There is no accept queue: a client that gets no response retransmits.
         if context.free_places() == 0 {
             return context.tell_limit("get no response");
         }
@@ -122,8 +122,8 @@ impl Talks {
     }
 }
 
-/// Who listens no more lets sessions go on, as those of streams do: each gets a socket of its own, which the system
-/// prefers for what that client sends, even if other sockets listen on the address.
+/// Flows outlive their listener, as TCP connections do. Each gets a dedicated socket, which the kernel prefers for that
+/// client's datagrams even if other sockets listen on the address.
 impl Drop for Talks {
     fn drop(&mut self) {
         let open = self.all.iter().filter(|(_, talk)| !talk.is_closed());

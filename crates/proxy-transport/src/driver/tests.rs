@@ -12,7 +12,7 @@ use super::*;
 use crate::mux::User;
 use crate::transport;
 
-/// What a script says, in records of its output.
+/// Wraps a script's output in FastCGI records.
 fn output(text: &[u8]) -> Vec<u8> {
     let record = |part: &[u8]| {
         let [high, low] = (part.len() as u16).to_be_bytes();
@@ -41,7 +41,7 @@ fn a_long_answer_of_a_script_goes_on_as_soon_as_there_is_room() {
         stream.begin_script(b"", false, Framing::None);
         let mut heard = 0;
         let reading = std::future::poll_fn(|context| {
-            // Nobody else looks after the connection than who is woken for it.
+            // The driver is polled only when its waker fires.
             let _ = carrier.poll(context);
             let mut room = [0; 20_000];
             while heard < LENGTH {
@@ -125,7 +125,7 @@ fn a_client_that_has_closed_gets_an_answer_that_just_fits_into_its_window() {
 #[test]
 fn interim_heads_do_not_pile_up_for_a_client_that_takes_nothing() {
     let (carrier, mut stream) = asked();
-    // Whether one more is put on its way.
+    // Returns whether one more was queued.
     let mut tell = || {
         let waiting = || lock(&carrier.shared).connection.output().len();
         let before = waiting();

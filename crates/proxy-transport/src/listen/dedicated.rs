@@ -16,8 +16,8 @@ type Delegate = Box<dyn Fn(&Request) -> io::Result<UdpSocket> + Send + Sync>;
 
 static DELEGATE: OnceLock<Delegate> = OnceLock::new();
 
-/// Sets the way to a process that can [`bind`] for this one. Only the user who has bound an address can share it, and
-/// the port may be a privileged one.
+/// Sets the function that asks another process to [`bind`] for this one. Only the user who has bound an address can
+/// share it, and the port may be privileged.
 pub fn delegate(to: Delegate) {
     let _ = DELEGATE.set(to);
 }

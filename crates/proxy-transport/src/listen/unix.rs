@@ -1,4 +1,4 @@
-//! The files of listening unix sockets: their place, their owner and their mode.
+//! The files of listening Unix sockets: their path, owner and mode.
 
 use std::fs::{self, Metadata};
 use std::io;
@@ -10,7 +10,7 @@ use haproxy_cfg::model::bind::{Bind, Permissions};
 use socket2::{Domain, SockAddr, Socket, Type};
 use sys::fsafe::set_socket_access;
 
-/// Binds a socket beside its place. It is moved there later, so that clients always find one that answers.
+/// Binds a socket to a temporary path. It is renamed later, so that clients always find a listening socket.
 pub(super) fn open(bind: &Bind, path: &Path, backlog: i32) -> io::Result<(Socket, Beside)> {
     let (socket, beside) = Beside::bind(path)?;
     let (mode, uid, gid) = bind.permissions;
@@ -18,14 +18,15 @@ pub(super) fn open(bind: &Bind, path: &Path, backlog: i32) -> io::Result<(Socket
     Ok((super::listening(socket, backlog)?, beside))
 }
 
-/// Whether the file leads to a socket. A process that has ended leaves one that does not.
+/// Whether a socket is bound to the file. A process that has exited leaves a stale file.
 pub fn is_bound(path: &Path) -> bool {
-    // A socket of streams refuses one of datagrams with another error, and sees no client.
+    // A live stream socket refuses a datagram socket with a different error, and sees no client.
     let tried = UnixDatagram::unbound().and_then(|socket| socket.connect(path));
     path.exists() && !tried.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
-/// Gives the file of an open socket what has changed in its line. The rest stays: an administrator may have set it.
+/// Applies the settings that have changed in a line to its socket file. The others stay, because an administrator may
+/// have set them.
 pub(super) fn change_permissions(
     path: &Path,
     old: Permissions,
@@ -35,7 +36,7 @@ pub(super) fn change_permissions(
         return Ok(());
     }
     let changed = |old: Option<u32>, new: Option<u32>, of: fn(&Metadata) -> u32| match (old, new) {
-        // Where the line has become silent, the umask and the folder decide: a new file tells how.
+        // The setting was removed, so the umask and the directory decide. A new file shows the result.
         (Some(_), None) => {
             let (_socket, beside) = Beside::bind(path)?;
             fs::symlink_metadata(&beside.file).map(|usual| Some(of(&usual)))
@@ -48,7 +49,7 @@ pub(super) fn change_permissions(
     set_socket_access(path, mode, uid, gid)
 }
 
-/// The file of a new socket, beside its place. It is removed unless it was moved.
+/// The file of a new socket, next to its final path. It is removed on drop unless it was installed.
 pub(super) struct Beside {
     file: PathBuf,
     place: PathBuf,
@@ -66,10 +67,11 @@ impl Beside {
         Ok((socket, beside))
     }
 
-    /// From now on clients find this socket, and no longer the one that was there.
+    /// Renames the file to its final path, so that clients reach this socket instead of the previous one.
     pub(super) fn move_in(self) -> io::Result<()> {
         match fs::rename(&self.file, &self.place) {
-            // Lines with the same place share this file too: it is the socket of the last, and was moved for the first.
+            // Lines with the same path share this file too. It holds the last line's socket, and was renamed for the
+            // first.
             Err(error) if error.kind() == io::ErrorKind::NotFound && self.place.exists() => Ok(()),
             moved => moved,
         }

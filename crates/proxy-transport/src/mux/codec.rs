@@ -1,5 +1,5 @@
-//! What is spoken over a connection that carries streams: HTTP/2, HTTP/3, or FastCGI with an application. All are
-//! used in the same way; what one of them lacks, it answers with nothing.
+//! The protocol of a multiplexed connection: HTTP/2, HTTP/3 or FastCGI. All have the same interface; an operation that
+//! a protocol lacks does nothing.
 
 use std::sync::Arc;
 
@@ -21,14 +21,14 @@ use crate::mux::http3::Client;
 pub enum Codec {
     /// HTTP/2
     Http2(h2::Connection<User>),
-    /// FastCGI, and who hears what scripts write for the log.
+    /// FastCGI, and the receiver of the scripts' standard error.
     FastCgi(fcgi::Connection<User>, Option<Arc<dyn Stderr>>),
-    /// HTTP/3, which moves its datagrams itself.
+    /// HTTP/3, which sends and receives its datagrams itself.
     #[cfg(feature = "http3")]
     Http3(Box<Client>),
 }
 
-/// Methods that all have.
+/// Delegates methods that all protocols have.
 macro_rules! all {
     ($($name:ident(&mut self $(, $arg:ident: $type:ty)*) $(-> $result:ty)?;)*) => {
         $(pub(crate) fn $name(&mut self $(, $arg: $type)*) $(-> $result)? {
@@ -58,7 +58,7 @@ impl Codec {
         Self::Http2(h2::Connection::new(Role::Client, settings))
     }
 
-    /// It carries one request after the other.
+    /// Whether the connection carries only one request at a time.
     pub fn is_exclusive(&self) -> bool {
         matches!(self, Self::FastCgi(it, _) if it.is_exclusive())
     }
@@ -72,7 +72,7 @@ impl Codec {
         room_for_streams(&self) -> usize;
     }
 
-    /// There may be something to send.
+    /// Whether there may be output to send.
     pub(super) fn speaks(&self) -> bool {
         match self {
             #[cfg(feature = "http3")]
@@ -81,7 +81,7 @@ impl Codec {
         }
     }
 
-    /// Something waits to be sent that the other side does not take.
+    /// Whether output waits because the peer does not read.
     pub(crate) fn is_stuck(&mut self) -> bool {
         match self {
             #[cfg(feature = "http3")]
@@ -102,7 +102,7 @@ impl Codec {
         leave(&mut self, id: u32);
     }
 
-    /// How many bytes of data may be sent now, by who has `length` of them. `None`: the other side wants no more.
+    /// How many bytes of data a sender that has `length` of them may send now. `None`: the peer wants no more.
     pub(super) fn room(&mut self, id: u32, length: usize) -> Option<usize> {
         match self {
             Self::Http2(it) => it.room_for(id, length),
@@ -112,7 +112,7 @@ impl Codec {
         }
     }
 
-    /// Tells who has news, in the order in which it came; `true`: the stream was broken off.
+    /// Calls `notify` for each stream that has changed, in order. Its flag is `true` if the stream was reset.
     pub(super) fn tell_changed(&mut self, mut tell: impl FnMut(&mut User, bool)) {
         match self {
             Self::Http2(it) => it.tell_changed(tell),
@@ -128,7 +128,7 @@ impl Codec {
         }
     }
 
-    /// The other side has closed its connection.
+    /// Records that the peer has closed its connection.
     pub(crate) fn hang_up(&mut self) {
         match self {
             Self::Http2(it) => it.hang_up(),
@@ -138,22 +138,22 @@ impl Codec {
         }
     }
 
-    /// It has, and may still listen.
+    /// Whether the peer has closed its direction. It may still read.
     pub(crate) fn is_silent(&self) -> bool {
         matches!(self, Self::Http2(it) if it.is_silent())
     }
 
-    /// It has, and takes no more data of this stream.
+    /// Whether the peer has closed its direction, and this stream has no window left.
     pub(super) fn is_starved(&self, id: u32) -> bool {
         matches!(self, Self::Http2(it) if it.is_starved(id))
     }
 
-    /// The client has got all that it wanted, and wants no more.
+    /// Whether the client has received all its responses and wants no more.
     pub(crate) fn is_left(&self) -> bool {
         matches!(self, Self::Http2(it) if it.is_left())
     }
 
-    /// The stream was broken off.
+    /// Whether the stream was reset.
     pub(super) fn is_reset(&self, id: u32) -> bool {
         match self {
             Self::Http2(it) => it.is_reset(id),
@@ -163,11 +163,11 @@ impl Codec {
         }
     }
 
-    /// Takes what came from the socket; returns how many bytes that were.
+    /// Processes input from the socket, and returns the number of bytes consumed.
     pub(crate) fn receive(&mut self, input: &[u8]) -> usize {
         match self {
             Self::Http2(it) => {
-                // Deadlines of clients pass also while we stand still.
+                // Clients' deadlines also pass while the process is suspended.
                 it.set_time(proxy_io::clock::passed());
                 it.receive(input)
             }
@@ -184,7 +184,7 @@ impl Codec {
         }
     }
 
-    /// How many bytes of data came and were not taken yet.
+    /// How many bytes of data are received but not read yet.
     pub(super) fn unread(&mut self, id: u32) -> usize {
         match self {
             Self::Http2(it) => it.unread(id),
@@ -194,7 +194,7 @@ impl Codec {
         }
     }
 
-    /// A stream that the other side has opened.
+    /// The next stream that the peer has opened.
     pub(crate) fn accept(&mut self) -> Option<u32> {
         match self {
             Self::Http2(it) => it.accept(),
@@ -204,7 +204,7 @@ impl Codec {
         }
     }
 
-    /// Frames that move nothing are forgiven.
+    /// Resets the count of frames that make no progress.
     pub(crate) fn calm_down(&mut self) {
         match self {
             Self::Http2(it) => it.calm_down(),
@@ -214,7 +214,7 @@ impl Codec {
         }
     }
 
-    /// What has come since the last call, and was against the rules.
+    /// The protocol violations since the last call.
     pub(crate) fn take_malformed(&mut self) -> Malformed {
         match self {
             Self::Http2(it) => it.take_malformed(),
@@ -224,12 +224,12 @@ impl Codec {
         }
     }
 
-    /// A stream can become a tunnel.
+    /// Whether a stream can become a tunnel.
     pub(super) fn tunnels(&self) -> bool {
         matches!(self, Self::Http2(it) if it.tunnels())
     }
 
-    /// Ends the connection: what is in the output is the last that is said.
+    /// Ends the connection. Nothing is sent after the pending output.
     pub(crate) fn end(&mut self, reason: Reason) {
         match self {
             Self::Http2(it) => it.end(reason),
@@ -239,7 +239,7 @@ impl Codec {
         }
     }
 
-    /// Gives a stream up.
+    /// Resets a stream.
     pub(super) fn reset(&mut self, id: u32, reason: Reason) {
         match self {
             Self::Http2(it) => it.reset(id, reason),
@@ -249,7 +249,7 @@ impl Codec {
         }
     }
 
-    /// Sends a head. An application gets parameters instead: see [`super::Stream::begin_script`].
+    /// Sends a head. FastCGI sends parameters instead: see [`super::Stream::send_fastcgi_request`].
     pub(super) fn send_head(&mut self, id: u32, head: &Head, ends: bool, scheme: &[u8]) {
         match self {
             Self::Http2(it) => it.send_head(id, head, ends, scheme),
@@ -259,7 +259,7 @@ impl Codec {
         }
     }
 
-    /// Ends a stream with trailers, which scripts do not know.
+    /// Ends a stream with trailers. FastCGI drops them.
     pub(super) fn send_trailers(&mut self, id: u32, lines: &[u8]) {
         match self {
             Self::Http2(it) => it.send_trailers(id, lines),
@@ -269,7 +269,7 @@ impl Codec {
         }
     }
 
-    /// Trailers came, or may still come.
+    /// Whether trailers have arrived or may still arrive.
     pub(super) fn may_have_trailers(&mut self, id: u32) -> bool {
         match self {
             Self::Http2(it) => it.may_have_trailers(id),
@@ -279,7 +279,7 @@ impl Codec {
         }
     }
 
-    /// What came after the data, as lines of HTTP/1.
+    /// The received trailers, as HTTP/1 lines.
     pub(super) fn trailers(&mut self, id: u32) -> Vec<u8> {
         match self {
             Self::Http2(it) => it.trailers(id),

@@ -1,7 +1,7 @@
-//! A client of HTTP/3, in the way in which one of HTTP/2 is used: here its connection, in `streams` its requests.
+//! An HTTP/3 client connection and its requests, with the same interface as an HTTP/2 one.
 //!
-//! What a client may make us keep has an end: data by the windows of QUIC, which open when it is taken; heads by their
-//! limits; responses by the window of `tune.quic.frontend.conn-tx-buffers.limit`, and one piece for each stream.
+//! The memory that a client can occupy is bounded: data by the QUIC windows, which open as it is read; heads by their
+//! limits; responses by the window of `tune.quic.frontend.conn-tx-buffers.limit`, plus one chunk per stream.
 
 mod control;
 mod unwanted;
@@ -21,42 +21,42 @@ use self::unwanted::Unwanted;
 use super::User;
 use crate::quic::Connection;
 
-/// Data that a stream takes at once.
+/// The most data that a stream buffers at once.
 const PIECE: usize = 16384;
-/// So many frames that move nothing are forgiven; see `http::h2`.
+/// How many frames that make no progress are tolerated; see `http::h2`.
 const PATIENCE: u32 = 10_000;
-/// A stream that is broken off counts as so many of them.
+/// A reset stream counts as this many such frames.
 const BROKEN_OFF: u32 = 10;
-/// After this time a client has heard that it is to go, and a process that stops has given up its socket.
+/// After this time a client has received `GOAWAY`, and a stopping process has released its socket.
 const NOTICE: Millis = 1000;
 
 /// A request with its response.
 #[derive(Debug)]
 struct Exchange {
-    /// From 1 on, as they were opened.
+    /// Counts from 1, in the order of opening.
     id: u32,
     user: User,
     request: Request,
-    /// The head came.
+    /// The request head has arrived.
     begun: bool,
-    /// What the connection had no room for.
+    /// Output that the connection had no room for.
     out: Vec<u8>,
-    /// Its place among those that wait for room.
+    /// Its position among the streams that wait for room.
     turn: u64,
     offered: Option<Millis>,
-    /// The response says that the request has not succeeded.
+    /// The response status is 300 or higher.
     refused: bool,
-    /// The client has ended its body short after it heard that, as curl does. It still reads the response.
+    /// The client ended its body early after such a response, as curl does. It still reads the response.
     cut: bool,
-    /// We have said everything.
+    /// The whole response has been queued.
     said: bool,
-    /// It is over before its end.
+    /// The stream was reset.
     reset: bool,
-    /// Nobody uses it any more: only `out` is to go.
+    /// Its user is gone; only `out` remains to be sent.
     left: bool,
-    /// From this time on the client may give it up: see [`WAITED`].
+    /// From this time on the client may cancel it without penalty: see [`WAITED`].
     due: Millis,
-    /// It came a while ago.
+    /// It had no head at the previous periodic check.
     old: bool,
 }
 
@@ -67,26 +67,26 @@ pub struct Client {
     seen: Seen,
     exchanges: Vec<Exchange>,
     unwanted: Unwanted,
-    /// Other streams of the client.
+    /// The client's unidirectional streams.
     peers: Vec<(StreamId, Peer)>,
     control: Control,
     fresh: Vec<u32>,
     changed: Vec<u32>,
-    /// Streams for which there may be room again, with their turns.
+    /// Streams that may have room again, with their positions in the queue.
     writable: Vec<(u64, u32)>,
     /// How often a stream has begun to wait for room.
     turns: u64,
     last: u32,
-    /// When the client was asked to go.
+    /// When the first `GOAWAY` was sent.
     parting: Option<Millis>,
     /// The last stream that will be served.
     limit: Option<u32>,
     ended: bool,
-    /// There may be something to send.
+    /// There may be output to send.
     speaks: bool,
     nuisance: u32,
     pace: Pace,
-    /// Frames of streams that were sent until now.
+    /// The number of `STREAM` frames sent, at the last check.
     pieces: u64,
     /// See [`Self::take_malformed`].
     malformed: u32,
@@ -101,7 +101,7 @@ fn number(code: Code) -> VarInt {
 }
 
 impl Client {
-    /// After the handshake.
+    /// Takes over a connection after its handshake.
     pub(crate) fn new(mut connection: Connection, settings: &Settings) -> Self {
         let mut control = Control::open(&mut connection.inner);
         h3::write_settings(settings.head.head, settings.connect, &mut control.out);
@@ -129,8 +129,8 @@ impl Client {
         }
     }
 
-    /// Moves what can be moved. Whether the client has asked for anything or taken something or, if it need not, has
-    /// said that it is still there.
+    /// Receives and sends as much as possible. Returns whether the client was active: it used a stream, accepted
+    /// pending output or, without open streams, sent any packet.
     pub(crate) fn drive(&mut self, context: &mut Context<'_>) -> bool {
         let came = self.connection.take_in(context);
         if self.connection.parts && !self.ended {
@@ -147,7 +147,7 @@ impl Client {
                 _ => {}
             }
         }
-        // Ahead of the responses, which would leave it no room.
+        // Before the responses, which would leave the control stream no room.
         self.control.flush(&mut self.connection.inner);
         self.share_room();
         self.nuisance += std::mem::take(&mut self.reader.nuisance);
@@ -155,7 +155,7 @@ impl Client {
         if self.nuisance > PATIENCE {
             self.fail(Code::ExcessiveLoad);
         } else if self.nuisance > PATIENCE / 2 {
-            // An honest client goes on with a new connection, and what it has under way ends on this one.
+            // A legitimate client continues on a new connection, and its current requests finish on this one.
             self.part();
         }
         if self.seen.leaving && self.is_quiet() {
@@ -168,12 +168,12 @@ impl Client {
         moved
     }
 
-    /// Nobody uses any stream, and the client has got everything. Our control stream stays.
+    /// Whether no request is open and the client has received everything. Our control stream stays open.
     fn is_quiet(&mut self) -> bool {
         self.exchanges.is_empty() && self.connection.inner.streams().send_streams() <= 1
     }
 
-    /// The connection is closed, and the client has had the time to hear why.
+    /// Whether the connection is closed, and the client has had time to learn why.
     pub(crate) fn is_over(&self) -> bool {
         self.connection.is_mute() || self.connection.inner.is_drained()
     }
@@ -183,33 +183,33 @@ impl Client {
         self.connection.transport()
     }
 
-    /// The client is to hear nothing more.
+    /// Ends the connection without sending anything more.
     pub(crate) fn fall_silent(&mut self) {
         self.connection.fall_silent();
         self.lose();
     }
 
-    /// There may be something to send.
+    /// Whether there may be output to send.
     pub(crate) fn speaks(&self) -> bool {
         self.speaks
     }
 
-    /// The client has not got all that we have said.
+    /// Whether the client has not received all our output.
     pub(crate) fn is_stuck(&mut self) -> bool {
-        // Beside those that are in use there is our control stream.
+        // Our control stream is open too.
         let own = self.exchanges.len() + usize::from(self.control.is_open());
         !self.ended
             && (self.connection.inner.streams().send_streams() > own
                 || self.exchanges.iter().any(|exchange| !exchange.out.is_empty()))
     }
 
-    /// More of it was sent since the last call: the client takes it.
+    /// Whether stream data was sent since the last call, which shows that the client reads.
     fn goes_on(&mut self) -> bool {
         let sent = self.connection.inner.stats().frame_tx.stream;
         std::mem::replace(&mut self.pieces, sent) != sent
     }
 
-    /// How many requests were reset since the last call because they were none: nobody serves these.
+    /// How many malformed requests were reset since the last call. These get no session.
     pub(crate) fn take_malformed(&mut self) -> u32 {
         std::mem::take(&mut self.malformed)
     }
@@ -218,7 +218,7 @@ impl Client {
         !self.ended
     }
 
-    /// What [`crate::mux::Carrier`] sends for others goes another way here.
+    /// Always empty: QUIC sends its datagrams itself, not through the driver.
     pub(crate) fn output(&self) -> &[u8] {
         b""
     }
@@ -242,46 +242,46 @@ impl Client {
         None
     }
 
-    /// Streams that somebody uses.
+    /// The number of streams in use.
     pub(crate) fn streams(&self) -> usize {
         self.exchanges.iter().filter(|exchange| exchange.begun).count()
     }
 
-    /// Asks for no more requests; those that come all the same are served, but see [`Self::set_limit`].
+    /// Sends `GOAWAY`. Requests that still arrive are served, but see [`Self::set_limit`].
     pub(crate) fn part(&mut self) {
         if self.parting.is_none() && !self.ended {
             self.parting = Some(clock::now());
-            // Which one is the last is not known yet (RFC 9114, section 5.2).
+            // The last stream is not known yet (RFC 9114, section 5.2).
             self.go_away((1 << 62) - 4);
         }
     }
 
-    /// If it was asked to go: by when it has heard that.
+    /// By when the client has received `GOAWAY`, if one was sent.
     pub(crate) fn notice_ends(&self) -> Option<Millis> {
         self.parting.map(|since| since + NOTICE)
     }
 
-    /// When data of a request that has its answer last came.
+    /// When data last arrived for a request that already has its response.
     pub(crate) fn last_discard(&self) -> Millis {
         self.unwanted.heard
     }
 
-    /// Names the last stream to a client that was asked to go and still opens new ones. quic-go does so up to the number
-    /// in `GOAWAY`: while it is busy it would keep a former configuration.
+    /// Names the last stream to a client that still opens new ones after `GOAWAY`. quic-go does so up to the ID in that
+    /// frame, so while busy it would keep an old generation alive.
     fn set_limit(&mut self) {
         let stays = self.notice_ends().is_some_and(|end| end <= clock::now());
-        // Its next connection comes from the same port. Our own socket would keep that from the next process.
+        // Its next connection comes from the same port. Our dedicated socket would hide that from the next process.
         if !stays || self.limit.is_some() || self.connection.has_own_gate {
             return;
         }
-        // So many may be on their way, and not every client can repeat a request.
+        // This many requests may be in flight, and not every client can retry one.
         let most = self.connection.inner.max_concurrent_streams(Dir::Bi);
         let limit = self.last.saturating_add(most as u32);
         self.limit = Some(limit);
         self.go_away(u64::from(limit) * 4);
     }
 
-    /// No request is served from this stream of QUIC on.
+    /// Sends `GOAWAY`: no request is served from this QUIC stream ID on.
     fn go_away(&mut self, first: u64) {
         h3::write_go_away(first, &mut self.control.out);
         self.control.flush(&mut self.connection.inner);
@@ -296,7 +296,7 @@ impl Client {
     fn fail(&mut self, code: Code) {
         if !self.ended {
             if code == Code::NoError {
-                // A request that is on its way now was not served: its client may send it again, also a POST.
+                // A request that is in flight was not served, so the client may retry it, even a POST.
                 self.go_away(u64::from(self.last) * 4);
                 self.connection.send_now();
             }
@@ -315,7 +315,7 @@ impl Client {
         self.exchanges.retain(|exchange| exchange.begun && !exchange.left);
     }
 
-    /// Some time has passed: what was a nuisance is forgotten, and who has not even sent a head by now will not.
+    /// Runs periodically. Resets the flood count, and the streams that still have no head since the previous call.
     pub(crate) fn calm_down(&mut self) {
         self.nuisance = 0;
         self.unwanted.stop_old(&mut self.connection.inner);
@@ -329,8 +329,8 @@ impl Client {
         }
     }
 
-    /// QUIC allows another stream as soon as one has ended, but its request may go on here: it waits for an agent, or a
-    /// service works on after its answer. As in HTTP/2, there may be as many again as the limit of streams.
+    /// QUIC allows another stream as soon as one has ended, but its request may continue here: it waits for an agent,
+    /// or a service keeps running after its response. As in HTTP/2, twice the stream limit is allowed.
     fn has_too_many(&self) -> bool {
         self.exchanges.len() as u64 / 2 >= self.connection.inner.max_concurrent_streams(Dir::Bi)
     }
@@ -340,7 +340,7 @@ impl Client {
             StreamEvent::Opened { dir: Dir::Bi } => {
                 self.set_limit();
                 while let Some(id) = self.connection.inner.streams().accept(Dir::Bi) {
-                    // The numbers of the others are used up.
+                    // The 32-bit stream numbers are used up.
                     let Ok(id) = u32::try_from(id.index() + 1) else {
                         return self.fail(Code::NoError);
                     };
@@ -389,7 +389,7 @@ impl Client {
                     return self.take_in(at);
                 }
                 let id = self.exchanges[at].id;
-                // Whoever uses it may not read now, and must know all the same.
+                // The stream's user may not be reading, but must learn of a reset.
                 if let Ok(Some(_)) = self.connection.inner.recv_stream(stream(id)).received_reset()
                 {
                     self.give_up(at);
@@ -401,11 +401,11 @@ impl Client {
                     self.writable.push((self.exchanges[at].turn, self.exchanges[at].id));
                 }
             }
-            // Our control stream must stay (RFC 9114, section 6.2.1). It has the same number as the first request.
+            // Our control stream must stay open (RFC 9114, section 6.2.1). It has the same index as the first request.
             StreamEvent::Stopped { id, .. } if id.dir() == Dir::Uni => {
                 self.fail(Code::ClosedCriticalStream);
             }
-            // Nobody waits for the response.
+            // The client no longer wants the response.
             StreamEvent::Stopped { id, .. } => {
                 if let Some(at) = self.place_of(id) {
                     self.give_up(at);
@@ -415,7 +415,7 @@ impl Client {
         }
     }
 
-    /// Reads what a client says of the connection.
+    /// Reads one of the client's unidirectional streams.
     fn listen(&mut self, at: usize) {
         let Self { connection, peers, seen, .. } = self;
         let (id, peer) = &mut peers[at];
@@ -461,13 +461,13 @@ impl Client {
         self.place(u32::try_from(id.index() + 1).ok()?)
     }
 
-    /// The client has given it up.
+    /// Handles a request that the client has cancelled.
     pub(super) fn give_up(&mut self, at: usize) {
         let exchange = &mut self.exchanges[at];
-        // It says so for each direction.
+        // The client cancels each direction; count it once.
         if !exchange.reset {
             self.nuisance = match clock::now() < exchange.due {
-                // It may have a short deadline and a slow server. Who has not even asked has no such excuse.
+                // The client may have a short deadline and a slow server. That does not excuse a stream without a head.
                 true if exchange.begun && self.pace.excuses(clock::passed()) => self.nuisance,
                 true => self.nuisance + BROKEN_OFF,
                 false => self.nuisance.saturating_sub(BROKEN_OFF),
@@ -482,14 +482,14 @@ impl Client {
         }
     }
 
-    /// Ends both directions of a stream, as far as they still stand.
+    /// Ends both directions of a stream, if they are still open.
     pub(super) fn break_off(&mut self, id: u32, code: Code) {
         let _ = self.connection.inner.send_stream(stream(id)).reset(number(code));
         let _ = self.connection.inner.recv_stream(stream(id)).stop(number(code));
         self.speaks = true;
     }
 
-    /// Takes in what came of a request, as much as has room.
+    /// Reads as much of a request as fits in its buffer.
     pub(super) fn take_in(&mut self, at: usize) {
         let Self { connection, exchanges, reader, .. } = self;
         let exchange = &mut exchanges[at];
@@ -549,13 +549,13 @@ impl Client {
         }
     }
 
-    /// A request to be served. Its head is there.
+    /// The next request to serve. Its head has arrived.
     pub(crate) fn accept(&mut self) -> Option<u32> {
         while !self.fresh.is_empty() {
             let id = self.fresh.remove(0);
             match self.place(id) {
                 Some(at) if !self.exchanges[at].reset => return Some(id),
-                // It was given up at once: nobody has any work with it.
+                // It was cancelled at once, so it needs no session.
                 Some(at) => drop(self.exchanges.remove(at)),
                 None => {}
             }
@@ -568,7 +568,7 @@ impl Client {
         Some(&mut self.exchanges[at].user)
     }
 
-    /// Tells each stream that has news; `true`: it was broken off.
+    /// Calls `notify` for each stream that has changed. Its flag is `true` if the stream was reset.
     pub(crate) fn tell_changed(&mut self, mut tell: impl FnMut(&mut User, bool)) {
         for id in std::mem::take(&mut self.changed) {
             if let Some(at) = self.place(id) {
@@ -592,24 +592,24 @@ impl Client {
         self.exchanges[at].request.take_head()
     }
 
-    /// How many bytes of data came and were not taken yet.
+    /// How many bytes of data are received but not read yet.
     pub(crate) fn unread(&mut self, id: u32) -> usize {
         let Some(at) = self.place(id) else { return 0 };
         if self.exchanges[at].request.unread() == 0 {
             self.take_in(at);
         }
-        // It may have been the end of it.
+        // Reading may have removed the exchange.
         self.place(id).map_or(0, |at| self.exchanges[at].request.unread())
     }
 
-    /// Takes data that came.
+    /// Reads received data.
     pub(crate) fn read(&mut self, id: u32, room: &mut [u8]) -> Read {
         let there = self.unread(id);
         let Some(at) = self.place(id) else { return Read::Reset };
         let exchange = &mut self.exchanges[at];
         match there {
             0 if exchange.reset || exchange.cut && exchange.said => Read::Reset,
-            // No server may take such a body for a whole one.
+            // A server must not mistake a truncated body for a complete one.
             0 if exchange.cut => Read::Nothing,
             0 if exchange.request.has_ended() => Read::End,
             0 => Read::Nothing,
@@ -617,7 +617,7 @@ impl Client {
         }
     }
 
-    /// What came after the data, as lines of HTTP/1.
+    /// The received trailers, as HTTP/1 lines.
     pub(crate) fn trailers(&mut self, id: u32) -> Vec<u8> {
         let at = self.place(id);
         at.map(|at| self.exchanges[at].request.take_trailers()).unwrap_or_default()
@@ -632,7 +632,7 @@ impl Client {
         Some(if exchange.out.is_empty() { PIECE } else { 0 })
     }
 
-    /// The exchange, as long as we may say something in it.
+    /// The index of the exchange, if it is still open for sending.
     fn speaking(&mut self, id: u32) -> Option<usize> {
         let at = self.place(id)?;
         let exchange = &self.exchanges[at];
@@ -669,7 +669,7 @@ impl Client {
         self.say(at, data, ends);
     }
 
-    /// Sends what there is room for; the rest waits.
+    /// Sends as much as there is room for, and queues the rest.
     fn say(&mut self, at: usize, bytes: &[u8], ends: bool) {
         let exchange = &mut self.exchanges[at];
         exchange.said |= ends;
@@ -692,7 +692,7 @@ impl Client {
         self.finish(at);
     }
 
-    /// Who has waited longest is the first to send. The library names the last one first: over a slow way some
+    /// Flushes the writable streams, longest-waiting first. quinn reports the newest first: on a slow path some
     /// responses would get all the room, and the others none until `timeout client`.
     pub(super) fn share_room(&mut self) {
         let mut writable = std::mem::take(&mut self.writable);
@@ -710,7 +710,7 @@ impl Client {
         self.exchanges[self.place(id)?].offered
     }
 
-    /// Sends what had no room before.
+    /// Sends the queued output.
     fn flush(&mut self, at: usize) {
         let exchange = &mut self.exchanges[at];
         let mut stream = self.connection.inner.send_stream(stream(exchange.id));
@@ -731,11 +731,11 @@ impl Client {
         self.finish(at);
     }
 
-    /// Ends our direction when everything is on its way.
+    /// Ends our direction once all output is handed to QUIC.
     fn finish(&mut self, at: usize) {
         let exchange = &self.exchanges[at];
         if exchange.said && exchange.out.is_empty() && !exchange.reset {
-            // What was finished already stays so.
+            // Finishing twice has no effect.
             let _ = self.connection.inner.send_stream(stream(exchange.id)).finish();
             if exchange.left {
                 self.exchanges.remove(at);
@@ -743,7 +743,7 @@ impl Client {
         }
     }
 
-    /// Gives a stream up.
+    /// Resets a stream.
     pub(crate) fn reset(&mut self, id: u32, reason: Reason) {
         let Some(at) = self.place(id).filter(|at| !self.exchanges[*at].reset) else { return };
         self.exchanges[at].reset = true;
@@ -752,7 +752,7 @@ impl Client {
         self.break_off(id, reason.into());
     }
 
-    /// Nobody uses the stream any more.
+    /// Releases a stream whose user is done with it.
     pub(crate) fn leave(&mut self, id: u32) {
         let Some(at) = self.place(id) else { return };
         let exchange = &mut self.exchanges[at];

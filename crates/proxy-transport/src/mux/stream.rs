@@ -1,6 +1,5 @@
-//! A stream of HTTP/2 or HTTP/3, or a request of FastCGI, as sessions see it: heads go and come as they are, bodies in
-//! the form of HTTP/1. So a body can go on to either version, and whoever looks at one needs not know where it
-//! came from.
+//! An HTTP/2 or HTTP/3 stream, or a FastCGI request, as sessions see it. Heads are passed in parsed form, and bodies in
+//! HTTP/1 framing. So a body can be forwarded in any version, and code that inspects it need not know its origin.
 
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -20,65 +19,65 @@ use super::{Codec, Shared};
 use crate::linger::{Lingering, Share};
 use crate::sockopt::Disconnect;
 
-/// A chunk needs so much room beside its data: its size, and two line ends.
+/// The room that a chunk needs beside its data: its size, and two line ends.
 const AROUND: usize = 20;
 
-/// The number of a stream that could not be opened: no other has it.
+/// The ID of a stream that could not be opened. No real stream has it.
 const NOWHERE: u32 = u32::MAX;
 
-/// If a request is given up when its server has said nothing at all for so long, although it was asked, the connection
-/// gets no other one.
+/// If a request is abandoned when its server has sent nothing for this long despite pending requests, the connection
+/// gets no more requests.
 pub(super) const SILENCE: Millis = 1000;
 
-/// Of the heads that others will follow, so many may wait for a client. No window holds them back.
+/// How many interim responses may be queued for a client. Flow control does not limit them.
 const INTERIM: u8 = 32;
 
 /// A connection with more streams than this has [many](Stream::is_one_of_many).
 const FEW: usize = 16;
 
-/// See the module.
+/// One stream of a multiplexed connection.
 #[derive(Debug)]
 pub struct Stream {
     shared: Arc<Mutex<Shared>>,
     id: u32,
-    /// To a server: see [`super::Turns`].
+    /// Set on streams to a server: see [`super::ClientEpochs`].
     turn: Option<u32>,
     reads: Form,
-    /// What was made of the other side's data and did not fit.
+    /// Converted input that did not fit in the reader's buffer.
     early: Vec<u8>,
     /// The body that we send.
     sends: Body,
-    /// Its head has gone.
+    /// Its final head has been sent.
     begun: bool,
-    /// Heads before it, since the client last had everything.
+    /// Interim responses queued since the client last caught up.
     told: u8,
-    /// Since when the server had left requests without a word when it got this one.
+    /// For a request to a server: the result of [`Shared::note_request`] when it was sent.
     asked: Option<Millis>,
-    /// A head came that no other will follow.
+    /// A final response head has arrived.
     is_answered: bool,
     /// See [`Self::is_one_of_many`].
     is_one_of_many: bool,
 }
 
-/// How a server has begun its connection.
+/// The state of a server's connection preface.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Greeting {
-    /// Its settings have not come.
+    /// Its settings have not arrived.
     Missing,
-    /// They have, but it takes no request.
+    /// Its settings have arrived, but it accepts no request.
     WithoutRoom,
-    /// It has room for a request, if only for that of another.
+    /// It accepts requests, although others may have taken all the room.
     Welcome,
 }
 
-/// How what comes is read.
+/// How received data is presented to the reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
-    /// As it is: its length is known.
+    /// Unchanged, because its length is known.
     Plain,
     /// In chunks.
     Chunked,
-    /// As it is, up to the end of the stream.
+    /// Unchanged, up to the end of the stream.
     Tunnel,
 }
 
@@ -100,7 +99,7 @@ impl Stream {
         }
     }
 
-    /// One for a request to a server; [`Self::begin`] opens it.
+    /// Reserves a stream for a request to a server. [`Self::send_head`] opens it.
     pub fn to_server(shared: Arc<Mutex<Shared>>) -> Self {
         let turn = {
             let mut shared = lock(&shared);
@@ -112,7 +111,7 @@ impl Stream {
         stream
     }
 
-    /// This session serves it.
+    /// Sets the session that serves the stream, and that a reset cancels.
     pub fn belongs_to(&mut self, served: Arc<dyn Cancellation>) {
         let connection = &mut lock(&self.shared).connection;
         self.is_one_of_many = connection.streams() > FEW;
@@ -121,12 +120,13 @@ impl Stream {
         }
     }
 
-    /// When it [got its session](Self::belongs_to), its connection had so many streams that the memory of each one counts.
+    /// Whether, when it [got its session](Self::set_session), its connection had so many streams that the memory of
+    /// each matters.
     pub(crate) fn is_one_of_many(&self) -> bool {
         self.is_one_of_many
     }
 
-    /// What expressions know of its way now. `None`: they ask the system.
+    /// The transport data for sample fetches. `None`: they query the kernel.
     pub fn transport(&self) -> Option<Transport> {
         match &lock(&self.shared).connection {
             Codec::Http2(_) | Codec::FastCgi(..) => None,
@@ -135,13 +135,13 @@ impl Stream {
         }
     }
 
-    /// It was broken off, by either side.
+    /// Whether either side has reset the stream.
     pub fn is_reset(&self) -> bool {
         lock(&self.shared).connection.is_reset(self.id)
     }
 
-    /// Nobody but its client may use the whole connection any more, unless others still do or have come after it: their
-    /// requests would meet its login, which gets a new connection then.
+    /// Reserves the whole connection for this stream's client, unless other clients still use it or have joined since.
+    /// Their requests would run under its login, so the login then gets a new connection.
     pub fn keep_private(&self) {
         let mut shared = lock(&self.shared);
         if shared.turns.earlier == 0 {
@@ -149,7 +149,7 @@ impl Stream {
         }
     }
 
-    /// Until it is known what the server speaks besides plain requests.
+    /// Waits until the server's settings show what it supports beside plain requests.
     pub fn poll_greeted(&self, context: &Context<'_>) -> Poll<()> {
         let mut shared = lock(&self.shared);
         if shared.connection.is_greeted() || !shared.connection.is_open() {
@@ -159,7 +159,7 @@ impl Stream {
         Poll::Pending
     }
 
-    /// What the server has said so far.
+    /// The state of the server's connection preface.
     pub fn greeting(&self) -> Greeting {
         let connection = &lock(&self.shared).connection;
         match connection.room_for_streams() + connection.streams() {
@@ -169,18 +169,19 @@ impl Stream {
         }
     }
 
-    /// Its connection gets no more requests.
+    /// Ensures that its connection gets no more requests.
     pub fn give_up_connection(&self) {
         lock(&self.shared).connection.part();
     }
 
-    /// It could not be opened because others, who joined before the server had told its limit, have taken all room.
+    /// Whether it could not be opened because streams that joined before the server announced its limit have taken all
+    /// the room.
     pub fn is_crowded_out(&self) -> bool {
         let connection = &lock(&self.shared).connection;
         self.id == NOWHERE && connection.room_for_streams() == 0 && connection.streams() > 0
     }
 
-    /// Until a head has come. 0: none will.
+    /// Waits until a head has arrived, or none can arrive any more.
     pub fn poll_head(&self, context: &Context<'_>) -> Poll<io::Result<usize>> {
         let mut shared = lock(&self.shared);
         if shared.connection.has_head(self.id) {
@@ -190,24 +191,25 @@ impl Stream {
         Poll::Pending
     }
 
-    /// Nothing was sent: its connection took no more requests.
+    /// Whether nothing was sent, because the connection accepted no more requests.
     pub fn is_nowhere(&self) -> bool {
         self.id == NOWHERE
     }
 
-    /// It was sent after others, and its server [has done nothing with it](http::h2::Connection::is_turned_away). That
-    /// may also happen to who has made the connection. One that turns away the very first request would do so again.
+    /// Whether it followed other requests, and its server [has not processed it](http::h2::Connection::is_turned_away).
+    /// That can also happen to the session that opened the connection. A server that refuses the very first request
+    /// would do so again.
     pub fn is_turned_away(&self) -> bool {
         self.id > 1
             && matches!(&lock(&self.shared).connection, Codec::Http2(it) if it.is_turned_away(self.id))
     }
 
-    /// Its server [has failed at it](http::h2::Connection::has_failed).
+    /// Whether its server [has failed to process it](http::h2::Connection::has_failed).
     pub fn has_failed(&self) -> bool {
         matches!(&lock(&self.shared).connection, Codec::Http2(it) if it.has_failed(self.id))
     }
 
-    /// Until the other side has broken the stream off.
+    /// Waits until the peer resets the stream.
     pub(crate) fn poll_broken(&self, context: &Context<'_>) -> Poll<()> {
         let mut shared = lock(&self.shared);
         if shared.connection.is_reset(self.id) {
@@ -217,7 +219,7 @@ impl Stream {
         Poll::Pending
     }
 
-    /// Until the other side has broken the stream off (`true`) or closed its connection.
+    /// Waits until the peer resets the stream (`true`) or closes its connection.
     pub(crate) fn poll_gone(&self, context: &Context<'_>) -> Poll<bool> {
         match self.poll_broken(context) {
             Poll::Pending if lock(&self.shared).connection.is_silent() => Poll::Ready(false),
@@ -225,13 +227,13 @@ impl Stream {
         }
     }
 
-    /// A server of HTTP/2 may still say something on it.
+    /// Whether an HTTP/2 server may still send on the stream.
     pub fn is_unended(&self) -> bool {
         let Codec::Http2(connection) = &mut lock(&self.shared).connection else { return false };
         connection.read(self.id, &mut []) == Read::Nothing
     }
 
-    /// Until it [is not](Self::is_unended) so any more.
+    /// Waits until [`Self::is_unended`] is false.
     pub fn poll_ended(&self, context: &Context<'_>) -> Poll<()> {
         if !self.is_unended() {
             return Poll::Ready(());
@@ -240,7 +242,8 @@ impl Stream {
         Poll::Pending
     }
 
-    /// The place of its connection, which all streams share that stay for their server's sake. `None`: there is none.
+    /// The connection's lingering slot, shared by all its streams that stay open for the server's sake. `None`: no slot
+    /// is free.
     pub fn linger(&self, share: &Share) -> Option<Arc<Lingering>> {
         let mut shared = lock(&self.shared);
         let place = shared.lingering.upgrade().or_else(|| Lingering::of(share).map(Arc::new))?;
@@ -248,7 +251,7 @@ impl Stream {
         Some(place)
     }
 
-    /// Takes a head that came.
+    /// Takes a received head.
     pub fn take_head(&mut self) -> Option<(Head, Parsed)> {
         let mut shared = lock(&self.shared);
         let taken = shared.connection.take_head(self.id);
@@ -265,26 +268,26 @@ impl Stream {
         taken
     }
 
-    /// Takes a head that came, as text in front of its body: for who reads HTTP/1 only.
+    /// Takes a received head and puts it as text before its body, for readers that know only HTTP/1.
     pub fn spell_head(&mut self) {
         if let Some((mut head, parsed)) = self.take_head() {
             if parsed.framing == Framing::Chunked {
                 head.set(b"transfer-encoding", b"chunked");
             } else {
-                // The head may have no length: then only the end of the stream tells that of the body.
+                // The head may have no length; then only the end of the stream marks the end of the body.
                 self.reads = Form::Tunnel;
             }
             h1::write_head(&head, &mut self.early);
         }
     }
 
-    /// A head was taken that no other will follow.
+    /// Whether a final response head was taken.
     pub fn is_answered(&self) -> bool {
         self.is_answered
     }
 
-    /// A server that answers a `HEAD` ends its stream when it is done with the request: until then nobody else
-    /// gets what it works with.
+    /// Makes the response to `HEAD` last until the server ends its stream. Until then the server is still busy with the
+    /// request, and its slot must not be reused.
     pub(crate) fn await_end(&mut self, parsed: &mut Parsed) {
         let has_ended = lock(&self.shared).connection.read(self.id, &mut []) != Read::Nothing;
         if parsed.framing == Framing::None && !has_ended {
@@ -293,8 +296,8 @@ impl Stream {
         }
     }
 
-    /// Trailers may follow a body with a length, and only chunks carry them. `true`: the body comes in chunks, and
-    /// begins anew with `read`, which is all that was read of it.
+    /// Switches a body with a length to chunks if trailers may follow, because only chunks carry them. `true`: the body
+    /// is now chunked, and restarts with `read`, which is all that was read of it.
     pub(crate) fn await_trailers(&mut self, read: &[u8]) -> bool {
         if !lock(&self.shared).connection.may_have_trailers(self.id) {
             return false;
@@ -309,7 +312,7 @@ impl Stream {
         true
     }
 
-    /// The other side wants no chunks: the end of the body is that of its connection.
+    /// Switches from chunks to a close-delimited body, for a recipient that does not support chunks.
     pub(crate) fn without_chunks(&mut self, parsed: &mut Parsed) {
         if parsed.framing == Framing::Chunked {
             parsed.framing = Framing::UntilClose;
@@ -317,7 +320,7 @@ impl Stream {
         }
     }
 
-    /// Sends a head that others will follow, unless too many of them wait.
+    /// Sends an interim response, unless too many are queued.
     pub fn tell(&mut self, head: &Head) {
         let mut shared = lock(&self.shared);
         self.told = if shared.connection.is_stuck() { self.told.saturating_add(1) } else { 0 };
@@ -336,18 +339,19 @@ impl Stream {
         if self.id == 0 {
             shared.reserved -= 1;
             self.asked = Some(shared.note_request());
-            // Without it the request ends here as with a server that has gone.
+            // If the stream cannot be opened, the request fails as if the server had closed.
             let speaks = head.method() == b"CONNECT" || framing != Framing::UntilClose;
             let opened =
                 if speaks || shared.connection.tunnels() { shared.connection.open() } else { None };
             self.id = opened.unwrap_or(NOWHERE);
         }
-        // As HAProxy, whatever the client has used.
+        // Always `https`, like HAProxy, whatever the client used.
         shared.connection.send_head(self.id, head, self.sends.is_done(), b"https");
         shared.wake_carrier();
     }
 
-    /// Asks an application: it gets parameters in the place of a head. The stream is new, or [renewed](Self::renew).
+    /// Sends a FastCGI request, which has parameters instead of a head. The stream must be new or
+    /// [renewed](Self::renew).
     pub fn begin_script(&mut self, parameters: &[u8], head_only: bool, framing: Framing) {
         self.sends = Body::new(framing);
         self.begun = true;
@@ -361,12 +365,12 @@ impl Stream {
         shared.wake_carrier();
     }
 
-    /// A script answers.
+    /// Whether the peer is a FastCGI application.
     pub fn is_script(&self) -> bool {
         matches!(lock(&self.shared).connection, Codec::FastCgi(..))
     }
 
-    /// What came is no answer.
+    /// Whether the response is malformed.
     pub fn is_broken(&self) -> bool {
         match &mut lock(&self.shared).connection {
             Codec::Http2(connection) => connection.is_broken(self.id),
@@ -376,8 +380,8 @@ impl Stream {
         }
     }
 
-    /// Makes this a stream for another request, after one that went all its way. `false`: the connection takes
-    /// care of that itself, or takes no more.
+    /// Prepares the stream for another request, after one has completed. `false`: the connection handles reuse itself,
+    /// or accepts no more requests.
     pub fn renew(&mut self) -> bool {
         let mut shared = lock(&self.shared);
         let Codec::FastCgi(connection, _) = &mut shared.connection else { return false };
@@ -390,12 +394,12 @@ impl Stream {
         true
     }
 
-    /// It waits for a request, and its connection takes one.
+    /// Whether the stream is unopened, and its connection accepts a request.
     pub(crate) fn is_waiting(&self) -> bool {
         self.id == 0 && lock(&self.shared).connection.room_for_streams() > 0
     }
 
-    /// Sends what is there of a body; see [`crate::transport::Stream::poll_send`].
+    /// Sends the available part of a body; see [`crate::transport::Transport::poll_send`].
     pub(crate) fn poll_send(
         &mut self,
         context: &Context<'_>,
@@ -409,7 +413,7 @@ impl Stream {
                 let Some(room) = shared.connection.room(*id, length) else {
                     return Poll::Ready(Err(ErrorKind::ConnectionReset.into()));
                 };
-                // Without room only the lines between chunks go on.
+                // Without room, only the lines between chunks are consumed.
                 let line = || input.iter().position(|&byte| byte == b'\n').map_or(1, |at| at + 1);
                 let most = match room {
                     0 if sends.plain() > 0 => break,
@@ -448,7 +452,7 @@ impl Stream {
         Poll::Pending
     }
 
-    /// If it waits behind other streams: when the last of them had its turn.
+    /// If it waits behind other streams: when one of them last made progress.
     pub(crate) fn last_turn(&self) -> Option<Millis> {
         let shared = lock(&self.shared);
         match &shared.connection {
@@ -459,20 +463,20 @@ impl Stream {
         }
     }
 
-    /// Nobody will read the rest of the body: in HTTP/2 it takes no memory from now on.
+    /// Discards the rest of the body, so that in HTTP/2 it takes no more memory.
     pub fn ignore_body(&self) {
         if let Codec::Http2(connection) = &mut lock(&self.shared).connection {
             connection.ignore_data(self.id);
         }
     }
 
-    /// Reads what came of a body.
+    /// Reads the received part of a body.
     pub(crate) fn poll_read(
         &mut self,
         context: &Context<'_>,
         room: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        // Held throughout: what another thread brought in between would be read without the form of a chunk.
+        // Hold the lock throughout: data that another thread added in between would be read without chunk framing.
         let mut shared = lock(&self.shared);
         if self.early.is_empty() && self.reads == Form::Chunked {
             self.reads = chunk(&mut shared.connection, self.id, room, &mut self.early);
@@ -496,13 +500,13 @@ impl Stream {
                 Poll::Ready(Ok(()))
             }
             Read::Reset => Poll::Ready(Err(ErrorKind::ConnectionReset.into())),
-            // A server that closes its connection before the end of the stream has cut the response off.
+            // A server that closes its connection before the end of the stream has truncated the response.
             Read::Gone if self.asked.is_some() => Poll::Ready(Err(ErrorKind::UnexpectedEof.into())),
             Read::Gone => Poll::Ready(Ok(())),
             Read::End if self.reads == Form::Tunnel || shared.connection.is_silent() => {
                 Poll::Ready(Ok(()))
             }
-            // Whoever has said everything still listens.
+            // A peer that has finished sending still reads.
             Read::End | Read::Nothing => {
                 wait(&mut shared, self.id, context);
                 Poll::Pending
@@ -510,7 +514,7 @@ impl Stream {
         }
     }
 
-    /// The whole connection gets these marks.
+    /// Sets the TOS and the mark of the whole connection.
     pub(crate) fn mark(&self, marks: (Option<u8>, Option<u32>)) {
         let mut shared = lock(&self.shared);
         shared.marks = (marks.0.or(shared.marks.0), marks.1.or(shared.marks.1));
@@ -528,7 +532,7 @@ impl Stream {
         shared.wake_carrier();
     }
 
-    /// Breaks it off because of a failure, and not because somebody has lost interest.
+    /// Resets an unfinished stream with `INTERNAL_ERROR` instead of `CANCEL`.
     pub fn fail(&self) {
         let mut shared = lock(&self.shared);
         if !self.begun || !self.sends.is_done() {
@@ -537,11 +541,11 @@ impl Stream {
         }
     }
 
-    /// Ends what we send: whole or, if something is missing, broken off.
+    /// Ends our direction: normally if the message is complete, and otherwise with a reset.
     pub fn close(&mut self) {
         let mut shared = lock(&self.shared);
         if !self.begun {
-            // Nobody has said anything to it: the client may ask again.
+            // No response was sent, so the client may retry.
             shared.connection.reset(self.id, Reason::RefusedStream);
         } else if self.sends.may_close() {
             shared.connection.send(self.id, b"", true);
@@ -552,8 +556,8 @@ impl Stream {
     }
 }
 
-/// Makes a chunk of the data that is there, and the end of all chunks of its end. What has no room goes into
-/// `early`. Returns how the stream is read from now on.
+/// Encodes the available data as a chunk, and the end of the stream as the last chunk. What does not fit goes into
+/// `overflow`. Returns how the stream is read from now on.
 fn chunk(connection: &mut Codec, id: u32, room: &mut ReadBuf<'_>, early: &mut Vec<u8>) -> Form {
     let there = connection.unread(id);
     if there > 0 {
@@ -586,7 +590,7 @@ fn chunk(connection: &mut Codec, id: u32, room: &mut ReadBuf<'_>, early: &mut Ve
     Form::Chunked
 }
 
-/// Whoever waits is woken when something has changed.
+/// Registers the task to be woken when the stream changes.
 fn wait(shared: &mut MutexGuard<'_, Shared>, id: u32, context: &Context<'_>) {
     if let Some(user) = shared.connection.user(id) {
         match &mut user.waker {
@@ -599,7 +603,7 @@ fn wait(shared: &mut MutexGuard<'_, Shared>, id: u32, context: &Context<'_>) {
 impl Drop for Stream {
     fn drop(&mut self) {
         let mut shared = lock(&self.shared);
-        // The way to the server may be gone without a word: the next request goes another one.
+        // The path to the server may have failed silently, so the next request uses another connection.
         let is_dead = |asked: Millis| asked.max(shared.heard) + SILENCE <= clock::now();
         if self.asked.is_some_and(is_dead)
             && shared.connection.read(self.id, &mut []) == Read::Nothing

@@ -1,7 +1,7 @@
-//! How much may be on its way to a client.
+//! Congestion control, with a window that can be lifted.
 //!
-//! The library holds back even the end of a connection while data waits and no more may be on its way, as in any download.
-//! It takes no acknowledgements after that end, so the client would never hear of it. Here the limit can be lifted.
+//! quinn holds back even `CONNECTION_CLOSE` while data is queued and the congestion window is full, as in any download.
+//! It processes no acknowledgements after closing, so the client would never get that frame.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use quinn_proto::congestion::{
     BbrConfig, Controller, ControllerFactory, CubicConfig, NewRenoConfig,
 };
 
-/// With a window beyond 32 bits the library does not wait between datagrams either.
+/// With a window beyond 32 bits quinn also stops pacing.
 const UNLIMITED: u64 = 1 << 33;
 
 /// Gives each connection its [`Limit`].
@@ -22,11 +22,11 @@ pub(crate) struct Algorithm(pub Congestion);
 
 struct Limit {
     inner: Box<dyn Controller>,
-    /// Shared with copies: the library shows only these.
+    /// Shared with clones, because quinn exposes only clones.
     is_lifted: Arc<AtomicBool>,
 }
 
-/// For a connection that is closed: it sends nothing but that.
+/// Lifts the window of a closed connection, which sends nothing but its close.
 pub(super) fn lift(connection: &quinn_proto::Connection) {
     if let Ok(limit) = connection.congestion_state().clone_box().into_any().downcast::<Limit>() {
         limit.is_lifted.store(true, Ordering::Relaxed);

@@ -1,5 +1,5 @@
-//! The end of the process. The system closes its connections of TCP, but knows nothing of those of QUIC: their clients
-//! would wait for answers until their own time is over.
+//! Closes QUIC connections when the process exits. The kernel does that only for TCP: QUIC clients would wait for
+//! responses until they time out.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, mpsc};
@@ -10,14 +10,14 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use super::Message;
 
-/// A thread that stands still holds the end up no longer.
+/// The longest that a stalled thread can delay the exit.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// The ways to all connections, by their numbers. `None`: the process ends.
+/// The channels to all connections, by number. `None`: the process is exiting.
 static ALL: Mutex<Option<BTreeMap<u64, UnboundedSender<Message>>>> =
     Mutex::new(Some(BTreeMap::new()));
 
-/// Closes all connections, and lets no other begin. Returns when their clients were told.
+/// Closes all connections, and refuses new ones. Returns when their clients have been notified.
 pub fn close_all() {
     let (token, dropped) = mpsc::channel();
     let all = lock(&ALL).take().unwrap_or_default();
@@ -28,11 +28,11 @@ pub fn close_all() {
     let _ = dropped.recv_timeout(PATIENCE);
 }
 
-/// The place of a connection among all, until it is dropped.
+/// Keeps a connection in the list until it is dropped.
 pub(crate) struct Entry(u64);
 
 impl Entry {
-    /// `None`: the process ends.
+    /// Registers a connection. `None`: the process is exiting.
     pub(crate) fn new(connection: &UnboundedSender<Message>) -> Option<Self> {
         let mut all = lock(&ALL);
         let all = all.as_mut()?;

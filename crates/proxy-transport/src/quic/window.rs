@@ -1,15 +1,15 @@
-//! How much a client may send on a connection before any of it is taken.
+//! The receive window of a QUIC connection.
 //!
-//! Uploads that wait in a queue keep their part of that window. If they have all of it, those that have a server get
-//! nothing more, and the queue never moves. Room for all streams of every connection would be too much to promise to
-//! strangers: a connection with many uploads borrows it from a reserve of the process.
+//! Queued uploads keep their part of the window. If they hold all of it, uploads that have a server stall, and the
+//! queue never moves. Room for all streams of every connection would be too much to promise to untrusted clients, so a
+//! connection with many uploads borrows from a process-wide reserve.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use haproxy_cfg::model::global::Tune;
 use quinn_proto::VarInt;
 
-/// A stream's data that may come before any is taken, at most.
+/// The maximum receive window of a stream.
 pub(crate) const OF_STREAM: usize = 1 << 18;
 
 /// Bytes that can still be borrowed.
@@ -19,9 +19,9 @@ static RESERVE: AtomicUsize = AtomicUsize::new(128 << 20);
 #[derive(Debug)]
 pub(crate) struct Window {
     own: usize,
-    /// Until the connection ends: what a client was allowed cannot be taken back.
+    /// Held until the connection ends, because granted credit cannot be revoked.
     borrowed: usize,
-    /// The configuration names its size.
+    /// Its size is configured.
     is_fixed: bool,
 }
 
@@ -31,14 +31,14 @@ impl Window {
         Self { own, borrowed: 0, is_fixed: tune.quic.receive.is_some() }
     }
 
-    /// In bytes.
+    /// The size in bytes.
     pub(crate) fn size(&self) -> usize {
         self.own + self.borrowed
     }
 
-    /// Makes room for so many uploads at once, if the reserve has it.
+    /// Makes room for this many concurrent uploads, if the reserve allows.
     pub(crate) fn widen(&mut self, uploads: usize, connection: &mut quinn_proto::Connection) {
-        // The library tells the client of free room only when that is an eighth of the window.
+        // quinn announces free room only when it reaches an eighth of the window.
         let more = uploads.saturating_mul(OF_STREAM * 8 / 7).saturating_sub(self.size());
         if more == 0 || self.is_fixed {
             return;

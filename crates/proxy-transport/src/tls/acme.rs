@@ -59,7 +59,7 @@ pub(super) fn proving(hello: &ClientHello<'_>) -> Option<Arc<ServerConfig>> {
     open.iter().find(|(it, _)| it.eq_ignore_ascii_case(name)).map(|(_, it)| Arc::clone(it))
 }
 
-/// What serves as long as an authority has made no certificate: PEM, with its key.
+/// A placeholder until the CA has issued a certificate: PEM, with its key.
 pub fn temporary(managed: &Managed) -> Result<String, String> {
     static KEY: LazyLock<Option<Key>> =
         LazyLock::new(|| Key::generate(KeyKind::Ecdsa(Curve::P256)).ok());

@@ -1,5 +1,5 @@
-//! Which certificate a client gets, and the settings that come with it: they may differ from line to line of
-//! a `crt-list`.
+//! Selects the certificate for a client, and the settings that come with it. They may differ between the lines of a
+//! `crt-list`.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -20,20 +20,20 @@ use super::issue::Issuer;
 use super::signature::{Allowed, signs_in_tls13};
 use super::{certified, cipher, held, naming_file, sessions};
 
-/// What a `bind` line with `ssl` does.
+/// The TLS settings of a `bind` line with `ssl`.
 #[derive(Debug)]
 pub struct Acceptor {
-    /// Exact names, and `*.example.com`. Several for one name differ in their kind of key.
+    /// Certificates by exact name or `*.example.com`. Several for one name differ in their key type.
     names: HashMap<String, Vec<Arc<Choice>>>,
-    /// For everybody else; none with `strict-sni`.
+    /// The certificates for all other names; unused with `strict-sni`.
     default: Vec<Arc<Choice>>,
-    /// `strict-sni`: the default is for nobody, but new certificates are made with its settings.
+    /// `strict-sni`: the default is never served, but generated certificates use its settings.
     strict: bool,
-    /// For whom there is no certificate: the library tells them.
+    /// For clients that match no certificate. rustls sends them an alert.
     nobody: Arc<ServerConfig>,
-    /// `generate-certificates`: for names that no other is for.
+    /// `generate-certificates`: issues certificates for names that have none.
     issuer: Option<Issuer>,
-    /// `tune.ssl.capture-buffer-size`: so many bytes of what clients offer are kept.
+    /// `tune.ssl.capture-buffer-size`: how many bytes of a client's offer are kept.
     pub(super) captured: usize,
     /// `tune.ssl.maxrecord`, if that is less than a record can have.
     pub(super) record: Option<u16>,
@@ -43,16 +43,16 @@ pub struct Acceptor {
 #[derive(Debug)]
 pub(super) struct Choice {
     pub(super) config: Arc<ServerConfig>,
-    /// Who judges certificates of clients.
+    /// The verifier of client certificates.
     pub(super) clients: Option<Arc<Clients>>,
     /// The certificate itself.
     pub(super) own: Arc<[u8]>,
     /// Its name for the runtime API.
     name: Option<Arc<str>>,
     pub(super) key: Arc<CertifiedKey>,
-    /// Names that it is not for, though a wildcard says so.
+    /// Names that it must not serve, although a wildcard matches.
     excluded: Vec<String>,
-    /// No client trusts it: its authority has made none yet.
+    /// It is a placeholder that no client trusts: the CA has not issued the certificate yet.
     is_temporary: bool,
 }
 
@@ -60,8 +60,8 @@ pub(super) struct Choice {
 #[derive(Debug, Default)]
 struct Only {
     key: Option<Arc<CertifiedKey>>,
-    /// The same with an OCSP response, and the seconds since 1970 in which that counts. Clients refuse a
-    /// certificate with one that is too old.
+    /// The same certificate with an OCSP response, and the Unix times at which that is valid. Clients refuse a
+    /// certificate with an expired response.
     stapled: Option<(Arc<CertifiedKey>, Range<i64>)>,
 }
 
@@ -86,20 +86,20 @@ impl ResolvesServerCert for Only {
     }
 }
 
-/// Judges in use, by the rules that they follow, whether they name authorities, and how clients may sign. A revocation
-/// list is large, and a `crt-list` may have thousands of lines with the same one.
+/// Client verifiers in use, by their rules, whether they name CAs, and their signature schemes. A revocation list is
+/// large, and a `crt-list` may have thousands of lines with the same one.
 static JUDGES: LazyLock<Judges> = LazyLock::new(Mutex::default);
 type Judges = Mutex<HashMap<(Vec<u8>, bool, Vec<u16>), Weak<Clients>>>;
 
-/// Forgets judges that are not in use any more.
+/// Drops the verifiers that are no longer in use.
 pub(super) fn forget_unused() {
     lock(&JUDGES).retain(|_, it| it.strong_count() > 0);
 }
 
-/// Settings without a certificate yet, the judge of clients, and how keys may sign.
+/// Settings without a certificate yet, the client verifier, and the allowed signature schemes.
 type Base = (ServerConfig, Option<Arc<Clients>>, Allowed);
 
-/// Who judges certificates of clients on a line with these [`sessions::rules`].
+/// The client verifier for a line with these [`sessions::rules`].
 fn judge(tls: &ServerTls, rules: &[u8]) -> Result<Arc<Clients>, String> {
     let authorities = [tls.authorities.as_deref(), tls.unnamed_authorities.as_deref()];
     if authorities == [None, None] {
@@ -136,7 +136,7 @@ fn base(tls: &ServerTls) -> Result<Base, String> {
     };
     let mut config = builder.with_cert_resolver(Arc::new(Only::default()));
     config.alpn_protocols.clone_from(&tls.alpn);
-    // Who names ciphers wants their order, unless he says otherwise.
+    // Configured ciphers imply the server's order, unless the line prefers the client's.
     let named = tls.versions.ciphers.is_some() || tls.versions.suites.is_some();
     config.ignore_client_order = named && !tls.client_order;
     config.send_tls13_tickets = 1;
@@ -151,17 +151,17 @@ fn base(tls: &ServerTls) -> Result<Base, String> {
     Ok((config, clients, Allowed::server(&tls.versions, false)?))
 }
 
-/// Everybody gets this certificate: PEM, with its key.
+/// Settings that serve one certificate to every client. `pem` includes its key.
 ///
 /// # Errors
-/// It cannot be used.
+/// The certificate cannot be used.
 pub fn only(tls: &ServerTls, pem: &[u8]) -> Result<Arc<ServerConfig>, String> {
     let (mut config, ..) = base(tls)?;
     config.cert_resolver = Arc::new(Only::new(&Arc::new(certified(pem)?), None));
     Ok(Arc::new(config))
 }
 
-/// The names that a certificate of a line is for, and those that it is not for, in lower case. `own`: it, as DER.
+/// The names that a certificate of a line serves, and those that it excludes, in lower case. `own` is its DER.
 pub fn served_names(certificate: &Certificate, own: &[u8]) -> (Vec<String>, Vec<String>) {
     let mut names = match certificate.names.is_empty() {
         true => x509::Certificate::parse(own).map(|it| it.hosts()).unwrap_or_default(),
@@ -172,9 +172,9 @@ pub fn served_names(certificate: &Certificate, own: &[u8]) -> (Vec<String>, Vec<
     (names, excluded.map(str::to_ascii_lowercase).collect())
 }
 
-/// Whether the certificate at this place of a line is for clients that ask for no known name, but for `strict-sni`.
+/// Whether the certificate at this index of a line serves clients without a known name, unless `strict-sni` is set.
 pub fn is_default(tls: &ServerTls, place: usize) -> bool {
-    // With `site.pem.rsa` comes `site.pem.ecdsa`.
+    // If `site.pem.rsa` is a default, so is `site.pem.ecdsa`.
     let bundle = |path: &Path| {
         let kind = path.extension()?.to_str()?;
         matches!(kind, "rsa" | "ecdsa" | "dsa").then(|| path.with_extension(""))
@@ -251,7 +251,7 @@ impl Acceptor {
         Ok(())
     }
 
-    /// What a client gets that asks for this name. `None`: there is no certificate for it.
+    /// Selects the certificate for a client that requests this name. `None`: there is none.
     pub(super) fn choose(
         &self,
         hello: &ClientHello<'_>,
@@ -261,7 +261,7 @@ impl Acceptor {
         let wildcard = || self.names.get(&format!("*.{}", name.split_once('.')?.1));
         let fits = |choice: &&Arc<Choice>| !choice.excluded.contains(&name);
         let own = [self.names.get(&name), wildcard()];
-        // Certificates are made for names of hosts only.
+        // Certificates are generated only for host names.
         let issuer = self.issuer.as_ref().filter(|_| hello.server_name().is_some());
         if let Some(issuer) = issuer
             && !own.iter().flatten().any(|list| list.iter().any(|choice| fits(&choice)))
@@ -273,7 +273,7 @@ impl Acceptor {
             let default = (!self.strict).then(|| self.default.iter().collect());
             return best(default.into_iter(), hello);
         };
-        // What has served the name until now goes on until the authority has made the new one.
+        // Keep serving the name's previous certificate until the CA has issued the new one.
         if found.is_temporary
             && let Some(real) =
                 best(own.map(|list| list.filter(|it| !it.is_temporary).collect()), hello)
@@ -294,9 +294,9 @@ impl Acceptor {
     }
 }
 
-/// Of several kinds of keys the client gets one that it can judge, ECDSA before others. Where it can judge none
-/// of the first list, the next one will do. So does one of ECDSA there, in the place of another kind that has expired
-/// or that `sigalgs` leaves nothing for TLS 1.3: HAProxy always prefers it, and nobody notices the file that was left behind.
+/// Selects a certificate whose key type the client supports, preferring ECDSA. If the first list has none, the next one
+/// is used. An ECDSA certificate of a later list also replaces one of another type that has expired, or that `sigalgs`
+/// makes unusable in TLS 1.3: HAProxy always prefers ECDSA, so such leftover files go unnoticed.
 fn best<'a>(
     lists: impl Iterator<Item = Vec<&'a Arc<Choice>>>,
     hello: &ClientHello<'_>,
@@ -305,7 +305,7 @@ fn best<'a>(
     let mut first: Option<&Arc<Choice>> = None;
     let mut other_kind: Option<&Arc<Choice>> = None;
     for list in lists {
-        // By its choice of algorithms nobody gets round the certificate that he has to show.
+        // A client must not bypass client certificate verification through its choice of algorithms.
         let is_open = |it: &&&Arc<Choice>| first.is_none_or(|first| first.asks_no_more_than(it));
         let judged = || list.iter().filter(|choice| choice.speaks(hello)).filter(is_open);
         if let Some(found) = judged().find(is_ecdsa) {
@@ -324,7 +324,7 @@ impl Choice {
         end.is_some_and(|end| end < sys::clock::unix_now().as_secs().cast_signed())
     }
 
-    /// Whoever has satisfied the other one has satisfied this one.
+    /// Whether every client that passes the verification of `other` also passes this one's.
     fn asks_no_more_than(&self, other: &Self) -> bool {
         match (&self.clients, &other.clients) {
             (None, _) => true,
@@ -351,7 +351,7 @@ impl Choice {
         }
     }
 
-    /// What is known of a session with it: the certificate, and what is wrong with the client's.
+    /// Adds our certificate, and the verification result of the client's, to the session data.
     pub(super) fn add_facts(&self, session: &CommonState, tls: &mut inputs::Tls) {
         tls.own = Arc::clone(&self.own);
         tls.own_name.clone_from(&self.name);
@@ -364,7 +364,7 @@ impl Choice {
         }
     }
 
-    /// The client can judge signatures of this key, and knows a cipher for it.
+    /// Whether the client supports this key's signatures, and a cipher suite for it.
     fn speaks(&self, hello: &ClientHello<'_>) -> bool {
         let fits = |suite: &SupportedCipherSuite| match suite {
             SupportedCipherSuite::Tls13(_) => true,

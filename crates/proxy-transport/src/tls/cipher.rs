@@ -13,11 +13,11 @@ use rustls::{
 use super::PROVIDER;
 use super::odd_name::Transcript;
 
-/// So many records are sent on a connection of TLS 1.2, which cannot change its keys. The library would close it
-/// after 2^24, which a busy one has sent in hours; OpenSSL has no limit.
+/// The record limit of a TLS 1.2 connection, which cannot update its keys. rustls would close it after 2^24 records,
+/// which a busy one sends in hours; OpenSSL has no limit.
 const MOST_RECORDS: u64 = 1 << 40;
 
-/// All that the library has. It is made once: the library wants suites that last.
+/// A provider with all supported algorithms. It is built once, because rustls needs `'static` suites.
 pub(super) fn provider() -> Arc<CryptoProvider> {
     let own = |common: &CipherSuiteCommon| CipherSuiteCommon {
         hash_provider: Box::leak(Box::new(Transcript(common.hash_provider))),
@@ -40,10 +40,10 @@ pub(super) fn provider() -> Arc<CryptoProvider> {
     provider
 }
 
-/// The library with what a line allows, and the versions that can be spoken with it.
+/// The provider limited to what a line allows, and the TLS versions that it can serve.
 ///
 /// # Errors
-/// Nothing is left; the text says of what.
+/// A setting leaves nothing usable; the text says which.
 pub(super) fn allowed(
     wanted: &Versions,
 ) -> Result<(Arc<CryptoProvider>, Vec<&'static SupportedProtocolVersion>), String> {
@@ -75,7 +75,7 @@ pub(super) fn allowed(
         }
     }
     if wanted.most.is_some_and(|most| most < 13) {
-        // They fit any key, and a certificate is chosen by the suites that are left.
+        // TLS 1.3 suites fit any key, and the remaining suites decide which certificate is selected.
         provider.get_or_insert_with(&mut change).cipher_suites.retain(|it| !is_13(it));
     }
     let provider = provider.map_or_else(|| Arc::clone(&PROVIDER), Arc::new);

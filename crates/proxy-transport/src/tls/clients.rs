@@ -1,4 +1,4 @@
-//! Which certificates of clients a `bind` line lets in, and what rules hear of their flaws.
+//! Verifies client certificates for a `bind` line, and reports their errors to rules.
 
 use std::collections::HashSet;
 
@@ -12,11 +12,11 @@ use x509::judge::{Flaw, Judge, error, handshake, listed};
 
 use super::signature::Allowed;
 
-/// Judges clients (`verify` of a `bind` line).
+/// Implements `verify` on a `bind` line.
 #[derive(Debug)]
 pub(super) struct Clients {
     is_required: bool,
-    /// What clients are told of `ca-file`.
+    /// The CA names from `ca-file` that are sent to clients.
     names: Vec<DistinguishedName>,
     judge: Judge,
     /// `crt-ignore-err` and `ca-ignore-err`: `None`: no error; empty: any.
@@ -25,7 +25,7 @@ pub(super) struct Clients {
 }
 
 impl Clients {
-    /// `authorities`: those that clients are told of, and others.
+    /// `cas`: the CAs whose names are sent to clients, and the others.
     pub(super) fn new(
         authorities: [Option<&[u8]>; 2],
         revoked: Option<&[u8]>,
@@ -36,35 +36,35 @@ impl Clients {
         let all = authorities.into_iter().flatten().collect::<Vec<_>>().join(&b'\n');
         let judge = Judge::new(&all, revoked, Purpose::Client)?;
         let mut names = named.map(|named| named.subjects()).unwrap_or_default();
-        // A folder may have each one several times, and Java takes no message of more than 32 kB.
+        // A directory may contain each CA several times, and Java refuses messages over 32 kB.
         let mut seen = HashSet::new();
         names.retain(|name| seen.insert(name.as_ref().to_vec()));
         Ok(Self { is_required: required, names, judge, ignored, signatures: Allowed::default() })
     }
 
-    /// Clients may sign only so.
+    /// Limits the signature schemes of clients.
     pub(super) fn signing(self, signatures: Allowed) -> Self {
         Self { signatures, ..self }
     }
 
-    /// Clients hear of no authority.
+    /// Sends no CA names to clients.
     pub(super) fn unnamed(mut self) -> Self {
         self.names.clear();
         self
     }
 
-    /// Bad certificates may come in, so that rules have to ask what is wrong with them.
+    /// Whether invalid certificates may be admitted, so that rules need their errors.
     pub(super) fn is_lenient(&self) -> bool {
         self.ignored.iter().any(Option::is_some)
     }
 
-    /// What is wrong with a client's certificate and with those of its authorities.
+    /// The verification errors of a client's certificate and of its CAs.
     pub(super) fn judge(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Verified {
         let Some((leaf, sent)) = chain.split_first() else { return Verified::default() };
         told(&self.flaws(leaf, sent, now))
     }
 
-    /// In OpenSSL's order.
+    /// The errors of a chain, in OpenSSL's order.
     fn flaws(&self, leaf: &[u8], sent: &[CertificateDer<'_>], now: UnixTime) -> Vec<Flaw> {
         let mut flaws = self.judge.flaws(leaf, sent, Purpose::Client, now);
         flaws.sort_by_key(Flaw::turn);
@@ -77,7 +77,7 @@ impl Clients {
     }
 }
 
-/// What HAProxy keeps of these flaws. But no flaw that a rule may forgive hides a forged signature.
+/// Summarises the errors as HAProxy does, except that an error that a rule may ignore never hides a forged signature.
 fn told(flaws: &[Flaw]) -> Verified {
     let number = |flaw: Option<&Flaw>| flaw.map_or(0, |it| it.number);
     let forged = flaws.iter().filter(|it| it.is_forgery());

@@ -1,5 +1,6 @@
-//! Early data of TLS 1.3 (RFC 8446, section 4.2.10). Our tickets allow none, but those of a HAProxy with `allow-0rtt` do,
-//! which had the address before us or shares it. The data is passed over, and the client sends it again after the handshake.
+//! TLS 1.3 early data (RFC 8446, section 4.2.10). Our tickets allow none, but those of a HAProxy with `allow-0rtt` do,
+//! which may have had the address before us or share it. The data is skipped, and the client resends it after the
+//! handshake.
 
 use std::sync::Arc;
 
@@ -9,8 +10,8 @@ use sample::handshake::RawHello;
 
 /// The number of the extension `early_data`.
 const EXTENSION: u16 = 42;
-/// So many bytes are passed over. Tickets allow 16 kB, but the library counts each record again whenever more bytes
-/// arrive behind it: with its own limit, half of that breaks the connection.
+/// How many bytes are skipped. Tickets allow 16 kB, but rustls counts each record again whenever more bytes arrive
+/// behind it: with its own limit, half of that breaks the connection.
 const MOST: u32 = 1 << 20;
 
 /// Whether the hello says that early data follows.

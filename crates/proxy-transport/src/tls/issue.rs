@@ -1,5 +1,5 @@
-//! `generate-certificates`: certificates for names that no `crt` is for, signed by the authority of
-//! `ca-sign-file` when a client asks for them. They have the key of the default certificate.
+//! `generate-certificates`: certificates for names that no `crt` covers, signed on demand by the CA of `ca-sign-file`.
+//! They use the key of the default certificate.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,12 +16,12 @@ use super::certified;
 use super::choice::Choice;
 
 const DAY: u64 = 24 * 60 * 60;
-/// A certificate is valid for a year, and is made anew after so many seconds.
+/// A certificate is valid for a year, and is reissued after this many seconds.
 const KEPT: u64 = 30 * DAY;
-/// Certificates that are kept; then everything begins anew.
+/// The cache is cleared when it holds this many certificates.
 const MOST: usize = 1000;
 
-/// What the authority can sign by, and how that is called in a certificate.
+/// The CA's possible signature schemes, and their identifiers in a certificate.
 const ALGORITHMS: [(SignatureScheme, Algorithm); 5] = [
     (SignatureScheme::RSA_PKCS1_SHA256, Algorithm::RsaSha256),
     (SignatureScheme::ECDSA_NISTP256_SHA256, Algorithm::EcdsaSha256),
@@ -30,7 +30,7 @@ const ALGORITHMS: [(SignatureScheme, Algorithm); 5] = [
     (SignatureScheme::ED25519, Algorithm::Ed25519),
 ];
 
-/// An authority with what it has signed so far.
+/// A CA, with the certificates that it has signed.
 #[derive(Debug)]
 pub(super) struct Issuer {
     authority: CertifiedKey,
@@ -39,15 +39,15 @@ pub(super) struct Issuer {
 }
 
 impl Issuer {
-    /// From the file of `ca-sign-file`: a certificate with its key.
+    /// From the contents of `ca-sign-file`: a certificate with its key.
     ///
     /// # Errors
-    /// What is missing in it.
+    /// The certificate or the key is missing or unusable.
     pub(super) fn new(pem: &[u8]) -> Result<Self, String> {
         Ok(Self { authority: certified(pem)?, made: Mutex::default() })
     }
 
-    /// What a client gets who asks for this name; `model` has key and settings. `now`: seconds since 1970.
+    /// The certificate for this name, with the key and settings of `model`. `now` is in seconds since 1970.
     pub(super) fn choice(&self, name: &str, model: &Choice, now: u64) -> Option<Arc<Choice>> {
         if let Some((signed, known)) = lock(&self.made).get(name)
             && now.checked_sub(*signed).is_some_and(|age| age < KEPT)
@@ -95,7 +95,7 @@ impl Issuer {
     }
 }
 
-/// A number that none of our certificates has had.
+/// A serial number that none of our certificates has had.
 fn serial(now: u64) -> [u8; 9] {
     static NEXT: AtomicU64 = AtomicU64::new(0);
     let number = now << 24 | NEXT.fetch_add(1, Ordering::Relaxed) & 0xff_ffff;

@@ -1,9 +1,9 @@
-//! Clients that ask for a name that no host can have, such as `example.com:8443` from a HAProxy with `sni req.hdr(host)`.
-//! OpenSSL lets them in. rustls 0.23 refuses their hello, and has no setting for that.
+//! Accepts clients whose SNI is not a valid host name, such as `example.com:8443` from a HAProxy with
+//! `sni req.hdr(host)`. OpenSSL accepts them. rustls 0.23 refuses their hello, and has no setting for that.
 //!
-//! So it gets such a hello once more, with one byte changed: the extension with the name has a kind that it passes
-//! over. Both sides prove that they have seen the same bytes, so this byte is put back where the hello is hashed, and
-//! where a client's signature is checked. If that were missed the handshake would fail. No other handshake is touched.
+//! Such a hello is therefore replayed with one byte changed: the SNI extension gets a type that rustls ignores. Both
+//! sides prove that they have seen the same bytes, so the byte is restored where the hello is hashed, and where a
+//! client's signature is checked. If that were missed, the handshake would fail. No other handshake is affected.
 
 use std::borrow::Cow;
 use std::io;
@@ -15,9 +15,9 @@ use sample::handshake::ClientHello;
 use tokio::io::AsyncWriteExt as _;
 use tokio_rustls::LazyConfigAcceptor;
 
-/// The kind of the extension `server_name`.
+/// The type of the extension `server_name`.
 const NAME: u8 = 0;
-/// A kind that IANA has reserved, and that no hello has.
+/// An extension type that IANA has reserved, and that no hello has.
 const HIDDEN: u8 = 46;
 /// The longest name that OpenSSL takes.
 const LONGEST: usize = 255;
@@ -27,14 +27,14 @@ tokio::task_local! {
     static IS_HIDDEN: bool;
 }
 
-/// Reads the hello of a client from a socket that listens in. `true`: its name is hidden from the library.
+/// Reads a client's hello from a capturing socket. `true`: its SNI is hidden from rustls.
 ///
 /// # Errors
-/// There is none, or the library refuses it for another reason.
+/// There is no hello, or rustls refuses it for another reason.
 pub(super) async fn read_hello(socket: &mut Socket) -> io::Result<(Accepted, bool)> {
     let mut is_hidden = false;
     loop {
-        // What the library has to say is kept back until it is known to be the last word.
+        // Hold back the alert from rustls until the refusal is final.
         let mut alert = Vec::new();
         let both = tokio::io::join(&mut *socket, &mut alert);
         let read = LazyConfigAcceptor::new(Acceptor::default(), both).await;
@@ -45,7 +45,7 @@ pub(super) async fn read_hello(socket: &mut Socket) -> io::Result<(Accepted, boo
                 is_hidden = true;
             }
             Err(error) => {
-                // The client may have gone; the error says more than that.
+                // The write may fail if the client is gone, but the first error is more useful.
                 let _ = socket.write_all(&alert).await;
                 return Err(error);
             }
@@ -53,21 +53,21 @@ pub(super) async fn read_hello(socket: &mut Socket) -> io::Result<(Accepted, boo
     }
 }
 
-/// The library has refused a hello for its name.
+/// Whether rustls has refused a hello because of its SNI.
 pub(super) fn is_refused(error: &io::Error) -> bool {
     use rustls::PeerMisbehaved::ServerNameMustContainOneHostName as NoHost;
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
     matches!(inner, Some(rustls::Error::PeerMisbehaved(NoHost)))
 }
 
-/// The name in the hello that a socket has heard, with its capitals: rules compare it with `Host`. None that could
-/// write lines of its own into logs or heads.
+/// The SNI of the captured hello, in its original case, because rules compare it with `Host`. `None` for a name that
+/// could inject lines into logs or heads.
 pub(super) fn written(socket: &Socket) -> Option<String> {
     let name = String::from_utf8(ClientHello::name(socket.heard_so_far()?)?).ok()?;
     (name.len() <= LONGEST && !name.contains(char::is_control)).then_some(name)
 }
 
-/// Changes the `fresh` bytes, which begin at `start` in all that the client has `sent`.
+/// Hides the SNI in the `fresh` bytes, which begin at `start` in all that the client has `sent`.
 fn hide(sent: &[u8], start: usize, fresh: &mut [u8]) {
     for place in ClientHello::places_of_kind(sent, NAME) {
         if let Some(kind) = place.checked_sub(start).and_then(|at| fresh.get_mut(at)) {
@@ -96,7 +96,7 @@ pub(super) fn as_sent(messages: &[u8]) -> Cow<'_, [u8]> {
     messages
 }
 
-/// The hash of a cipher suite, which takes messages [`as_sent`].
+/// The hash of a cipher suite, which hashes messages [`as_sent`].
 pub(super) struct Transcript(pub(super) &'static dyn Hash);
 
 impl Hash for Transcript {
@@ -133,7 +133,7 @@ impl Context for Restoring {
         self.0.finish()
     }
 
-    /// The library hands a hello over in one piece, or up to the binders of its sessions.
+    /// rustls passes a hello in one piece, or up to its PSK binders.
     fn update(&mut self, data: &[u8]) {
         self.0.update(&as_sent(data));
     }

@@ -1,4 +1,5 @@
-//! TLS within QUIC (RFC 9001): the same certificates, settings and facts as elsewhere, another way of the bytes.
+//! TLS within QUIC (RFC 9001). Certificates, settings and session data are the same as over TCP; only the framing
+//! differs.
 
 use std::any::Any;
 use std::sync::{Arc, LazyLock};
@@ -23,12 +24,12 @@ use super::{Acceptor, PROVIDER, txn};
 /// The only version of QUIC (RFC 9000).
 pub(crate) const VERSION: u32 = 1;
 
-/// No client says more before it hears something. Those that know new algorithms say 2 KB.
+/// The limit for a client's hello. With new algorithms one takes 2 KB.
 const LONGEST: usize = 65536;
-/// Bytes before a message of a handshake: its type and its length.
+/// The header of a handshake message: its type and its length.
 const HEAD: usize = 4;
 
-/// Keys of first packets, which everybody can compute.
+/// Provides the keys of Initial packets, which anyone can compute.
 static FIRST: LazyLock<Option<Arc<QuicServerConfig>>> = LazyLock::new(|| {
     let config = ServerConfig::builder_with_provider(Arc::clone(&PROVIDER));
     let config = config.with_protocol_versions(&[&TLS13]).ok()?.with_no_client_auth();
@@ -36,10 +37,10 @@ static FIRST: LazyLock<Option<Arc<QuicServerConfig>>> = LazyLock::new(|| {
     QuicServerConfig::try_from(config).ok().map(Arc::new)
 });
 
-/// What a `bind` line with `quic4@` or `quic6@` does.
+/// The TLS settings of a `bind` line with `quic4@` or `quic6@`.
 pub(crate) struct Crypto {
     pub(crate) acceptor: Arc<Acceptor>,
-    /// Somebody asks for keys of sessions.
+    /// Whether the configuration uses the secrets of sessions.
     pub(crate) tells_keys: bool,
 }
 
@@ -75,20 +76,20 @@ impl crypto::ServerConfig for Crypto {
 /// The TLS session of one connection.
 struct Session {
     crypto: Arc<Crypto>,
-    /// Our side's parameters of QUIC.
+    /// Our QUIC transport parameters.
     ours: Vec<u8>,
-    /// What the client said first, and what we did: messages without records.
+    /// The first handshake messages of both sides, without record framing.
     heard: Heard,
-    /// From the moment on in which it is known for whom the client asks.
+    /// Created once the hello has selected the settings.
     begun: Option<Connection>,
     choice: Option<Arc<Choice>>,
     secrets: Option<Arc<Secrets>>,
     next: Option<NextKeys>,
-    /// The other side of the library knows that the client's first message was read.
+    /// quinn has been told that the client's hello was read.
     told: bool,
 }
 
-/// Messages in records, as they go over TCP.
+/// Wraps messages in TLS records, as over TCP.
 fn records(messages: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(messages.len() + 5);
     for piece in messages.chunks(16384) {
@@ -99,13 +100,13 @@ fn records(messages: &[u8]) -> Vec<u8> {
     out
 }
 
-/// A client that does not keep to the protocol.
+/// The error for a client that violates the protocol.
 fn broken(why: String) -> TransportError {
     TransportError { code: TransportErrorCode::PROTOCOL_VIOLATION, frame: None, reason: why }
 }
 
 impl Session {
-    /// Looks at the client's first message, and begins with what is for that client.
+    /// Parses the client's hello, and starts TLS with the settings for that client.
     fn begin(&mut self) -> Result<(), TransportError> {
         let mut start = rustls::server::Acceptor::default();
         let records = records(&self.heard.read);
@@ -247,7 +248,7 @@ impl crypto::Session for Session {
         Some(KeyPair { local: Box::new(keys.local), remote: Box::new(keys.remote) })
     }
 
-    /// Only clients get any.
+    /// Only clients receive Retry packets.
     fn is_valid_retry(&self, _: &ConnectionId, _: &[u8], _: &[u8]) -> bool {
         false
     }

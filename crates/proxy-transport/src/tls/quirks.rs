@@ -7,19 +7,19 @@ use sample::handshake::RawHello;
 
 use super::early;
 
-/// What a hello shows, and the library does not tell.
+/// Properties of a hello that rustls does not expose.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Quirks {
     has_early_data: bool,
-    /// The library's tickets of TLS 1.3 have a nonce of 32 bytes, and many builds of wolfSSL end the connection at more
-    /// than 8. Its hello has no session ID, which nearly all other clients of TLS 1.3 send (RFC 8446, appendix D.4).
+    /// rustls' TLS 1.3 tickets have a nonce of 32 bytes, and many builds of wolfSSL close the connection at more than
+    /// 8. Its hello has no session ID, which nearly all other TLS 1.3 clients send (RFC 8446, appendix D.4).
     may_fail_on_ticket: bool,
-    /// It may have no room for more bytes in a record, also in the handshake.
+    /// The client's record size limit, which also applies to the handshake.
     pub(super) longest_record: Option<u16>,
 }
 
 impl Quirks {
-    /// Of the hello at the beginning of these bytes.
+    /// Parses the hello at the beginning of these bytes.
     pub(super) fn of(bytes: &[u8]) -> Self {
         let hello = RawHello::of(bytes);
         Self {
@@ -42,9 +42,9 @@ impl Quirks {
         if self.may_fail_on_ticket {
             Arc::make_mut(config).send_tls13_tickets = 0;
         }
-        // For TLS 1.3, and not by default: the library also splits messages that would fit into a record of their own.
+        // For TLS 1.3, and not by default: rustls also splits messages that would fit into a record of their own.
         if let Some(longest) = record.and(self.longest_record) {
-            // With the frame of a record.
+            // Including the record header.
             Arc::make_mut(config).max_fragment_size = Some(usize::from(longest) + 5);
         }
     }

@@ -1,4 +1,4 @@
-//! Reading through TLS, and what the other side may do in the middle of a session.
+//! Reading from a TLS connection: missing `close_notify`, alerts and renegotiation.
 
 use std::io;
 use std::pin::Pin;
@@ -10,7 +10,7 @@ use rustls::ProtocolVersion;
 use tokio::io::{AsyncRead as _, ReadBuf};
 use tokio_rustls::TlsStream;
 
-/// Reads what has come.
+/// Reads the available data.
 pub(crate) fn poll(
     stream: &mut TlsStream<Socket>,
     context: &mut Context<'_>,
@@ -18,7 +18,7 @@ pub(crate) fn poll(
 ) -> Poll<io::Result<()>> {
     let had_output = stream.get_ref().1.wants_write();
     match Pin::new(&mut *stream).poll_read(context, room) {
-        // Many end without a farewell of TLS. What is cut short by that the message itself tells.
+        // Many peers close without `close_notify`. The message's own framing reveals a truncation.
         Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
             Poll::Ready(Ok(()))
         }
@@ -35,8 +35,8 @@ pub(crate) fn poll(
     }
 }
 
-/// The library tells of an alert or a bad record before it hands out the good ones that came with it, which may be a
-/// whole answer. It fails again behind them, also where the connection just ends.
+/// rustls reports an alert or a bad record before it returns the good records that came with it, which may be a whole
+/// response. It fails again after them, even if the connection just ends.
 #[cold]
 fn has_read_rest(
     stream: &mut TlsStream<Socket>,
@@ -47,8 +47,8 @@ fn has_read_rest(
     Pin::new(stream).poll_read(context, room).is_ready() && room.filled().len() > before
 }
 
-/// The library has an answer of its own to what was read. With TLS 1.2 that is its refusal to renegotiate, which
-/// it tells us in no other way. The request then runs into `timeout server`, and nothing else says why.
+/// Called when a read made rustls queue output. In TLS 1.2 that is its refusal to renegotiate, which it reports in no
+/// other way. The request then hits `timeout server`, and nothing else shows why.
 #[cold]
 fn tell_of_renegotiation(stream: &TlsStream<Socket>) {
     static SAID: Once = Once::new();

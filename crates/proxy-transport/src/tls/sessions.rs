@@ -1,5 +1,4 @@
-//! Sessions that clients may go on with: in tickets that they keep or, without them, here. They end after
-//! `tune.ssl.lifetime`.
+//! TLS session resumption for clients, by tickets or from a cache. Sessions expire after `tune.ssl.lifetime`.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -13,37 +12,37 @@ use proxy_io::lock::lock;
 use rustls::ServerConfig;
 use rustls::server::{ProducesTickets, ServerSessionMemoryCache, StoresServerSessions};
 
-/// Keys of tickets: the same for all listeners and generations, so that sessions outlive a reload. But only
-/// where nobody asks for certificates: a ticket would stand for one that was never shown.
+/// Ticket keys, shared by all listeners and generations so that sessions outlive a reload. Not for lines that verify
+/// client certificates: a ticket would replace a certificate that was never presented.
 static TICKETS: LazyLock<Option<Arc<dyn ProducesTickets>>> = LazyLock::new(own);
-/// Sessions of clients without tickets, likewise.
+/// The session cache for clients without tickets, shared in the same way.
 static KEPT: LazyLock<Arc<Aging<Cache>>> =
     LazyLock::new(|| kept(|| ServerSessionMemoryCache::new(MOST.load(Ordering::Relaxed) as usize)));
 /// `tune.ssl.lifetime` in seconds.
 static LIFETIME: AtomicU32 = AtomicU32::new(300);
 /// `tune.ssl.cachesize`
 static MOST: AtomicU32 = AtomicU32::new(20_000);
-/// The same where clients show certificates, for each kind of [`rules`].
+/// The cache size for lines that verify client certificates, per set of [`rules`].
 const FEW: usize = 1024;
-/// Both where clients show certificates, by the [`rules`] for these. A `crt-list` may have thousands of lines with the
-/// same ones.
+/// The caches and ticket keys of lines that verify client certificates, by their [`rules`]. A `crt-list` may have
+/// thousands of lines with the same rules.
 static PRIVATE: LazyLock<Mutex<HashMap<Vec<u8>, Private>>> = LazyLock::new(Mutex::default);
 
-/// It is made for its first session: listeners are made before [`configure`] has told its size.
+/// Created at first use, because listeners are built before [`configure`] sets the size.
 type Cache = LazyLock<Arc<ServerSessionMemoryCache>>;
-/// Sessions in memory, and who makes tickets.
+/// A session cache and a ticket producer.
 type Private = (Arc<Aging<Cache>>, Option<Arc<dyn ProducesTickets>>);
-/// How a key is called in a ticket.
+/// The length of a key's name in a ticket.
 const NAME: usize = 16;
 
-/// Takes over what `global` says.
+/// Applies the settings of `global`.
 pub fn configure(global: &Global) {
     let lifetime = global.tls.lifetime.map_or(300, |it| it.as_secs().clamp(1, 86400) as u32);
     LIFETIME.store(lifetime, Ordering::Relaxed);
     MOST.store(global.tls.sessions.unwrap_or(20_000), Ordering::Relaxed);
 }
 
-/// Which certificates of clients are good on a line.
+/// A digest of the rules by which a line verifies client certificates.
 pub(super) fn rules(tls: &ServerTls) -> Digest {
     let files = [&tls.authorities, &tls.unnamed_authorities, &tls.revoked];
     let mut all = Context::new(&SHA256);
@@ -57,8 +56,8 @@ pub(super) fn rules(tls: &ServerTls) -> Digest {
     all.finish()
 }
 
-/// Who makes tickets, by the keys of a file if there are any. `rules`: clients show certificates. Their tickets
-/// are worth something only where the same [`rules`] count.
+/// The ticket producer, with the keys of a file if there are any. `rules` is set if client certificates are verified;
+/// tickets are then valid only under the same [`rules`].
 pub(super) fn tickets(keys: &[Vec<u8>], rules: Option<&[u8]>) -> Option<Arc<dyn ProducesTickets>> {
     match (keys, rules) {
         ([], None) => TICKETS.clone(),
@@ -80,7 +79,7 @@ pub(super) fn storage(rules: Option<&[u8]>) -> Arc<dyn StoresServerSessions> {
 fn private(rules: &[u8]) -> Private {
     let mut all = lock(&PRIVATE);
     if !all.contains_key(rules) {
-        // Those of earlier configurations go.
+        // Drop the entries of earlier configurations.
         all.retain(|_, (kept, _)| Arc::strong_count(kept) > 1);
     }
     all.entry(rules.to_vec())
@@ -88,7 +87,7 @@ fn private(rules: &[u8]) -> Private {
         .clone()
 }
 
-/// Keys that are made here, and often.
+/// A ticket producer whose keys are generated locally and rotated.
 fn own() -> Option<Arc<dyn ProducesTickets>> {
     let tickets = rustls::crypto::aws_lc_rs::Ticketer::new().ok()?;
     Some(Arc::new(Aging(tickets)))
@@ -98,7 +97,7 @@ fn kept(make: fn() -> Arc<ServerSessionMemoryCache>) -> Arc<Aging<Cache>> {
     Arc::new(Aging(LazyLock::new(make)))
 }
 
-/// Notes when a session began, and forgets those that are too old.
+/// Stamps sessions with their start time, and rejects expired ones.
 #[derive(Debug)]
 struct Aging<T>(T);
 
@@ -152,8 +151,8 @@ impl StoresServerSessions for Aging<Cache> {
     }
 }
 
-/// Settings for one handshake where clients show certificates. Who goes on with a session shows none, and gets a new
-/// ticket: that must be as old as the session, or a certificate would count for ever.
+/// Settings for one handshake on a line that verifies client certificates. A resuming client presents none, and gets a
+/// new ticket. That must inherit the session's age, or a certificate would stay valid forever.
 pub(super) fn inheriting(config: &ServerConfig) -> ServerConfig {
     let mut config = config.clone();
     let (tickets, kept) = (config.ticketer, config.session_storage);
@@ -163,12 +162,12 @@ pub(super) fn inheriting(config: &ServerConfig) -> ServerConfig {
     config
 }
 
-/// Gives the session that a handshake leaves the age of the one that it has found.
+/// Gives the session that a handshake stores the age of the one that it resumed.
 #[derive(Debug)]
 struct Heir {
     tickets: Arc<dyn ProducesTickets>,
     kept: Arc<dyn StoresServerSessions>,
-    /// When the certificate was shown.
+    /// When the certificate was presented.
     shown: OnceLock<[u8; 8]>,
 }
 
@@ -179,7 +178,7 @@ impl Heir {
 
     fn found(&self, stamped: &[u8]) -> Option<Vec<u8>> {
         let (session, shown) = fresh(stamped).zip(stamped.first_chunk())?;
-        // A client may offer several, and the library takes one of them: all must be of one age.
+        // A client may offer several sessions, and rustls takes one of them, so all must have the same age.
         (self.shown.get_or_init(|| *shown) == shown).then_some(session)
     }
 }
@@ -220,7 +219,7 @@ impl StoresServerSessions for Heir {
     }
 }
 
-/// `tls-ticket-keys`: several nodes take each other's tickets.
+/// `tls-ticket-keys`: several nodes accept each other's tickets.
 #[derive(Debug)]
 struct Shared(Vec<Key>);
 
@@ -232,7 +231,7 @@ struct Key {
 }
 
 impl Key {
-    /// From 48 or 80 bytes: a name, and secrets for OpenSSL's two ciphers, of which ours makes one.
+    /// From 48 or 80 bytes: a name, and OpenSSL's two secrets, from which one key is derived.
     fn new(bytes: &[u8], rules: &[u8]) -> Option<Self> {
         let (name, secret) = bytes.split_first_chunk()?;
         let secret = digest(&SHA256, &[secret, rules].concat());
@@ -250,7 +249,7 @@ impl ProducesTickets for Shared {
         u32::MAX
     }
 
-    /// By the last key but one: all nodes know the last one before anybody uses it.
+    /// Uses the second-to-last key, so that all nodes know the last one before any uses it.
     fn encrypt(&self, plain: &[u8]) -> Option<Vec<u8>> {
         let key = self.0.get(self.0.len().saturating_sub(2))?;
         let mut sealed = plain.to_vec();

@@ -1,4 +1,4 @@
-//! `sigalgs` and `client-sigalgs`: how each side may sign its part of a handshake.
+//! `sigalgs` and `client-sigalgs`: the signature schemes that each side may use in a handshake.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use super::PROVIDER;
 /// the tickets of Erlang/OTP 25, and its listener then fails for other clients too.
 const ON_REQUEST: [Scheme; 3] = [Scheme::ML_DSA_44, Scheme::ML_DSA_65, Scheme::ML_DSA_87];
 
-/// Those of old servers and of RSA-PSS keys, which the library cannot verify: `verify none` does not.
+/// The schemes of old servers and of RSA-PSS keys. rustls cannot verify them, but `verify none` does not need to.
 const UNVERIFIED: &[(Scheme, &str)] = &[
     (Scheme::Unknown(0x0809), "rsa_pss_pss_sha256"),
     (Scheme::Unknown(0x080a), "rsa_pss_pss_sha384"),
@@ -23,18 +23,18 @@ const UNVERIFIED: &[(Scheme, &str)] = &[
     (Scheme::ECDSA_SHA1_Legacy, "ECDSA+SHA1 ecdsa_sha1"),
 ];
 
-/// TLS 1.3 lets a key of RSA sign only by PSS, which a list may leave out.
+/// Whether the key can sign in TLS 1.3, where RSA needs PSS, which a list may leave out.
 pub(super) fn signs_in_tls13(key: &dyn SigningKey) -> bool {
     let pss = [Scheme::RSA_PSS_SHA256, Scheme::RSA_PSS_SHA384, Scheme::RSA_PSS_SHA512];
     key.algorithm() != SignatureAlgorithm::RSA || key.choose_scheme(&pss).is_some()
 }
 
-/// How one side may sign, the best first.
+/// The schemes that one side may use, in order of preference.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Allowed {
-    /// `None`: the line does not say.
+    /// `None`: the line names none.
     named: Option<Vec<Scheme>>,
-    /// Nobody verifies it.
+    /// The signature is not verified.
     is_unverified: bool,
 }
 
@@ -63,7 +63,7 @@ impl Allowed {
         Ok(Self { named: Some(named), is_unverified })
     }
 
-    /// What the other side is told.
+    /// The schemes that are offered to the peer.
     pub(super) fn offer(&self) -> Vec<Scheme> {
         self.named.clone().unwrap_or_else(|| {
             let mut all = PROVIDER.signature_verification_algorithms.supported_schemes();
@@ -74,14 +74,14 @@ impl Allowed {
         })
     }
 
-    /// The same where that is a server.
+    /// The schemes that are offered to a server.
     pub(super) fn offer_to_server(&self) -> Vec<Scheme> {
         let mut all = self.offer();
         all.retain(|scheme| self.named.is_some() || !ON_REQUEST.contains(scheme));
         all
     }
 
-    /// Whether the other side has kept to that: the library does not look.
+    /// Checks that the peer used an allowed scheme, which rustls does not.
     pub(super) fn check(&self, scheme: Scheme) -> Result<(), Error> {
         match self.named.as_ref().is_none_or(|named| named.contains(&scheme)) {
             true => Ok(()),
@@ -89,10 +89,11 @@ impl Allowed {
         }
     }
 
-    /// A certificate whose key signs in no other way.
+    /// Restricts a certificate's key to these schemes.
     pub(super) fn limit(&self, whole: Arc<CertifiedKey>) -> Arc<CertifiedKey> {
         let Some(schemes) = self.named.clone() else { return whole };
-        // With TLS 1.2 OpenSSL lets each curve sign with each hash. Here a curve has one, which must do then.
+        // In TLS 1.2 OpenSSL lets each curve sign with each hash. Here a curve has one hash, so any ECDSA scheme allows
+        // it.
         let is_ecdsa = |(scheme, names): &(Scheme, &str)| {
             names.starts_with("ECDSA") && schemes.contains(scheme)
         };
@@ -106,7 +107,7 @@ impl Allowed {
 
 #[derive(Debug)]
 struct Limited {
-    /// Not the key alone: a certificate that is held is not checked again.
+    /// The whole certificate, not just the key: while it is held it stays cached, and is not checked again.
     whole: Arc<CertifiedKey>,
     schemes: Vec<Scheme>,
 }

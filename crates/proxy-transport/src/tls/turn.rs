@@ -1,19 +1,19 @@
-//! Handshakes of a thread take turns with its other work. Each computes as long as dozens of requests do: when
-//! thousands of clients come at once, those who are connected would wait for all of them at each step.
+//! Interleaves a thread's handshakes with its other work. Each costs as much CPU as dozens of requests: when thousands
+//! of clients arrive at once, established connections would wait for all of them at each step.
 
 use std::sync::Arc;
 
 use tokio::sync::Semaphore;
 
-/// So many begin before the thread looks at its sockets again. With fewer, a thread that is busy with requests would
-/// leave new clients too little.
+/// How many handshakes start before the thread polls its sockets again. With fewer, a thread that is busy with requests
+/// would starve new clients.
 const AT_ONCE: usize = 16;
 
 thread_local! {
     static TURNS: Arc<Semaphore> = Arc::new(Semaphore::new(AT_ONCE));
 }
 
-/// Until the hello of a client may be answered: in the order in which they came.
+/// Waits until a client's hello may be processed, in order of arrival.
 pub(super) async fn wait() {
     let _turn = TURNS.with(Arc::clone).acquire_owned().await;
     tokio::task::yield_now().await;

@@ -1,4 +1,4 @@
-//! What is known of a handshake with a client before its end: `error-log-format` tells it if there is none.
+//! What is known of a client's handshake before it completes, for `error-log-format` if it fails.
 
 use std::cell::Cell;
 use std::io;
@@ -23,11 +23,11 @@ const FULL_RECORD: u16 = 16384;
 type Refused = (Vec<Vec<u8>>, Verified);
 
 tokio::task_local! {
-    /// Of the handshake that is being computed. The library forgets them.
+    /// The refused certificates of the running handshake, which rustls discards.
     static REFUSED: Cell<Option<Refused>>;
 }
 
-/// What the hello says that a socket has heard: the name, and the newest version.
+/// The SNI and the highest version in the captured hello.
 pub(super) fn offered(socket: &Socket) -> Box<Tls> {
     let newest = socket.heard_so_far().and_then(ClientHello::read).map(|hello| {
         let has_13 = hello.versions.chunks(2).any(|version| version == [3, 4]);
@@ -45,21 +45,21 @@ pub(super) fn offered(socket: &Socket) -> Box<Tls> {
     Box::new(Tls { version, cipher: "(NONE)".to_owned(), sni, ..Tls::default() })
 }
 
-/// The client has shown these certificates, and is refused for that flaw.
+/// Records the client's certificates, and the error for which they are refused.
 pub(super) fn refuse(chain: &[CertificateDer<'_>], verified: Verified) {
-    // Anybody can make one, with names or dates that would write lines of their own into the log.
+    // Anyone can make a certificate whose names or dates would inject lines into the log.
     let is_harmless = |it: Certificate<'_>| {
         let names = [it.subject.one_line(), it.issuer.one_line(), it.printed_names()];
         !names.iter().flatten().chain(it.not_before).chain(it.not_after).any(u8::is_ascii_control)
     };
     let is_told = chain.first().and_then(|der| Certificate::parse(der)).is_some_and(is_harmless);
     let chain = chain.iter().filter(|_| is_told).map(|der| der.to_vec()).collect();
-    // Nobody asks in QUIC.
+    // The task-local is not set for QUIC.
     let _ = REFUSED.try_with(|refused| refused.set(Some((chain, verified))));
 }
 
-/// Takes the answer to a hello from the library, if it is of TLS 1.2. The library would send its messages in one record,
-/// of which BusyBox reads only the first.
+/// Takes the response to a TLS 1.2 hello from rustls, with one record per message. rustls would send them all in one
+/// record, of which BusyBox reads only the first message.
 fn take_answer(session: &mut ServerConnection, longest: u16) -> Option<Vec<u8>> {
     if session.protocol_version() != Some(ProtocolVersion::TLSv1_2) {
         return None;
@@ -69,7 +69,8 @@ fn take_answer(session: &mut ServerConnection, longest: u16) -> Option<Vec<u8>> 
     Some(in_own_records(&answer, longest))
 }
 
-/// Answers the hello and does the rest. `known` gets what is agreed on, and a certificate that is refused.
+/// Responds to the hello and completes the handshake. `known` gets the negotiated parameters, and any refused
+/// certificate.
 ///
 /// # Errors
 /// The handshake failed.

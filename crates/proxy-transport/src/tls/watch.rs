@@ -1,4 +1,4 @@
-//! What a TLS session began with, for expressions that ask: bytes that went in the clear, and secrets.
+//! Handshake data for sample fetches: the cleartext hellos, and the session's secrets.
 
 use std::sync::{Arc, Mutex};
 
@@ -25,7 +25,7 @@ impl KeyLog for Secrets {
     }
 }
 
-/// What the client offered, up to so many bytes.
+/// What the client offered, up to `limit` bytes.
 pub(super) fn offer(heard: &Heard, most: usize) -> Option<Box<Offer>> {
     let mut hello = ClientHello::read(&heard.read).filter(|_| most > 0)?;
     let digest = xxh64(&hello.ciphers, 0);
@@ -33,14 +33,14 @@ pub(super) fn offer(heard: &Heard, most: usize) -> Option<Box<Offer>> {
     Some(Box::new(Offer { hello, digest }))
 }
 
-/// The name that the TLS library has put in lower case, as the client has `written` it: rules compare it with `Host`.
+/// Restores the case in which the client has `written` a name that rustls has lowercased. Rules compare it with `Host`.
 #[cfg(feature = "http3")]
 pub(super) fn spelled(name: &str, written: Option<Vec<u8>>) -> String {
     let written = written.and_then(|it| String::from_utf8(it).ok());
     written.filter(|it| it.eq_ignore_ascii_case(name)).unwrap_or_else(|| name.to_owned())
 }
 
-/// Random values, the name and the secrets of a session. `heard`: by the client, then by the server.
+/// The random values, ID and secrets of a session, given the bytes that client and server sent.
 pub(super) fn keys([client, server]: [&[u8]; 2], secrets: &Arc<Secrets>) -> Option<Box<Keys>> {
     let (client, server) = (ClientHello::read(client)?, ServerHello::read(server)?);
     let secrets = std::mem::take(&mut *lock(&secrets.0));

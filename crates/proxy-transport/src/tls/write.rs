@@ -1,4 +1,4 @@
-//! Writing through TLS: short records, and the last one.
+//! Writing to a TLS connection in short records.
 
 use std::io::{self, Write as _};
 use std::pin::Pin;
@@ -8,8 +8,8 @@ use proxy_io::socket::Socket;
 use tokio::io::AsyncWrite as _;
 use tokio_rustls::TlsStream;
 
-/// Sends as much as the library takes, in records of at most `record` bytes (`tune.ssl.maxrecord`). The library's own
-/// limit would also cut the messages of the handshake, which older versions of Mbed TLS cannot put together again.
+/// Sends as much as rustls accepts, in records of at most `record` bytes (`tune.ssl.maxrecord`). rustls' own limit
+/// would also split handshake messages, which older versions of Mbed TLS cannot reassemble.
 pub(crate) fn poll_short(
     stream: &mut TlsStream<Socket>,
     context: &mut Context<'_>,

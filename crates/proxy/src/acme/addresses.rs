@@ -1,16 +1,16 @@
-//! Whether this machine has gained an address, as in a failover. Looking needs no privileges and no files, and works
-//! whoever moves the addresses.
+//! Detects that this machine has gained an address, as in a failover. Polling needs no privileges and no files, and
+//! works whichever program moves the addresses.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-/// How often we look for a new address while an order or a question may lack one.
+/// How often to poll for a new address while an order or an OCSP query may need one.
 pub(super) const LOOK: Duration = Duration::from_secs(1);
-/// So long one look serves all certificates.
+/// How long the result of one poll is reused for all certificates.
 const FRESH: Duration = Duration::from_secs(1);
 
-/// What the last look found.
+/// The result of the last poll.
 #[derive(Default)]
 pub(super) struct Addresses {
     known: BTreeSet<IpAddr>,
@@ -19,7 +19,7 @@ pub(super) struct Addresses {
 }
 
 impl Addresses {
-    /// How many looks have found an address that the one before had not.
+    /// How many polls have found a new address.
     pub(super) fn gains(&mut self) -> u64 {
         if self.looked.is_none_or(|it| it.elapsed() >= FRESH) {
             self.looked = Some(Instant::now());
@@ -32,7 +32,7 @@ impl Addresses {
     }
 }
 
-/// Without those of a link alone: no authority comes there, and each container brings one.
+/// The local addresses, except link-local ones: no CA connects to those, and each container adds one.
 fn present() -> Option<BTreeSet<IpAddr>> {
     let reachable = proxy_transport::listen::assigned()?.filter(|it| match it {
         IpAddr::V4(v4) => !v4.is_link_local(),

@@ -1,5 +1,5 @@
-//! What proves at the moment that names are ours. Any thread answers: a request for a token before any rule
-//! of its frontend is looked at, and a handshake of `tls-alpn-01` before a certificate is chosen.
+//! Pending ACME challenges. Any thread responds to them: to a token request before the frontend's rules run, and to a
+//! `tls-alpn-01` handshake before a certificate is chosen.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -10,11 +10,11 @@ use proxy_core::state::control::ACME_PATH;
 use proxy_transport::tls::acme::AlpnChallenge;
 use sample::pattern::{Reference, Which};
 
-/// There are some: all that traffic looks at as long as there are none.
+/// Whether any challenge is pending. While none is, traffic reads only this flag.
 static SOME: AtomicBool = AtomicBool::new(false);
 static ALL: RwLock<Vec<Arc<Proof>>> = RwLock::new(Vec::new());
 
-/// One name.
+/// The challenge for one name.
 #[derive(Debug)]
 struct Proof {
     challenge: Challenge,
@@ -22,14 +22,14 @@ struct Proof {
     _handshake: Option<AlpnChallenge>,
 }
 
-/// Challenges are answered as long as this lives.
+/// Keeps challenges published until it is dropped.
 #[derive(Debug)]
 pub(super) struct Open {
     proofs: Vec<Arc<Proof>>,
     map: Option<Arc<Reference>>,
 }
 
-/// Answers these from now on. `map`: gets tokens and thumbprints too.
+/// Publishes these challenges. Their tokens and thumbprints are also added to `map`.
 ///
 /// # Errors
 /// No certificate can be made for `tls-alpn-01`.
@@ -71,7 +71,7 @@ fn find(which: impl Fn(&Proof) -> bool) -> Option<Arc<Proof>> {
     all.iter().find(|proof| which(proof)).cloned()
 }
 
-/// The answer to a request for a token. `None`: it asks for something else.
+/// The key authorization for an `http-01` request. `None`: the request is not for a pending token.
 pub(crate) fn page(request: &Head) -> Option<Vec<u8>> {
     if !SOME.load(Ordering::Acquire) {
         return None;
@@ -83,7 +83,7 @@ pub(crate) fn page(request: &Head) -> Option<Vec<u8>> {
     Some(found.challenge.key_authorization.clone().into_bytes())
 }
 
-/// Makes the head of the response to a request for a token, and returns its body. `None`: the token is not known.
+/// Builds the response head for a token request, and returns the body. Without `proof` the response is a 404.
 pub(crate) fn answer(head: &mut Head, proof: Option<Vec<u8>>) -> Vec<u8> {
     let (status, reason) = if proof.is_some() { (200, "OK") } else { (404, "Not Found") };
     let body = proof.unwrap_or_default();

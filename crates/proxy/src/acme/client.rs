@@ -1,4 +1,4 @@
-//! Requests to an authority.
+//! The HTTP client for requests to a CA.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -23,14 +23,14 @@ use tokio::time::timeout;
 
 use crate::dns;
 
-/// How long a request may take with its answer.
+/// The timeout for a request and its response.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// How long one of the authority's addresses may take to accept a connection.
+/// The connect timeout for each of the CA's addresses.
 const CONNECTING: Duration = Duration::from_secs(10);
-/// The longest answer.
+/// The maximum response size, in bytes.
 const LARGEST: usize = 1 << 20;
 
-/// Asks one authority.
+/// A client for one CA.
 pub(super) struct Client {
     authority: Arc<Ca>,
     tls: Arc<tls::Connector>,
@@ -40,7 +40,7 @@ pub(super) struct Client {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Url<'a> {
     secured: bool,
-    /// With the port, if that is not the usual one.
+    /// The host, with the port if the URL has one.
     pub(super) authority: &'a str,
     pub(super) host: &'a str,
     pub(super) port: u16,
@@ -67,7 +67,7 @@ impl<'a> Url<'a> {
 }
 
 impl Client {
-    /// Who judges the authority's own certificate: `httpclient.ssl.verify` and `httpclient.ssl.ca-file`.
+    /// The CA's own certificate is verified according to `httpclient.ssl.verify` and `httpclient.ssl.ca-file`.
     pub(super) fn new(config: &Config, authority: Arc<Ca>) -> Result<Self, String> {
         let global = &config.global.tls;
         let settings = ClientTls {
@@ -82,7 +82,7 @@ impl Client {
     /// Sends a request.
     ///
     /// # Errors
-    /// There is no answer.
+    /// No response was received.
     pub(super) async fn send(&self, request: &Request) -> Result<Response, String> {
         let url = Url::parse(&request.url);
         let url = url.ok_or_else(|| format!("'{}' is not an HTTP or HTTPS URL", request.url))?;

@@ -1,4 +1,4 @@
-//! What is known of each certificate that an authority makes.
+//! The state of each certificate that is managed by ACME.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,10 +16,10 @@ use tokio::sync::Notify;
 use super::now;
 use crate::certificates::in_use;
 
-/// Begins the first line of a file that we write; the authority's `directory` follows. Readers of PEM pass over it.
+/// Starts the first line of a file that we write; the CA's `directory` follows. PEM parsers skip it.
 pub(super) const ORIGIN: &str = "# ordered from ";
 
-/// All certificates that authorities make, by their files.
+/// All ACME certificates, by file.
 #[derive(Debug, Default)]
 pub(crate) struct ManagedCertificates(Mutex<BTreeMap<PathBuf, Arc<ManagedCertificate>>>);
 
@@ -29,13 +29,13 @@ pub(crate) struct ManagedCertificate {
     pub(super) file: PathBuf,
     wish: Wish,
     pub(super) state: Mutex<State>,
-    /// Rings when it may be due earlier than it was.
+    /// Notified when the renewal may have become due earlier.
     pub(super) soon: Notify,
-    /// Rings when somebody has said that a record is there.
+    /// Notified when `acme challenge_ready` confirms a record.
     pub(super) told: Notify,
 }
 
-/// What is wanted, and of whom. With another wish an order under way and earlier failures count for nothing.
+/// What to order, and from which CA. A change discards the order in progress and earlier failures.
 #[derive(Debug, PartialEq, Eq)]
 struct Wish {
     subjects: Vec<Subject>,
@@ -53,27 +53,27 @@ struct Wish {
 pub(super) struct State {
     pub(super) managed: Arc<Managed>,
     pub(super) schedule: Schedule,
-    /// What the schedule was made for.
+    /// The certificate that the schedule was made for.
     pem: Arc<[u8]>,
-    /// When it begins and ends to be valid; `None`: there is none.
+    /// The validity period. `None`: there is no usable certificate.
     dates: Option<(i64, i64)>,
-    /// What is being done for it.
+    /// The current step of the order in progress.
     pub(super) doing: Option<String>,
-    /// Somebody wants it, whatever `acme.scheduler` says.
+    /// `acme renew` has requested it, regardless of `acme.scheduler`.
     pub(super) ordered: bool,
     /// An order whose certificate could not be fetched, and since when.
     pub(super) unfetched: Option<(Order, i64)>,
-    /// What could not be written to the disk.
+    /// A certificate that is not written to disk yet.
     pub(super) unsaved: Option<String>,
-    /// Those that have served since the disk last took one. It has the first.
+    /// The certificates replaced since the last successful write. The first is the one on disk.
     replaced: Vec<Arc<[u8]>>,
     /// A reload has brought an older certificate back into service, which the disk still has.
     pub(super) is_displaced: bool,
-    /// Records for `dns-01` that somebody has yet to say are there.
+    /// `dns-01` records that still await confirmation.
     pub(super) records: Vec<Challenge>,
 }
 
-/// When a certificate begins and ends to be valid. `None`: there is none, or it lacks one of the names.
+/// The validity period of a certificate. `None`: there is no certificate, or it lacks one of the names.
 pub(super) fn dates(pem: &[u8], subjects: &[Subject]) -> Option<(i64, i64)> {
     let der = x509::from_pem(pem)?;
     let certificate = x509::Certificate::parse(&der)?;
@@ -107,7 +107,7 @@ impl Wish {
         }
     }
 
-    /// How well a certificate serves this wish, to compare two: whether clients trust it, and whether it has all names.
+    /// Ranks a certificate against this spec: whether clients trust it, and whether it has all names.
     fn rank(&self, pem: &[u8]) -> (bool, bool) {
         let is_valid = dates(pem, &[]).is_some_and(|(_, until)| now() < until);
         let is_trusted = is_valid && other_origin(pem, &self.directory).is_none();
@@ -118,7 +118,7 @@ impl Wish {
 impl State {
     fn new(managed: Arc<Managed>, pem: Arc<[u8]>, directory: &str) -> Self {
         let dates = dates(&pem, &managed.subjects);
-        // That of an authority for trials is worth nothing, however long it lasts.
+        // A certificate from another CA, such as a staging one, must be replaced however long it is valid.
         let is_wanted = other_origin(&pem, directory).is_none();
         Self {
             schedule: Schedule::new(Leaf::from_pem(&pem).filter(|_| dates.is_some() && is_wanted)),
@@ -135,7 +135,7 @@ impl State {
         }
     }
 
-    /// That for another wish. It may keep a certificate that the disk has not taken yet.
+    /// The state for a changed spec. It may keep a certificate that is not saved yet.
     fn successor(&self, managed: Arc<Managed>, found: Arc<[u8]>, wish: &Wish) -> Self {
         if !self.prevails_over(&found, wish) {
             return Self::new(managed, found, &wish.directory);
@@ -145,20 +145,20 @@ impl State {
         Self { unsaved, replaced, is_displaced: true, ..new }
     }
 
-    /// The authority has made a new one, which has yet to be written.
+    /// Records a newly issued certificate, which has yet to be saved.
     pub(super) fn renewed(&mut self, pem: &str) {
         let before = std::mem::replace(&mut self.pem, pem.as_bytes().into());
         if self.unsaved.replace(pem.to_owned()).is_none() {
             self.replaced.clear();
         }
         self.replaced.push(before);
-        // Its own names count: an authority that leaves one out would be asked without end.
+        // Do not require all names: a CA that omits one would get orders without end.
         self.dates = dates(pem.as_bytes(), &[]);
         self.schedule.succeeded(Leaf::from_pem(pem.as_bytes()), now());
     }
 
-    /// Whether a certificate that the disk has not taken yet is to serve instead of what a reload has found. The one
-    /// that fits better does. If both fit, one that we have not replaced is the administrator's choice, unless it is due.
+    /// Whether the unsaved certificate is used instead of the one that a reload found. The better match wins. In a tie,
+    /// a found certificate that we have not replaced is the administrator's choice, unless it is due.
     fn prevails_over(&self, found: &[u8], wish: &Wish) -> bool {
         let is_due = |pem| Leaf::from_pem(pem).is_none_or(|it| it.default_renewal() <= now());
         self.unsaved.is_some()
@@ -171,21 +171,21 @@ impl State {
             }
     }
 
-    /// The certificate that is there.
+    /// The current certificate.
     pub(super) fn pem(&self) -> &[u8] {
         &self.pem
     }
 }
 
 impl ManagedCertificates {
-    /// Takes up the certificates of a configuration; returns them. One for which the wish has changed is a new one.
+    /// Updates the set to match a generation, and returns it. A certificate whose spec has changed gets a new entry.
     pub(super) fn arrange(&self, world: &World) -> Vec<Arc<ManagedCertificate>> {
         let config = &world.config;
         let mut certificates = lock(&self.0);
         let files: BTreeSet<_> = config.managed.iter().map(|it| &it.file).collect();
         certificates.retain(|file, _| files.contains(file));
         for managed in &config.managed {
-            // To a line with another path `set ssl cert` may have given another one.
+            // `set ssl cert` may have given another certificate to a line with another path.
             let used = in_use(config, &managed.file).min_by_key(|it| it.file != managed.file);
             let used = used.map(|it| Arc::clone(&it.pem));
             let authority = config.authorities.iter().find(|it| it.name == managed.authority);
@@ -206,14 +206,14 @@ impl ManagedCertificates {
                 certificates.insert(managed.file.clone(), Arc::new(certificate));
                 continue;
             };
-            // One of a `crt-store` that no line uses: the configuration does not learn of its renewals.
+            // A `crt-store` certificate that no line uses: the configuration does not see its renewals.
             let Some(pem) = used else { continue };
             let mut state = lock(&known.state);
             if state.prevails_over(&pem, &wish) {
                 state.is_displaced = true;
                 known.soon.notify_one();
             } else if *state.pem != *pem {
-                // Somebody has put another one there. An order under way goes on.
+                // The certificate was replaced from outside. An order in progress continues.
                 let (doing, records) = (state.doing.take(), std::mem::take(&mut state.records));
                 let new = State::new(Arc::clone(managed), pem, &wish.directory);
                 *state = State { doing, records, ..new };
@@ -236,7 +236,7 @@ impl ManagedCertificates {
     /// `acme renew`
     ///
     /// # Errors
-    /// No authority makes it, or it is on the way.
+    /// The certificate is not managed by ACME, or an order is in progress.
     pub(crate) fn renew(&self, name: &str) -> Result<(), String> {
         let certificate = self.find(name);
         let certificate = certificate
@@ -251,10 +251,10 @@ impl ManagedCertificates {
         Ok(())
     }
 
-    /// `acme challenge_ready`: how many records are not there yet.
+    /// `acme challenge_ready`: returns how many records are still unconfirmed.
     ///
     /// # Errors
-    /// Nobody waits for it.
+    /// No challenge is pending for this domain.
     pub(crate) fn ready(&self, name: &str, domain: &str) -> Result<usize, String> {
         let nobody = || {
             format!("Certificate '{name}' has no pending challenge for the domain '{domain}'.\n")
@@ -271,7 +271,7 @@ impl ManagedCertificates {
         Ok(state.records.len())
     }
 
-    /// `acme status`: HAProxy's columns, and one that says what is done or why there is no certificate.
+    /// `acme status`: HAProxy's columns, plus one with the current activity or why there is no certificate.
     pub(crate) fn status(&self, config: &Config) -> String {
         let mut text = "# certificate\tsection\tstate\texpiration date (UTC)\texpires in\t\
                         scheduled date (UTC)\tscheduled in\tremarks\n"
@@ -339,7 +339,7 @@ fn clock(time: i64) -> (i64, i64, i64) {
 /// A time and what is left until then, in two columns.
 fn shown(time: Option<i64>) -> String {
     let Some(time) = time else { return "-\t-".to_owned() };
-    // What is due at once has no date of its own.
+    // A renewal that is due at once has no date of its own.
     let time = if time <= 0 { now() } else { time };
     let left = (time - now()).max(0);
     let (hours, minutes, seconds) = clock(left);
@@ -352,7 +352,7 @@ mod tests {
 
     use super::*;
 
-    /// With one certificate, whose section `acme` has these lines too.
+    /// A generation with one certificate, whose `acme` section also has these lines.
     fn world_with(lines: &str) -> World {
         let text = format!(
             "acme LE\n directory https://ca.example/dir\n{lines}\nfrontend f\n mode http\n \
@@ -379,7 +379,7 @@ mod tests {
         certificates.arrange(&world);
         let state = || lock(&certificate.state);
         assert!(state().is_displaced && state().pem() == new.as_bytes());
-        // What is on the disk counts as soon as it can be written.
+        // The file on disk counts again once the certificate is saved.
         state().unsaved = None;
         certificates.arrange(&world);
         assert!(state().pem().is_empty());

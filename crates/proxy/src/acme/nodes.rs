@@ -1,6 +1,6 @@
-//! Nodes that share an address. An authority asks the one that has it, which may not be the one that wants a
-//! certificate: what a node does not know it asks the others. So each gets certificates with keys of its own,
-//! also before a failover, and no secret leaves a node.
+//! `http-01` on nodes that share an address. The CA reaches the node that holds the address, which may not be the one
+//! that placed the order, so a node forwards unknown tokens to the others. Each node thus gets certificates with its
+//! own keys, even before a failover, and no secret leaves a node.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,17 +18,17 @@ use proxy_transport::transport::Stream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 
-/// Who asks for another node says so: nobody passes on such a question.
+/// Marks a request forwarded by another node. Such a request is not forwarded again.
 const MARK: &[u8] = b"x-standfast-node";
-/// How long the others may take: authorities wait some seconds.
+/// How long to wait for the other nodes. CAs wait a few seconds.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// The longest answer, and the longest token.
+/// The longest token. A response may be twice as long.
 const LONGEST: usize = 512;
-/// Of an account's key: SHA-256 in base64.
+/// The length of an account key's thumbprint: SHA-256 in base64.
 const THUMBPRINT: usize = 43;
-/// Anybody can ask for tokens that there are not: so many questions to one node go on at a time.
+/// Maximum concurrent requests to one node. Any client can request tokens that do not exist.
 const MOST: usize = 32;
-/// Each node has places of its own: a dead one keeps its questions until [`PATIENCE`] ends.
+/// Each node has its own permits: requests to a dead node hold theirs until [`TIMEOUT`].
 static PLACES: Mutex<BTreeMap<SocketAddr, Arc<Semaphore>>> = Mutex::new(BTreeMap::new());
 
 fn place_at(node: SocketAddr) -> Option<OwnedSemaphorePermit> {
@@ -37,7 +37,7 @@ fn place_at(node: SocketAddr) -> Option<OwnedSemaphorePermit> {
     Arc::clone(places).try_acquire_owned().ok()
 }
 
-/// The token that others may know.
+/// The request's token, if it may be forwarded to other nodes.
 fn token<'a>(request: &'a Head, nodes: &[SocketAddr]) -> Option<&'a [u8]> {
     if nodes.is_empty() {
         return None;
@@ -51,19 +51,19 @@ fn is_letter(byte: &u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_')
 }
 
-/// The token and a thumbprint: a rule of the other node may have answered with something else.
+/// Whether the body is the token and a thumbprint. A rule on the other node may have returned something else.
 fn is_proof(body: &[u8], token: &[u8]) -> bool {
     let thumbprint = body.strip_prefix(token).and_then(|rest| rest.strip_prefix(b"."));
     thumbprint.is_some_and(|it| it.len() == THUMBPRINT && it.iter().all(is_letter))
 }
 
-/// Whether a node asks this for somebody else. No rule may see it: one could answer for another account, or take the
-/// node for the client, and trust or ban it.
+/// Whether another node forwarded this request. No rule may see it: one could respond for another account, or mistake
+/// the node for the client and trust or ban it.
 pub(crate) fn is_passed_on(request: &Head, nodes: &[SocketAddr]) -> bool {
     !nodes.is_empty() && request.path().starts_with(ACME_PATH) && request.has(MARK)
 }
 
-/// What another node answers to this request. `None`: nobody knows the token.
+/// Asks the other nodes for the key authorization. `None`: no node knows the token.
 pub(crate) async fn ask(request: &Head, nodes: &[SocketAddr]) -> Option<Vec<u8>> {
     let token = token(request, nodes)?;
     let mut question = Head::request(b"GET", request.path(), Version::Http11);

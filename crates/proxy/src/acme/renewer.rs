@@ -30,28 +30,28 @@ use crate::{certificates, dns};
 
 /// Maximum number of concurrent orders, and of concurrent requests for renewal information.
 const MOST: usize = 4;
-/// At least this often we look at the clock, which may have been set.
+/// The longest sleep, in seconds. The clock may have been set meanwhile.
 const LONGEST: i64 = 3600;
-/// When a file is tried again that could not be written.
+/// The delay before retrying a failed write, in seconds.
 const AGAIN: i64 = 600;
 /// How long to wait for TXT records if the CA does not say when the authorizations expire, in seconds.
 const DEFAULT_EXPIRY: i64 = 24 * 3600;
 /// The step before the first request.
 const STARTING: &str = "starting";
 
-/// What all certificates share.
+/// The state shared by all certificate tasks.
 pub(super) struct Renewer {
     running: Arc<dyn Running>,
     keeper: Option<Arc<dyn Keeper>>,
     places: Semaphore,
-    /// Separate from `places`, so that an order does not queue behind these requests.
+    /// Separate from `order_permits`, so that an order does not queue behind these requests.
     info_requests: Semaphore,
-    /// Keys of accounts that we have made, by their files.
+    /// The account keys that we have generated, by file.
     accounts: RefCell<BTreeMap<PathBuf, Arc<Key>>>,
     addresses: RefCell<Addresses>,
 }
 
-/// Looks after a certificate as long as the task lives.
+/// Keeps a certificate renewed as long as the task lives.
 pub(super) async fn tend(certificate: Arc<ManagedCertificate>, renewer: Rc<Renewer>) {
     let mut gains = renewer.gains();
     loop {
@@ -84,7 +84,7 @@ pub(super) async fn tend(certificate: Arc<ManagedCertificate>, renewer: Rc<Renew
                     false => certificate.soon.notified().await,
                 }
             };
-            // Both mean that everything is looked at again.
+            // After a wakeup or a timeout alike, evaluate everything again.
             let _ = timeout(pause, news).await;
             continue;
         }
@@ -115,7 +115,7 @@ impl Renewer {
         self.addresses.borrow_mut().gains()
     }
 
-    /// Waits until the certificate may be due earlier, which it also is when the machine has more gains than `seen`.
+    /// Waits until the certificate is rescheduled, or the machine has gained an address since `seen`.
     async fn await_address(&self, certificate: &ManagedCertificate, seen: &mut u64) {
         while timeout(LOOK, certificate.soon.notified()).await.is_err() {
             let gains = self.gains();
@@ -206,7 +206,7 @@ impl Renewer {
             let unfetched = state.unfetched.take();
             unfetched.filter(|(_, since)| state.schedule.keeps_order(*since, now())).unzip()
         };
-        // The order may be why somebody steps in.
+        // A stuck order may be the reason for `acme renew`, so it is resumed only once more.
         let is_last_try = std::mem::take(&mut lock(&certificate.state).ordered) && order.is_some();
         let names = {
             let mut state = lock(&certificate.state);
@@ -254,7 +254,7 @@ impl Renewer {
             state.renewed(&pem);
             state.schedule.next()
         };
-        // The file comes first: a reload between both finds the new one.
+        // Save first, so that a reload between the two steps finds the new certificate.
         self.save(certificate);
         match certificates::install(&*self.running, &certificate.file, &pem) {
             Ok(()) => {
@@ -328,7 +328,7 @@ impl Renewer {
         Ok(key)
     }
 
-    /// Goes on with the order, or begins one and leaves it there.
+    /// Resumes `order`, or starts a new one and stores it there.
     async fn order(
         &self,
         certificate: &Arc<ManagedCertificate>,

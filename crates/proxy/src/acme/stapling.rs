@@ -1,5 +1,4 @@
-//! `ocsp-update`: asks authorities what they say of their certificates, again and again, for clients to get it in the
-//! handshake.
+//! `ocsp-update`: periodically fetches OCSP responses, to staple them in handshakes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -34,43 +33,43 @@ use crate::certificates::ocsp;
 use crate::dns;
 use crate::running::Running;
 
-/// Questions at a time.
+/// Maximum concurrent requests.
 const MOST: usize = 256;
-/// The same for one responder: a silent one leaves room for the others.
+/// Maximum concurrent requests to one responder, so that an unresponsive one leaves room for the others.
 const MOST_OF_ONE: usize = 32;
-/// How long a question may take with its answer.
+/// The timeout for a request and its response.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// How long one of a responder's addresses may take to accept a connection.
+/// The connect timeout for each of a responder's addresses.
 const CONNECTING: Duration = Duration::from_secs(5);
-/// The longest answer: it has to fit into a handshake.
+/// The maximum response size. It has to fit into a handshake.
 const LARGEST: usize = 1 << 15;
-/// `ocsp-update.mindelay` and `ocsp-update.maxdelay`, where the file has none.
+/// The defaults of `ocsp-update.mindelay` and `ocsp-update.maxdelay`.
 const DELAYS: (Duration, Duration) = (Duration::from_secs(300), Duration::from_secs(3600));
-/// A responder that refuses or closes the connection may just restart: it is asked so many more times, unless
-/// `httpclient.retries` says otherwise, and after this pause. Only then it has failed.
+/// The number of retries (unless `httpclient.retries` is set) and their delay when a responder refuses or closes the
+/// connection: it may be restarting. Only then does the update count as failed.
 const RETRIES: (u32, Duration) = (3, Duration::from_secs(1));
 /// The pause after a first failure. It doubles with each further one.
 const AGAIN: Duration = Duration::from_secs(60);
 /// How long a new address and its routes may take to become usable.
 const SETTLED: Duration = Duration::from_secs(2);
-/// Each change builds the settings of all certificates anew. So answers are gathered for so many times as long as the
-/// last one took, but no longer than this.
+/// Each change rebuilds the settings of all certificates. So responses are batched for this multiple of the last
+/// rebuild's duration, up to this limit.
 const GATHERING: (u32, Duration) = (20, Duration::from_secs(2));
 
-/// What a process knows of the responses for its certificates. It outlasts reloads.
+/// The OCSP state of the process's certificates. It survives reloads.
 #[derive(Debug, Default)]
 pub(crate) struct Stapling {
-    /// By the contents of their files.
+    /// The certificates, by file content.
     known: Mutex<BTreeMap<Pem, Result<Tended, Lack>>>,
-    /// Certificates of authorities that the runtime API has brought.
+    /// CA certificates added through the runtime API.
     issuers: Mutex<BTreeSet<Pem>>,
-    /// Rings when there is another configuration, or an order.
+    /// Notified on a new generation or a command.
     pub(super) changed: Notify,
 }
 
 type Pem = Arc<[u8]>;
 
-/// What is asked about one certificate, and whom.
+/// The OCSP query for one certificate, and its responder.
 #[derive(Debug)]
 struct Question {
     path: PathBuf,
@@ -79,39 +78,39 @@ struct Question {
     pair: [Vec<u8>; 2],
 }
 
-/// A certificate that is looked after.
+/// The update state of one certificate.
 #[derive(Debug)]
 struct Tended {
     question: Arc<Question>,
-    /// Else it is asked about once, by an order.
+    /// Whether it is updated periodically, rather than once by a command.
     repeats: bool,
-    /// `None`: it is being asked about, or will not be again.
+    /// The next query. `None`: one is in flight, or none is planned.
     due: Option<Instant>,
-    /// Failures since the last good answer.
+    /// Failures since the last good response.
     misses: u32,
-    /// How many of the [`RETRIES`] the present question has used.
+    /// How many of the [`RETRIES`] the current query has used.
     retried: u32,
-    /// [`Addresses::gains`] when the last question began: an address that came later may have been too late for it.
+    /// [`Addresses::gains`] when the last query started. An address gained later may have come too late for it.
     gains: u64,
-    /// The newest good answer. A reload finds an older one on the disk, or none.
+    /// The newest good response. A reload finds an older one on disk, or none.
     response: Option<Arc<[u8]>>,
     record: Record,
 }
 
-/// How the questions about a certificate have gone.
+/// The update statistics of a certificate.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Record {
     pub(crate) last: Outcome,
-    /// Of the last good answer, in seconds after 1970.
+    /// The Unix time of the last good response.
     pub(crate) time: Option<i64>,
     pub(crate) successes: u64,
     pub(crate) failures: u64,
 }
 
-/// What came of a question.
+/// The outcome of a query.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// Nothing yet.
+    /// No query has finished yet.
     #[default]
     Open,
     Good,
@@ -124,12 +123,12 @@ pub(crate) struct Update {
     /// See [`ocsp::id`].
     pub(crate) id: Vec<u8>,
     pub(crate) path: PathBuf,
-    /// In seconds after 1970.
+    /// The Unix time of the next update.
     pub(crate) next: i64,
     pub(crate) record: Record,
 }
 
-/// Why nobody can be asked about a certificate.
+/// Why no OCSP query can be made for a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Lack {
     #[error("the certificate has no OCSP responder URL with 'http://'")]
@@ -138,22 +137,22 @@ pub(crate) enum Lack {
     Issuer,
 }
 
-/// Whether there is a certificate whose response is renewed, or may be by an order.
+/// Whether any certificate's response is updated periodically, or can be by a command.
 pub(crate) fn is_needed(config: &Config) -> bool {
     ocsp::certificates(config).any(|it| may_be_ordered(config, it))
 }
 
-/// Whether `update ssl ocsp-response` may name it.
+/// Whether `update ssl ocsp-response` accepts this certificate.
 pub(crate) fn may_be_ordered(config: &Config, certificate: &Certificate) -> bool {
     certificate.response.is_some() || is_wanted(&config.global.tls.ocsp, certificate)
 }
 
-/// Whether its response is to be renewed.
+/// Whether the certificate's response is updated periodically.
 fn is_wanted(settings: &OcspUpdate, certificate: &Certificate) -> bool {
     !settings.disabled && certificate.ocsp_update.unwrap_or(settings.usual)
 }
 
-/// When a response was known to be true, in seconds after 1970.
+/// The `thisUpdate` of a response, as Unix time.
 fn since(der: &[u8]) -> Option<i64> {
     x509::seconds(Response::parse(der)?.since)
 }
@@ -164,7 +163,7 @@ fn is_turned_away(error: &io::Error) -> bool {
     matches!(error.kind(), BrokenPipe | ConnectionRefused | ConnectionReset | UnexpectedEof)
 }
 
-/// Looks after the certificates as long as the task lives. A responder that is slow holds up no answer of another one.
+/// Updates OCSP responses as long as the task lives. A slow responder does not delay the others.
 pub(super) async fn tend(running: Arc<dyn Running>) {
     let process = Arc::clone(&running.world().process);
     let all = process.extension::<Stapling>();
@@ -202,16 +201,16 @@ pub(super) async fn tend(running: Arc<dyn Running>) {
 }
 
 impl Stapling {
-    /// Gives the configuration of a reload the answers that are known: no client is to come in between, and get none.
+    /// Adds the known responses to a reloaded configuration, so that no client misses one in between.
     pub(crate) fn pass_on(&self, config: &mut Config) {
         let settings = config.global.tls.ocsp.clone();
         ocsp::amend(config, |it| is_wanted(&settings, it).then(|| self.news(it))?.map(Some));
     }
 
-    /// `update ssl ocsp-response`: its authority is asked now.
+    /// `update ssl ocsp-response`: queries the responder now.
     ///
     /// # Errors
-    /// It cannot be.
+    /// The responder URL or the issuer is missing.
     pub(crate) fn order(&self, config: &Config, certificate: &Certificate) -> Result<(), Lack> {
         let mut known = lock(&self.known);
         match known.get_mut(&certificate.pem) {
@@ -225,7 +224,7 @@ impl Stapling {
         Ok(())
     }
 
-    /// Keeps the certificate of an authority, for those that come without it.
+    /// Stores a CA certificate, for certificates that come without their issuer.
     pub(crate) fn add_issuer(&self, pem: Pem) {
         lock(&self.issuers).insert(pem);
     }
@@ -246,7 +245,7 @@ impl Stapling {
         all
     }
 
-    /// Goes over to the certificates of a configuration.
+    /// Updates the entries to match the certificates of a configuration.
     fn arrange(&self, config: &Config) {
         let mut known = lock(&self.known);
         let mut before = std::mem::take(&mut *known);
@@ -266,15 +265,15 @@ impl Stapling {
         known.extend(before.into_iter().filter(|(_, it)| it.as_ref().is_ok_and(|it| !it.repeats)));
     }
 
-    /// Ends the pauses after failures: who reloads may have mended their cause.
+    /// Resets the backoff after failures: the reload may have fixed their cause.
     fn forget_failures(&self) {
         for it in lock(&self.known).values_mut().flatten().filter(|it| it.misses > 0) {
             (it.due, it.misses) = (it.due.map(|_| Instant::now()), 0);
         }
     }
 
-    /// Shortens the pauses after failures if the machine has gained an address since: the way to the responder may have
-    /// come with it. Returns when to look again.
+    /// Shortens the backoff if the machine has gained an address since the failure, which may have brought a route to
+    /// the responder. Returns when to poll again.
     fn follow_addresses(&self, gains: u64) -> Option<Instant> {
         let (now, mut look) = (Instant::now(), None);
         for it in lock(&self.known).values_mut().flatten().filter(|it| it.misses > 0) {
@@ -287,7 +286,7 @@ impl Stapling {
         look
     }
 
-    /// A certificate that is due at once.
+    /// Creates an entry that is due at once.
     fn begin(&self, config: &Config, certificate: &Certificate) -> Result<Tended, Lack> {
         let chain = tls::certificates(&certificate.pem).unwrap_or_default();
         let (own, others) = chain.split_first().ok_or(Lack::Responder)?;
@@ -299,7 +298,7 @@ impl Stapling {
             let brought = lock(&self.issuers);
             let files = config.global.tls.ocsp.issuers.iter().chain(&*brought);
             let all = files.filter_map(|pem| tls::certificates(pem).ok()).flatten();
-            // These came with any certificate, and authorities may have the same name.
+            // These issuers are not tied to this certificate, and CAs may share a name, so verify the signature.
             all.map(|der| der.to_vec()).find(|der| {
                 x509::Certificate::parse(der)
                     .is_some_and(|it| parsed.names_issuer(&it) && tls::has_signed(&it, own))
@@ -318,7 +317,7 @@ impl Stapling {
         })
     }
 
-    /// Begins the questions that are due, as far as there is room. Returns when the next one can begin.
+    /// Starts the due queries, within the concurrency limits. Returns when the next one is due.
     fn ask(
         &self,
         config: &Arc<Config>,
@@ -345,11 +344,11 @@ impl Stapling {
                 questions.spawn_local(async move { (pem, question.ask(&config).await) });
             }
         }
-        // Those that are overdue wait for the end of a question.
+        // Overdue entries wait for a running query to end.
         known.values().flatten().filter_map(|it| it.due).filter(|due| *due > now).min()
     }
 
-    /// A question has ended.
+    /// Handles the result of a query.
     fn note(&self, world: &World, pem: &[u8], answer: io::Result<Vec<u8>>) {
         let (mut known, global) = (lock(&self.known), &world.config.global);
         let Some(Ok(tended)) = known.get_mut(pem) else { return };
@@ -369,7 +368,7 @@ impl Stapling {
         world.logger().process_event(global, level::WARNING, &text);
     }
 
-    /// Gives the certificates in force the answers that they do not have.
+    /// Installs new responses in the active certificates.
     fn staple(&self, running: &dyn Running) {
         let world = running.world();
         let has_news = ocsp::certificates(&world.config).any(|it| self.news(it).is_some());
@@ -384,7 +383,7 @@ impl Stapling {
         lock(&self.known).retain(|_, it| !it.as_ref().is_ok_and(is_done));
     }
 
-    /// The answer that a certificate does not have, unless an operator has brought a later one that clients get.
+    /// The fetched response, if the certificate lacks it and does not staple a later one from an operator.
     fn news(&self, certificate: &Certificate) -> Option<Arc<[u8]>> {
         let new = lock(&self.known).get(&certificate.pem)?.as_ref().ok()?.response.clone()?;
         let is_behind = |old: &Arc<[u8]>| {
@@ -395,12 +394,12 @@ impl Stapling {
 }
 
 impl Tended {
-    /// Keeps a good answer, and decides when to ask again.
+    /// Stores a good response, and schedules the next query.
     fn note(&mut self, answer: io::Result<Vec<u8>>, settings: &OcspUpdate) -> io::Result<()> {
         let failure = if answer.is_ok() { Outcome::Unfit } else { Outcome::Unanswered };
         let judged = answer.and_then(|der| {
             let left = self.question.judge(&der).map_err(io::Error::other)?;
-            // A cache on the way, or an attacker, may still have one from before a revocation.
+            // A cache or an attacker may replay a response from before a revocation.
             if let Some(kept) = &self.response
                 && since(kept) > since(&der)
                 && let Ok(left) = self.question.judge(kept)
@@ -415,7 +414,7 @@ impl Tended {
             Ok(left) => {
                 (record.last, record.time, self.misses) = (Outcome::Good, Some(now()), 0);
                 record.successes += 1;
-                // The other half is for failures.
+                // Leave half of the validity for retries.
                 (*left / 2).max(settings.least_delay.unwrap_or(DELAYS.0))
             }
             Err(_) => {
@@ -440,7 +439,7 @@ impl Question {
         x509::Certificate::parse(&self.pair[0]).zip(x509::Certificate::parse(&self.pair[1]))
     }
 
-    /// How long an answer counts, or why clients must not get it. It came in clear text.
+    /// The remaining validity of a response, or why it must not be stapled. It arrived over plain HTTP.
     fn judge(&self, der: &[u8]) -> Result<Duration, &'static str> {
         let parsed = self.parsed().zip(Response::parse(der));
         let ((own, issuer), response) =

@@ -1,16 +1,16 @@
-//! The runtime API (`stats socket`): what HAProxy's users and their scripts say to a running proxy.
+//! The runtime API (`stats socket`), compatible with HAProxy's.
 //!
 //! | file | what it holds |
 //! |---|---|
-//! | `talk` | lines, `;`, `prompt`, payloads: how a client and we talk |
-//! | `command` | the list of commands, and help |
-//! | `server`, `dynamic`, `cookie` | what they do to servers |
-//! | `limit`, `table`, `pattern`, `variable`, `sessions` | what they do to other things |
+//! | `connection` | the line protocol: `;`, `prompt`, payloads |
+//! | `command` | the command table, and help |
+//! | `server`, `dynamic`, `backend`, `cookie` | commands on servers and backends |
+//! | `limit`, `table`, `pattern`, `variable`, `sessions` | commands on limits, stick tables, ACLs and maps, variables, sessions |
+//! | `pem_files`, `crt_list`, `ocsp`, `ticket_keys` | commands on TLS files |
 //! | `wait` | a pause between commands |
-//! | `acme` | certificates that authorities make |
-//! | `show`, `process`, `sni` | what they only look at |
-//! | `order` | what operators may do to a server, here and on the statistics page |
-//! | `handover` | listening sockets for the process that comes after us (`haproxy -x`) |
+//! | `acme` | commands on ACME certificates |
+//! | `show`, `process`, `peers`, `pem_show`, `sni` | commands that display state |
+//! | `handover` | passes listening sockets to the next process (`haproxy -x`) |
 
 mod acme;
 mod backend;
@@ -55,7 +55,8 @@ pub(crate) use self::show::states;
 pub use self::talk::{follows, is_http, last_border, split, with_payload};
 pub use crate::certificates::revocation_lists;
 
-/// Says a command with all rights, for a script of the files with this `World::loaded`; returns the answer.
+/// Runs a command at admin level for a Lua script, and returns the response. `loaded` is the `Generation::loaded` of
+/// the script's configuration.
 pub fn say(words: &[String], payload: Option<&str>, loaded: u64, proxy: &dyn Running) -> String {
     let mut session =
         talk::Session::new(haproxy_cfg::model::bind::Level::Admin, std::time::Duration::ZERO);
@@ -63,7 +64,7 @@ pub fn say(words: &[String], payload: Option<&str>, loaded: u64, proxy: &dyn Run
     command::run(words, payload, &mut session, proxy)
 }
 
-/// Who is being answered: so many at a time, more wait.
+/// Limits the number of clients served at once. Further clients wait.
 #[derive(Clone, Debug)]
 pub struct Clients(Arc<Semaphore>, u32);
 
@@ -74,13 +75,13 @@ impl Clients {
         Self(Arc::new(Semaphore::new(most as usize)), most)
     }
 
-    /// Waits until nobody is answered any more.
+    /// Waits until no client is being served.
     pub async fn gone(&self) {
         let _ = self.0.acquire_many(self.1).await;
     }
 }
 
-/// Serves these sockets until the sender of `stopped` is dropped, and then their clients until they have gone.
+/// Serves these sockets until the sender of `stopped` is dropped, then waits for their clients to disconnect.
 pub(crate) async fn serve_all(
     sockets: Vec<(Listener, Bind)>,
     proxy: Arc<dyn Running>,
@@ -101,7 +102,7 @@ pub(crate) async fn serve_all(
     clients.gone().await;
 }
 
-/// Accepts clients of one `stats socket` until the task is ended. Runs on a runtime of one thread.
+/// Accepts clients on one `stats socket` until the task is cancelled. Runs on a single-threaded runtime.
 ///
 /// # Errors
 /// The socket cannot be used at all.
@@ -142,19 +143,19 @@ pub async fn serve(
             Ok(client) => {
                 let (places, process) = (Arc::clone(&clients.0), Arc::clone(&process));
                 let (admit, admitted) = oneshot::channel();
-                // It waits in a task of its own, which a reload does not end.
+                // The client waits in its own task, which survives a reload.
                 tokio::spawn(async move {
-                    // Not before: a socket that nobody calls would keep a place from the others.
+                    // Take the slot only after accepting: otherwise an idle socket would withhold one from the others.
                     let Ok(permit) = places.acquire_owned().await else { return };
                     let awaited = Awaited::begin(&process);
                     let _ = admit.send(());
-                    // A client that has gone needs no answer.
+                    // An error means that the client has disconnected.
                     let _ = talk::talk(client, awaited, &bind, &*proxy).await;
                     drop(permit);
                 });
                 let _ = admitted.await;
             }
-            // Out of descriptors, mostly: the next client may come when one has gone.
+            // Usually out of descriptors. One is freed when a client disconnects.
             Err(error) => {
                 log::warn!("runtime API: cannot accept a client: {error}");
                 tokio::time::sleep(std::time::Duration::from_millis(100)).await;
@@ -163,10 +164,10 @@ pub async fn serve(
     }
 }
 
-/// Answers one client who came another way and may do everything: the master's.
+/// Serves one client passed on by the master, at admin level.
 ///
 /// # Errors
-/// The client has gone.
+/// The client has disconnected.
 pub async fn answer(client: StdUnixStream, proxy: &dyn Running) -> io::Result<()> {
     client.set_nonblocking(true)?;
     let client = talk::Client::Unix(UnixStream::from_std(client)?);

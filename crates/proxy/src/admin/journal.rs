@@ -1,5 +1,5 @@
-//! Finds what no single request shows: that a backend answers with many errors, and that certificates are
-//! about to end.
+//! The thread that writes the journal. It also detects what no single request shows: error bursts in a backend, and
+//! certificates that are about to expire.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
@@ -23,30 +23,30 @@ use status::{Record, Severity, Timestamp};
 
 use crate::running::Running;
 
-/// Fewer errors between two looks are no burst.
+/// The minimum number of errors between two checks for a burst.
 const ERRORS: u64 = 20;
-/// Neither are those that are less than this part of all requests (1/N).
+/// A burst also needs errors in at least one of this many requests.
 const PART: u64 = 20;
-/// Older failures explain no burst, in seconds.
+/// The maximum age of a failure that can explain a burst, in seconds.
 const LATELY: u32 = 10;
-/// How often certificates are looked at, in microseconds: short-lived ones are overdue for less than a day.
+/// How often certificates are checked, in microseconds: short-lived ones are overdue for less than a day.
 const HOUR: u64 = 3600 * 1_000_000;
-/// How often the same is told of them again.
+/// How often a certificate warning is repeated.
 const DAY: u64 = 24 * HOUR;
-/// Maximum number of certificates that are told of at once.
+/// The maximum number of certificates reported at once.
 const CERTIFICATES: usize = 20;
-/// Likewise of backends that are well: the journal's queue must have room for other events.
+/// The maximum number of healthy backends reported at once: the journal's queue must have room for other events.
 const BACKENDS: usize = 500;
 
-/// What was seen before.
+/// The state kept between checks.
 #[derive(Debug, Default)]
 pub(super) struct Watch {
     backends: HashMap<String, Backend>,
-    /// The backends that were reported as well.
+    /// The backends that were reported as healthy.
     well: HashSet<String>,
-    /// When certificates were looked at.
+    /// When certificates were last checked.
     certificates: Option<Timestamp>,
-    /// When all that are overdue were told of.
+    /// When all overdue certificates were last reported.
     reminded: Option<Timestamp>,
 }
 
@@ -68,7 +68,7 @@ impl Counts {
         Self { requests, errors: back.connect_errors.load(Relaxed) }
     }
 
-    /// What came since. Counters may have been cleared.
+    /// The increase since `before`. The counters may have been cleared.
     fn since(self, before: Self) -> Self {
         let (requests, errors) = (self.requests, self.errors);
         Self {
@@ -81,11 +81,11 @@ impl Counts {
 #[derive(Debug, Default)]
 struct Backend {
     last: Counts,
-    /// The errors of a burst, and when it began.
+    /// The start time and totals of the current burst.
     burst: Option<(Timestamp, Counts)>,
 }
 
-/// What the burst of a backend has come to.
+/// The start or end of a backend's error burst.
 #[derive(Debug, PartialEq, Eq)]
 enum News {
     Began(Counts),
@@ -102,7 +102,7 @@ impl Backend {
                 self.burst = Some((now, new));
                 Some(News::Began(new))
             }
-            // It ends when it is clearly better, not at the same border.
+            // Hysteresis: a burst ends at a lower threshold than it starts at.
             Some((_, sum)) if is_bad(ERRORS / 4, 4 * PART) => {
                 sum.requests += new.requests;
                 sum.errors += new.errors;
@@ -119,7 +119,7 @@ impl Backend {
 }
 
 impl Watch {
-    /// Compares with the last look.
+    /// Returns the events since the last check.
     pub(super) fn look(&mut self, world: &World, now: Timestamp) -> Vec<Record> {
         let mut records = Vec::new();
         let backends = || world.proxies.iter().filter(|proxy| !proxy.servers.is_empty());
@@ -139,8 +139,8 @@ impl Watch {
         records
     }
 
-    /// Each backend once, when it is known to serve. A process before this one may have told that it is down; where none
-    /// has, the journal drops this.
+    /// Reports each backend once, when it is known to be up. An earlier process may have reported it down; if none has,
+    /// the journal drops the event.
     fn found_well(&mut self, world: &World) -> Vec<Record> {
         if world.process.stopping.load(Relaxed) {
             return Vec::new();
@@ -153,7 +153,7 @@ impl Watch {
         found.take(BACKENDS).map(|proxy| backend_event(proxy, false)).collect()
     }
 
-    /// Certificates for clients that end soon: each once a day, and when it has become overdue or has expired.
+    /// Reports served certificates that expire soon: each once a day, and when it becomes overdue or expires.
     fn ending<'a>(
         &mut self,
         overdue: impl FnOnce() -> BTreeMap<&'a Path, Range<i64>>,
@@ -171,7 +171,7 @@ impl Watch {
     }
 }
 
-/// Whether a backend has a server that is up, and not only because its first check is still to come.
+/// Whether a backend has a server that is up, and not only because its first check is pending.
 fn is_well(world: &World, proxy: &ProxyState) -> bool {
     let has_passed = |server: &ServerState| {
         let outcome = lock(&server.checks.check).as_ref().and_then(|it| it.status.outcome());
@@ -208,7 +208,7 @@ fn told(proxy: &ProxyState, news: &News, now: Timestamp) -> Record {
     }
 }
 
-/// What most of the errors of a backend have in common, and what to check.
+/// The most common recent failure in a backend, and a hint on what to check.
 fn reason(proxy: &ProxyState) -> Option<(String, &'static str)> {
     let of_servers = proxy.servers.iter().map(|it| (&*it.config.name, &it.counters));
     let all = of_servers.flat_map(|(name, counters)| {
@@ -223,20 +223,20 @@ fn reason(proxy: &ProxyState) -> Option<(String, &'static str)> {
     Some((format!("{server}: {}", most.what()), most.next()))
 }
 
-/// The certificates that clients are shown, each file once.
+/// The certificates presented to clients, each file once.
 pub(crate) fn served(world: &World) -> Vec<ServedCertificate> {
     let all = overdue(world).into_iter();
     all.map(|(path, time)| ServedCertificate { path: path.into(), until: time.end }).collect()
 }
 
-/// The same, each with the time in which it should have been replaced.
+/// The certificates presented to clients, each with the period in which its renewal is overdue.
 fn overdue(world: &World) -> BTreeMap<&Path, Range<i64>> {
     let binds = world.config.proxies.iter().flat_map(|proxy| &proxy.binds);
     let certificates = binds.filter_map(|bind| bind.tls.as_ref()).flat_map(|it| &it.certificates);
     certificates.filter_map(|it| Some((it.path.as_path(), it.overdue(&world.config)?))).collect()
 }
 
-/// Those that end soon, but for those of which nothing new is to be said `since` then.
+/// Events for the certificates that became overdue or expired after `since`, or at any time if that is `None`.
 fn ending(
     all: BTreeMap<&Path, Range<i64>>,
     since: Option<Timestamp>,
@@ -270,13 +270,13 @@ fn ending(
 /// Interval at which counters are compared.
 const LOOK: Duration = Duration::from_secs(5);
 
-/// Takes events, and the number of those before it that were lost.
+/// Receives each event, with the number of events lost before it.
 pub(crate) type Keep = Box<dyn FnMut(Record, u64) + Send>;
 
-/// Starts the thread that writes the journal. `keep` may block.
+/// Starts the thread that writes the journal. `sink` may block.
 ///
 /// # Errors
-/// No thread can be started.
+/// The thread cannot be started.
 pub(crate) fn start(proxy: Box<dyn Running>, keep: Keep) -> io::Result<()> {
     let (queue, records) = sync_channel(QUEUE);
     let process = Arc::clone(&proxy.world().process);

@@ -1,20 +1,20 @@
-//! What operators may do to a server, over the runtime API and on the statistics page.
+//! Operator commands on a server, shared by the runtime API and the statistics page.
 
 use balance::health::{Event, Order as HealthOrder};
 use proxy_core::state::{ProxyState, ServerState, World, health};
 use proxy_io::lock::lock;
 
-/// An order.
+/// A command on a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Order {
-    /// For its health.
+    /// Changes its health or administrative state.
     Health(HealthOrder),
-    /// All its sessions end.
+    /// Terminates all its sessions.
     Shutdown,
 }
 
 impl Order {
-    /// Orders of the statistics page: the value of `action`, the order, and the words for people.
+    /// The commands of the statistics page: the value of `action`, the command, and its label.
     pub(crate) const FORM: [(&'static str, Self, &'static str); 13] = [
         ("ready", Self::Health(HealthOrder::Ready), "put in service (READY)"),
         ("drain", Self::Health(HealthOrder::Drain), "drain: no new clients (DRAIN)"),
@@ -31,10 +31,10 @@ impl Order {
         ("shutdown", Self::Shutdown, "terminate all sessions"),
     ];
 
-    /// The order of a form.
+    /// The command for a form's `action`.
     pub(crate) fn from_form(action: &str) -> Option<Self> {
         match action {
-            // As old pages and scripts say it.
+            // Legacy names, used by old pages and scripts.
             "disable" | "enable" => {
                 Some(Self::Health(HealthOrder::Maintained(action == "disable")))
             }
@@ -43,7 +43,7 @@ impl Order {
         }
     }
 
-    /// Whether it has anything to do for a server.
+    /// Whether the command has any effect on this server.
     pub(crate) fn concerns(self, server: &ServerState) -> bool {
         match self {
             Self::Health(order) => lock(&server.health).heeds(order),
@@ -52,7 +52,7 @@ impl Order {
     }
 }
 
-/// Carries out an order for a server of a proxy.
+/// Executes a command on a server of a proxy.
 pub(crate) fn carry_out(world: &World, proxy: &ProxyState, server: &ServerState, order: Order) {
     match order {
         Order::Health(order) => {

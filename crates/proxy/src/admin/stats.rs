@@ -1,15 +1,18 @@
-//! Statistics: what the page under `stats uri`, `;csv` and its like, and the exporter for Prometheus
-//! answer. The runtime API shows the same objects (`api`).
+//! Statistics: the page under `stats uri`, its `;csv` and other formats, and the Prometheus exporter. The runtime API
+//! (`api`) shows the same objects.
 //!
 //! | file | what it holds |
 //! |---|---|
-//! | `column` | each column: for which objects it is, where it comes from, what it means |
-//! | `object` | frontends, servers and backends |
-//! | `info` | numbers of the process |
+//! | `column` | each column: the objects that have it, its source and its description |
+//! | `object` | frontends, listeners, servers and backends |
+//! | `view` | snapshots of pools and server health |
+//! | `value` | the value of a cell |
+//! | `info` | process statistics |
+//! | `name_servers` | name server counters |
 //! | `output` | CSV, typed lines, JSON |
-//! | `page` | the page for people |
+//! | `page` | the HTML page |
 //! | `prometheus` | metrics |
-//! | `report` | how long answers are written piece by piece |
+//! | `report` | streams long responses |
 
 mod column;
 pub(crate) mod info;
@@ -38,23 +41,23 @@ use super::server_command::{self, Order};
 pub(crate) use self::info::VERSION;
 pub(crate) use self::value::Value;
 
-/// An answer of our own: status, header fields, body. `content-length` is up to the session.
+/// A locally generated response. The session adds `content-length`.
 #[derive(Debug)]
 pub(crate) struct Answer {
     /// Its status.
     pub status: u16,
-    /// Names in lower case.
+    /// Its headers, with lower-case names.
     pub headers: Vec<(&'static str, String)>,
     /// Its body.
     pub body: Body,
 }
 
-/// Of an [`Answer`].
+/// The body of a [`Response`].
 #[derive(Debug)]
 pub(crate) enum Body {
-    /// A refusal, or nothing.
+    /// An error page, or an empty body.
     Short(&'static str),
-    /// It has yet to be written.
+    /// A report that is generated while it is sent.
     Report(Report),
 }
 
@@ -86,8 +89,8 @@ impl From<Answer> for LocalResponse {
     }
 }
 
-/// Answers a request for which [`is_wanted`] and [`is_authorized`] hold. `body` is that of a POST, if it is whole;
-/// `admin` says whether one of the conditions of `stats admin` holds.
+/// Responds to an authorized request for `stats uri`. `body` is the POST body, if it is complete. `admin` is whether a
+/// `stats admin` condition matches.
 pub(crate) fn answer(
     world: &World,
     proxy: &Arc<Proxy>,
@@ -99,12 +102,12 @@ pub(crate) fn answer(
     let target = String::from_utf8_lossy(head.path_and_query()).into_owned();
     let wanted = Wanted::parse(target.strip_prefix(&settings.uri).unwrap_or_default());
     if head.method() == b"POST" {
-        // A browser brings its user's address and password to the forms of any page.
+        // Guard against CSRF: a browser submits any site's forms with its user's address and password.
         let is_allowed = admin && !http::url::is_foreign(head);
         let outcome = match body {
             _ if !is_allowed => "DENY",
             Some(form) => orders(world, settings, proxy, form),
-            // A part of a form is no order: `s=web1` may be the begin of `s=web10`.
+            // A truncated form is not executed: `s=web1` may be a prefix of `s=web10`.
             None => "EXCD",
         };
         let place = format!("{};st={outcome}{}", settings.uri, wanted.suffix());
@@ -147,7 +150,7 @@ pub(crate) fn answer(
     Some(answer)
 }
 
-/// Answers a scrape of `use-service prometheus-exporter`.
+/// Responds to a scrape of `use-service prometheus-exporter`.
 pub(crate) fn prometheus(head: &Head) -> Answer {
     match prometheus::Query::parse(head.query().unwrap_or_default()) {
         Some(query) => {
@@ -171,13 +174,13 @@ fn scope(settings: &Stats, proxy: &Proxy) -> Vec<String> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Wanted {
     form: Option<Form>,
-    /// `;json-schema`: what `;json` looks like.
+    /// `;json-schema`: the schema of `;json`.
     schema: bool,
     up: bool,
     no_maintenance: bool,
     no_refresh: bool,
     scope: String,
-    /// Outcome of the order before.
+    /// The outcome of the previous command (`;st=`).
     outcome: String,
 }
 
@@ -203,7 +206,7 @@ impl Wanted {
         wanted
     }
 
-    /// The same view again, as it stands in links.
+    /// The URI suffix that selects the same view, for links.
     fn suffix(&self) -> String {
         let mut suffix = String::new();
         for (set, word) in
@@ -221,7 +224,7 @@ impl Wanted {
     }
 }
 
-/// Carries out the orders of the form `s=server&s=…&action=…&b=backend`; returns the word for `st=`.
+/// Executes the form `s=server&s=…&action=…&b=backend`, and returns the code for `st=`.
 fn orders(world: &World, settings: &Stats, proxy: &Proxy, body: &[u8]) -> &'static str {
     let (mut servers, mut action, mut backend) = (Vec::new(), None, None);
     for field in body.split(|&byte| byte == b'&') {
@@ -246,7 +249,7 @@ fn orders(world: &World, settings: &Stats, proxy: &Proxy, body: &[u8]) -> &'stat
         allowed.is_empty()
             || allowed.iter().any(|name| **name == *world.proxies[*index].config.name)
     };
-    // What is not said is no mistake, and changes nothing.
+    // A missing parameter is not an error, and changes nothing.
     let (Some(action), Some(backend)) = (action, backend) else { return "NONE" };
     let (Some(action), Some(backend)) = (action, backend.filter(visible)) else { return "ERRP" };
     let state = &world.proxies[backend];
@@ -270,7 +273,7 @@ fn orders(world: &World, settings: &Stats, proxy: &Proxy, body: &[u8]) -> &'stat
     }
 }
 
-/// A value of a form, without `+` and `%xx`.
+/// Decodes `+` and `%xx` in a form value.
 fn unescape(value: &[u8]) -> String {
     let mut out = Vec::with_capacity(value.len());
     let mut rest = value;

@@ -1,6 +1,6 @@
-//! Who depends on this proxy, such as the VRRP role that gives its address away when the proxy cannot
-//! serve: they are told which parts of it can, and waited for before it stops. On the same socket others
-//! ask for its state, or see requests as they pass. The messages are in `status::proxy`.
+//! Serves watchers: processes that depend on this proxy, such as the VRRP role, which gives up its address when the
+//! proxy cannot serve. Watchers are notified of which parts can serve, and the proxy waits for them before it stops. On
+//! the same socket, other clients query its status or tail its requests. The messages are in `status::proxy`.
 
 use std::convert::Infallible;
 use std::io;
@@ -42,23 +42,23 @@ use super::stats::object::{Kind, Object, Selection, objects};
 use super::stats::view::HealthView;
 use crate::running::{Notices, Running};
 
-/// A thread that has had no turn while a client asked so many times, once a second, stands still.
+/// A thread is stalled if it has not ticked during this many polls by a client, one per second.
 const STANDSTILL: u8 = 4;
 
-/// Those who watch, and what they have to be told.
+/// The state shared with watchers.
 #[derive(Debug)]
 pub(crate) struct Watchers {
-    /// Changes when a part may serve that could not, or the other way round. `true`: the process was told
-    /// to stop, and waits.
+    /// Notified when the availability of a part may have changed. `true`: the process was asked to stop and is waiting
+    /// for its watchers.
     news: watch::Sender<bool>,
-    /// Clients that watch and have not released the proxy.
+    /// The number of watchers that have not released the proxy.
     holding: AtomicUsize,
-    /// When each thread that serves clients had its last turn: it has one a second.
+    /// When each worker thread last ticked. A thread ticks once a second.
     turns: Mutex<Vec<Instant>>,
-    /// What a client had seen when it was told of a standstill last. New ones go on from there: to a failover role
-    /// that was replaced, a proxy that hangs must not seem to serve again.
+    /// The detector of the last client that was notified of a stall. New clients start from it, so that a hung proxy
+    /// does not appear healthy to a restarted failover role.
     standstill: Mutex<Seen>,
-    /// Gives the thread that answers them another socket.
+    /// Passes a new listening socket to the thread that serves watchers.
     sockets: Mutex<Option<mpsc::UnboundedSender<StdListener>>>,
 }
 
@@ -75,12 +75,12 @@ impl Default for Watchers {
 }
 
 impl Watchers {
-    /// Something has changed that may decide whether a part can serve.
+    /// Wakes the watchers, because the availability of a part may have changed.
     pub(crate) fn tell(&self) {
         self.news.send_modify(|_| {});
     }
 
-    /// This thread has a turn, as it has every second.
+    /// Records the current thread's tick. Called once a second.
     pub(crate) fn turn(&self) {
         let (place, mut turns) = (here() as usize, lock(&self.turns));
         let now = Instant::now();
@@ -90,13 +90,13 @@ impl Watchers {
         turns[place] = now;
     }
 
-    /// Whether a thread stands still, for those who ask only once. It also says so in the first moment after a
-    /// pause of the whole process, so no address may depend on it: [`Seen`] is for that.
+    /// Whether a thread is stalled, for one-off queries. This is also true just after the whole process was paused, so
+    /// failover must not depend on it: use [`StallDetector`] for that.
     fn is_stalled(&self) -> bool {
         lock(&self.turns).iter().any(|last| last.elapsed().as_secs() > STANDSTILL.into())
     }
 
-    /// The same for a client that asks once a second.
+    /// Whether a thread is stalled, for a client that polls once a second.
     fn is_seen_stalled(&self, seen: &mut Seen) -> bool {
         let is_stalled = seen.is_stalled(&lock(&self.turns));
         if is_stalled {
@@ -105,7 +105,7 @@ impl Watchers {
         is_stalled
     }
 
-    /// Tells them that the process is going to stop. `false`: nobody watches.
+    /// Notifies the watchers that the process is about to stop. Returns `false` if there are none.
     pub(crate) fn leave(&self) -> bool {
         let watched = !self.is_released();
         if watched {
@@ -114,13 +114,13 @@ impl Watchers {
         watched
     }
 
-    /// Nobody needs the proxy any more.
+    /// Whether all watchers have released the proxy.
     pub(crate) fn is_released(&self) -> bool {
         self.holding.load(Relaxed) == 0
     }
 }
 
-/// Answers on this socket from now on, on a thread of its own. Clients of an earlier one stay.
+/// Starts accepting on this socket, on a dedicated thread. Clients of an earlier socket stay connected.
 pub(crate) fn listen(listener: StdListener, proxy: Arc<dyn Running>) -> io::Result<()> {
     listener.set_nonblocking(true)?;
     let process = Arc::clone(&proxy.world().process);
@@ -157,7 +157,8 @@ async fn accept(socket: StdListener, proxy: &Arc<dyn Running>) -> Infallible {
     loop {
         reserve::fill();
         let accepted = match listener.accept().await {
-            // That fails also when nobody calls, and the proxy's clients take any descriptor that stays free.
+            // Without free descriptors `accept` fails even if no client is waiting, and the proxy's clients would take
+            // a released one.
             Err(_) if is_readable(&listener) => {
                 reserve::accept(&listener).and_then(|it| UnixStream::from_std(it.into()))
             }
@@ -169,7 +170,7 @@ async fn accept(socket: StdListener, proxy: &Arc<dyn Running>) -> Infallible {
         };
         let proxy = Arc::clone(proxy);
         tokio::task::spawn_local(async move {
-            // A client that has gone needs no answer.
+            // An error means that the client has disconnected.
             let _ = talk(&mut client, &*proxy).await;
             if let Ok(client) = client.into_std() {
                 let _ = client.shutdown(Shutdown::Both);
@@ -179,7 +180,7 @@ async fn accept(socket: StdListener, proxy: &Arc<dyn Running>) -> Infallible {
     }
 }
 
-/// A client that watches. It is waited for until this is dropped.
+/// A watcher's subscription. A stopping proxy waits until it is dropped.
 struct Watching<'a> {
     watchers: &'a Watchers,
     parts: Vec<Part>,
@@ -187,13 +188,13 @@ struct Watching<'a> {
     told: Option<ProxyReply>,
 }
 
-/// What a client that asks once a second has seen of each thread: its last turn, and how often that was the
-/// same.
+/// Stall detection for a client that polls once a second: each thread's last tick, and for how many polls it has not
+/// changed.
 #[derive(Clone, Debug, Default)]
 struct Seen(Vec<(Option<Instant>, u8)>);
 
 impl Seen {
-    /// Whether a thread stands still.
+    /// Records one poll, and returns whether a thread is stalled.
     fn is_stalled(&mut self, turns: &[Instant]) -> bool {
         self.0.resize(turns.len(), (None, 0));
         for ((before, same), now) in self.0.iter_mut().zip(turns) {
@@ -210,11 +211,12 @@ impl<'a> Watching<'a> {
         Self { watchers, parts, stalled, told: None }
     }
 
-    /// What it has to be told, if it is news.
+    /// The update for this watcher, if it differs from the last one sent.
     fn news(&mut self, world: &World) -> Option<ProxyReply> {
         let stalled = self.stalled;
         let leaving = *self.watchers.news.borrow();
-        // It was released, and only `grace` keeps it: that must not end the FAULT of a failover role that comes now.
+        // The proxy was released and only `grace` keeps it running. That must not clear the FAULT of a failover role
+        // that connects now.
         let has_left = leaving && world.process.told_to_stop.load(Relaxed);
         let serves = |part: &&Part| !stalled && !has_left && can_serve(world, part);
         let parts: Vec<Part> = self.parts.iter().filter(serves).cloned().collect();
@@ -271,7 +273,7 @@ async fn talk(client: &mut UnixStream, proxy: &dyn Running) -> io::Result<()> {
                     }
                     Ok(ProxyRequest::Watch { parts }) => {
                         let stalled = match &watching {
-                            // A reload asks at any time: no second has passed.
+                            // A reload can resubscribe at any time, so this does not count as a poll.
                             Some(before) if before.parts != parts => before.stalled,
                             _ => process.extension::<Watchers>().is_seen_stalled(&mut seen),
                         };
@@ -310,7 +312,7 @@ async fn talk(client: &mut UnixStream, proxy: &dyn Running) -> io::Result<()> {
     }
 }
 
-/// Whether a part can do its work now.
+/// Whether a part can serve now.
 fn can_serve(world: &World, part: &Part) -> bool {
     if world.process.stopping.load(Relaxed) {
         return false;
@@ -340,8 +342,8 @@ fn is_untried(world: &World, part: &Part) -> bool {
     })
 }
 
-/// Whether this server and those that it tracks are usable, and none waits for its first check. One that tracks another
-/// goes down a moment after it, when watchers have been woken already.
+/// Whether this server and those that it tracks are usable, and none awaits its first check. A tracking server goes
+/// down shortly after its target, when watchers have already been woken.
 fn is_known_to_serve(world: &World, server: &ServerState) -> bool {
     health::with_tracked(world, server).all(|server| {
         let has_verdict = lock(&server.checks.check).is_some();
@@ -382,11 +384,11 @@ fn status(world: &World) -> ProxyStatus {
         }
         let requests = counters.sessions_total.load(Relaxed);
         let mut errors = counters.responses[4].load(Relaxed);
-        // Of a backend in mode http a failed connection is a response too: the proxy's own.
+        // In an HTTP backend a failed connection is already counted, as the proxy's own response.
         if object.kind == Kind::Server || object.proxy.config.mode != Mode::Http {
             errors += counters.connect_errors.load(Relaxed);
         }
-        // So is the 502 or 504 for an answer that did not come.
+        // A server's missing response (502 or 504) is likewise only counted as a 5xx in the backend.
         if object.kind == Kind::Server && object.proxy.config.mode == Mode::Http {
             errors += counters.response_errors.load(Relaxed);
         }
@@ -398,7 +400,7 @@ fn status(world: &World) -> ProxyStatus {
             Kind::Frontend => {
                 status.frontends.push(Frontend { name, state, sessions, failures, outage });
             }
-            // It comes behind its servers.
+            // A backend follows its servers.
             Kind::Backend => {
                 let servers = std::mem::take(&mut servers);
                 let latency = counters.latency.read();
@@ -444,14 +446,14 @@ fn configuration(world: &World) -> ProxyConfiguration {
     ProxyConfiguration { pid: std::process::id(), files }
 }
 
-/// What the last check of a server said, or its agent if that has taken it out: the public part, and the free text.
+/// The result of a server's last check, or of its agent if that took it down: the public part, and the free text.
 fn last_check(health: &HealthView) -> Option<(String, String)> {
     let agent = health.agent.as_ref().filter(|_| health.status == "DOWN (agent)");
     let check = agent.or(health.check.as_ref())?;
     let (text, output) = check.text.split_at(check.public);
     let output = sys::terminal::one_line(output.trim());
     if agent.is_some() {
-        // A later response, or none, leaves the server down and has no reason.
+        // A later response, or a missing one, leaves the server down without a reason.
         let said = text.strip_prefix("via agent : ").unwrap_or("down");
         return Some((format!("Agent reported: {said}"), output));
     }
@@ -462,7 +464,7 @@ fn last_check(health: &HealthView) -> Option<(String, String)> {
     Some((if text.is_empty() { about } else { format!("{about}: {text}") }, output))
 }
 
-/// A command that asks a server that is down what its HTTP check asks.
+/// A `curl` command that repeats the HTTP check of a server that is down.
 fn by_hand(object: &Object<'_>) -> Option<String> {
     let server = object.server.filter(|_| object.status().starts_with("DOWN"))?;
     let CheckKind::Http(steps) = &object.proxy.config.checks_of(&server.config).kind else {
@@ -496,7 +498,7 @@ fn curl(request: &HttpRequest, server: &str) -> String {
     format!("{command} {}", argument(&format!("{server}{target}")))
 }
 
-/// Text as one argument in a shell.
+/// Quotes text as one shell argument.
 fn argument(text: &str) -> String {
     let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_.,:/@%+=".contains(it);
     match text.chars().all(is_plain) {
@@ -532,7 +534,7 @@ mod tests {
         assert_eq!(untried(), [true, true, true, false]);
         *lock(&world.proxies[0].servers[0].checks.check) = Some(Verdict::new(Status::L4Ok));
         assert_eq!(untried(), [false; 4]);
-        // Had that check failed, the others would not have followed yet.
+        // If that check had failed, the tracking servers would not be down yet.
         let failed = Event::Check(Outcome::Failed);
         lock(&world.proxies[0].servers[0].health).handle(failed, proxy_core::state::time());
         assert_eq!(untried(), [true, true, true, false]);

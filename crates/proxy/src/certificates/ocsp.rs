@@ -9,29 +9,29 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use x509::ocsp::Response;
 
-/// Those of all `bind` lines of proxies.
+/// The certificates of all `bind` lines of proxies.
 pub(crate) fn certificates(config: &Config) -> impl Iterator<Item = &Certificate> {
     let binds = config.proxies.iter().flat_map(|proxy| &proxy.binds);
     binds.filter_map(|bind| bind.tls.as_ref()).flat_map(|tls| &tls.certificates).map(|it| &**it)
 }
 
-/// The response of the certificate of this file.
+/// The OCSP response for the certificate at `path`.
 pub(crate) fn of_file(config: &Config, path: &str) -> Option<Arc<[u8]>> {
     certificates(config).find(|it| it.path == Path::new(path))?.response.clone()
 }
 
-/// What a response is called by: which certificate it means.
+/// The key of a response: its certificate ID in hexadecimal.
 pub(crate) fn key(der: &[u8]) -> String {
     Response::parse(der).map_or_else(String::new, |it| digits(it.id).to_lowercase())
 }
 
-/// Whether a response means the certificate of this file.
+/// Whether a response is for the certificate in `pem`.
 pub(crate) fn means(response: &Response<'_>, pem: &[u8]) -> bool {
     let Ok(der) = CertificateDer::from_pem_slice(pem) else { return false };
     x509::Certificate::parse(&der).is_some_and(|it| response.is_for(&it))
 }
 
-/// Whether clients of this certificate would get that response now.
+/// Whether the response is valid now and is for this certificate, so that it would be stapled.
 pub(crate) fn serves(der: &[u8], certificate: &Certificate) -> bool {
     let now = sys::clock::unix_now().as_secs().cast_signed();
     let counts = |it: &Response<'_>| it.counts().is_some_and(|counts| counts.contains(&now));
@@ -45,7 +45,7 @@ pub(crate) fn read(text: &str) -> Option<Arc<[u8]>> {
     Response::parse(&der).is_some().then(|| der.into())
 }
 
-/// Gives these certificates another response, or none.
+/// Replaces or removes the response of the certificates that `which` selects.
 pub(crate) fn replace(
     config: &mut Config,
     response: Option<&Arc<[u8]>>,
@@ -54,7 +54,7 @@ pub(crate) fn replace(
     amend(config, |it| which(it).then(|| response.cloned()));
 }
 
-/// Gives each certificate for which `news` has any what that says: another response, or none.
+/// Replaces or removes the response of each certificate for which `replacement` returns `Some`.
 pub(crate) fn amend(config: &mut Config, news: impl Fn(&Certificate) -> Option<Option<Arc<[u8]>>>) {
     for proxy in &mut config.proxies {
         let mut tls = proxy.binds.iter().filter_map(|bind| bind.tls.as_ref());

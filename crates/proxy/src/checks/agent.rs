@@ -1,4 +1,4 @@
-//! `agent-check`: a connection to an agent on the server, which answers with words such as `up 75%`.
+//! `agent-check`: a connection to an agent on the server, which responds with words such as `up 75%`.
 
 use balance::health::{Report, Status, Verdict};
 use haproxy_cfg::model::check::Agent;
@@ -7,8 +7,8 @@ use tokio::time::Instant;
 use super::link::{ConnectSpec, Deadline, Link};
 use super::subject::Subject;
 
-/// Asks the agent once. Without a report it has said nothing that counts. The connection is to be
-/// kept until the report took effect: agents take its end for that.
+/// Queries the agent once. There is no report if the response is unusable. Keep the connection until the report is
+/// applied: agents take the close as confirmation.
 pub(super) async fn ask(subject: &Subject, agent: &Agent) -> (Verdict, Option<(Report, Link)>) {
     let began = Instant::now();
     let (verdict, report) = match answer(subject, agent).await {
@@ -16,7 +16,7 @@ pub(super) async fn ask(subject: &Subject, agent: &Agent) -> (Verdict, Option<(R
             let answer = link.input.bytes();
             match Report::parse(answer, subject.server.config.weight) {
                 Some(report) => (verdict(answer, &report), Some((report, link))),
-                // Not all of it may have come: "maxconn:3" of 30.
+                // The line may be truncated: "maxconn:3" instead of 30.
                 None => {
                     let text = "Ignoring incomplete line from agent";
                     (Verdict::new(Status::Checked).info(text), None)
@@ -47,7 +47,7 @@ async fn answer(subject: &Subject, agent: &Agent) -> Result<Link, Verdict> {
     Ok(link)
 }
 
-/// What statistics and logs say of an answer.
+/// The verdict that statistics and logs show for an agent's response.
 fn verdict(answer: &[u8], report: &Report) -> Verdict {
     match report.up {
         None => Verdict::new(Status::Checked),

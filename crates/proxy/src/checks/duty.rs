@@ -1,5 +1,5 @@
-//! Who is checked: a task for each check, each agent and each name. A changed configuration ends those
-//! that it does not have any more and begins those that are new; the others do not notice.
+//! One task for each health check, agent check and DNS name. A new generation stops obsolete tasks and starts new ones;
+//! the others are unaffected.
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -26,20 +26,20 @@ const SOON: Duration = Duration::from_millis(250);
 /// A shorter `fastinter` or `downinter` brings the first checks no closer together: there may be thousands.
 const LEAST_SPREAD: Duration = Duration::from_secs(1);
 
-/// What a task does.
+/// Identifies a task.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum About {
-    /// Checks the server of this backend.
+    /// The health check of a server, by backend and server name.
     Check(Arc<str>, Arc<str>),
-    /// Asks its agent.
+    /// The agent check of a server, likewise.
     Agent(Arc<str>, Arc<str>),
-    /// Follows the name of servers of this backend, by this section.
+    /// A DNS resolution, by backend, name and `resolvers` section.
     Name(Arc<str>, String, String),
     /// `slowstart`
     Warming,
 }
 
-/// By what settings.
+/// The settings that a task was started with.
 #[derive(Clone, Debug)]
 enum By {
     Check(Arc<ServerState>),
@@ -56,7 +56,7 @@ impl By {
         }
     }
 
-    /// Whether a task that was begun by these settings can go on by the `other` ones.
+    /// Whether a task started with these settings can continue with the `other` ones.
     fn is(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Check(one), Self::Check(other)) => {
@@ -74,11 +74,11 @@ impl By {
     }
 }
 
-/// The tasks.
+/// The tasks of the health check thread.
 pub(super) struct Duties {
     reaper: Rc<ChildReaper>,
     tasks: HashMap<About, (By, JoinHandle<()>)>,
-    /// Rings for the tasks of names, which go on over a change and may have got other servers.
+    /// Wakes the DNS tasks, which survive a change of generation and may have other servers then.
     changed: Rc<Notify>,
     lookups: Rc<dns::Lookups>,
     /// [`World::loaded`] of the last configuration.
@@ -96,7 +96,7 @@ impl Duties {
         }
     }
 
-    /// Goes over to a configuration.
+    /// Starts and stops tasks to match a generation.
     pub(super) fn arrange(&mut self, world: &Arc<World>) {
         follow_tracked(world);
         let mut kept = HashMap::with_capacity(self.tasks.len());
@@ -161,7 +161,7 @@ impl Duties {
         self.begin(world, begun);
     }
 
-    /// Begins checks, spread out; after a reload at once.
+    /// Starts checks, spread over their intervals, or promptly after a reload.
     fn begin(&mut self, world: &World, begun: Vec<(About, Subject)>) {
         let interval = |(about, subject): &(About, Subject)| match about {
             About::Agent(..) => subject.server.config.check.agent.as_ref().map(|it| it.interval),
@@ -193,7 +193,7 @@ impl Duties {
             let known = soon.into_iter().chain(*lock(next)).min();
             // The interval may be shorter than it was.
             let first = known.map_or(now + wait, |known| known.min(now + longest));
-            // The next reload must not put it off.
+            // The next reload must not postpone the check.
             *lock(next) = Some(first);
             let by = By::of(&about, &subject.server);
             let reaper = Rc::clone(&self.reaper);
@@ -213,13 +213,14 @@ impl Duties {
     }
 }
 
-/// Gives servers that track others the state of these.
+/// Gives servers with `track` the state of the tracked server.
 pub(crate) fn follow_tracked(world: &World) {
     for &(proxy, server) in &world.followers {
         let proxy = &world.proxies[proxy];
         let server = &proxy.servers[server];
         let Some(view) = tracked_view(world, server) else { continue };
-        // Only the file can have made a difference. Like `disabled` itself, maintenance that follows from it raises no alert.
+        // Only the configuration can have changed the state. Like `disabled` itself, maintenance inherited from it
+        // raises no alert.
         let why = Why { silent: view.is_maintained(), ..Why::default() };
         happen(world, proxy, server, Event::Tracked(view), &why);
     }

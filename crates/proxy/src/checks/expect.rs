@@ -1,6 +1,6 @@
-//! `expect` of scripts: whether an answer is the wanted one, and what is said of it.
+//! `expect` rules of check scripts: whether a response matches, and the resulting verdict.
 //!
-//! Every judgement is `None` as long as more bytes could change it.
+//! A result is `None` as long as more bytes could change it.
 
 use std::borrow::Cow;
 
@@ -13,7 +13,7 @@ use super::script::{Run, is_hex, unhex};
 
 type Judged = Option<Result<Verdict, Verdict>>;
 
-/// 2xx and 3xx.
+/// The implicit rule: status 2xx or 3xx.
 pub(super) fn usual() -> Step {
     let expect = Expect {
         negated: false,
@@ -58,8 +58,8 @@ fn found(run: &Run<'_>, expect: &Expect, bytes: &[u8]) -> bool {
     }
 }
 
-/// The failure of a rule whose format gives no text, as with a variable that is not set: that would be found anywhere.
-/// Likewise if `binary-lf` gives something else than pairs of hexadecimal digits.
+/// The failure of a rule whose format yields an empty string, as with an unset variable, which would match anywhere.
+/// Likewise if `binary-lf` yields anything but pairs of hexadecimal digits.
 fn without_pattern(run: &Run<'_>, expect: &Expect, comment: Option<&str>) -> Option<Verdict> {
     let failure = |text: &str| bad(run, expect, mismatch(0, text), comment);
     let is_empty = match &expect.what {
@@ -78,8 +78,8 @@ fn without_pattern(run: &Run<'_>, expect: &Expect, comment: Option<&str>) -> Opt
     is_empty.then(|| failure("log-format string evaluated to an empty string"))
 }
 
-/// What is searched of an answer. HAProxy sees no more than `tune.bufsize` bytes, the head included. What must not be
-/// there may stand further on in a good answer, as in the scripts at the end of a page.
+/// The part of a response that is searched. HAProxy sees at most `tune.bufsize` bytes, head included. A negated pattern
+/// may appear later in a good response, as in the scripts at the end of a page.
 fn searched<'a>(run: &Run<'_>, expect: &Expect, all: Bytes<'a>) -> Bytes<'a> {
     let head: usize = run.txn.response.fields().map(|(name, value)| name.len() + value.len()).sum();
     let most = run.subject.world.config.global.tune.buffer.saturating_sub(head).max(1);
@@ -89,7 +89,7 @@ fn searched<'a>(run: &Run<'_>, expect: &Expect, all: Bytes<'a>) -> Bytes<'a> {
     }
 }
 
-/// Judges bytes of a `tcp-check`.
+/// Evaluates a `tcp-check expect` rule.
 pub(super) fn tcp(
     run: &Run<'_>,
     expect: &Expect,
@@ -101,7 +101,7 @@ pub(super) fn tcp(
     let Bytes { data: input, complete: ended } = searched(run, expect, all);
     let least = match (&expect.what, expect.least) {
         (Expected::Contains(wanted), Some(least)) => least.max(wanted.len()),
-        // Also with `min-recv 0` nothing is judged before something has come.
+        // Even with `min-recv 0`, wait for at least one byte.
         (_, least) => least.unwrap_or(0).max(1),
     };
     if input.len() < least && !ended {
@@ -111,7 +111,7 @@ pub(super) fn tcp(
         return Some(Err(failure));
     }
     let found = found(run, expect, input);
-    // With `min-recv` what is there decides.
+    // With `min-recv`, the bytes received so far decide.
     if !found && !ended && expect.least.is_none() {
         return None;
     }
@@ -136,7 +136,7 @@ pub(super) fn tcp(
     Some(Err(bad(run, expect, verdict, comment)))
 }
 
-/// The patterns of a part of a header. Text that cannot be one matches nothing.
+/// The patterns for a header name or value. Text that is not a valid pattern matches nothing.
 fn wanted<'a>(run: &Run<'_>, part: &'a Wanted) -> Option<Cow<'a, Patterns>> {
     match part {
         Wanted::Fixed(patterns) => Some(Cow::Borrowed(patterns)),
@@ -147,7 +147,7 @@ fn wanted<'a>(run: &Run<'_>, part: &'a Wanted) -> Option<Cow<'a, Patterns>> {
     }
 }
 
-/// Judges the response of an `http-check`.
+/// Evaluates an `http-check expect` rule.
 pub(super) fn http(run: &Run<'_>, expect: &Expect, comment: Option<&str>) -> Judged {
     let head = &run.txn.response;
     let status = head.status();
@@ -191,7 +191,7 @@ pub(super) fn http(run: &Run<'_>, expect: &Expect, comment: Option<&str>) -> Jud
                 return None;
             }
             if body.data.is_empty() {
-                // Not even what must not be there is missing in nothing.
+                // An empty body fails even a negated rule.
                 let text = "HTTP content check could not find a response body";
                 return Some(Err(bad(run, expect, mismatch(status, text), comment)));
             }
@@ -239,7 +239,7 @@ fn mismatch(code: u16, text: &str) -> Verdict {
     Verdict::new(Status::L7Response).code(code.into()).info(text)
 }
 
-/// A failure, as the options of its rule change it.
+/// Applies the rule's options to a failure verdict.
 fn bad(run: &Run<'_>, expect: &Expect, mut verdict: Verdict, comment: Option<&str>) -> Verdict {
     verdict.status = expect.statuses.1.as_deref().and_then(Status::named).unwrap_or(verdict.status);
     verdict.code = expect.code.as_ref().and_then(|code| run.number(code)).unwrap_or(verdict.code);

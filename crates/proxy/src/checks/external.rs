@@ -1,4 +1,5 @@
-//! `external-check`: a command of the administrator's, told of the server by arguments and variables.
+//! `external-check`: runs the administrator's command, with the server's details in arguments and environment
+//! variables.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -23,9 +24,9 @@ use super::subject::{Subject, put_off};
 
 pub(super) use probe::command::ChildReaper;
 
-/// Where programs are searched for that have no path, unless `external-check path` says so.
+/// The search path for programs, unless `external-check path` is set.
 const PATH: &str = "/bin:/usr/bin";
-/// How long a command waits for the one from before a reload. That one may hang, and the reload have corrected it.
+/// How long a command waits for the one from before a reload. That one may hang, and the reload may have fixed it.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Waits for the server's last command. One that takes too long does not delay later ones too.
@@ -52,7 +53,7 @@ pub(super) async fn run(
     let command = prepared(ScriptCommand::new(program), subject, path);
     let owner = Arc::as_ptr(&subject.server).addr() as u64;
     let (turn, reaper) = (turn(subject).await, Rc::clone(reaper));
-    // A task of its own, which no reload breaks off: a script that leaves its lock behind fails from then on.
+    // Use a separate task, which no reload cancels: a script that leaves its lock behind fails from then on.
     let running = spawn_local(async move {
         let _turn = turn;
         probe::command::outcome(&command, within, owner, &reaper).await
@@ -72,7 +73,7 @@ pub(super) async fn run(
     }
 }
 
-/// With its arguments, and with the variables that say more.
+/// Adds HAProxy's arguments and environment variables to the command.
 fn prepared(command: ScriptCommand, subject: &Subject, path: Option<&str>) -> ScriptCommand {
     let proxy = &*subject.proxy.config;
     let server = &*subject.server.config;
@@ -123,7 +124,7 @@ fn prepared(command: ScriptCommand, subject: &Subject, path: Option<&str>) -> Sc
     ScriptCommand { variables, ..command }.with_args(wanted)
 }
 
-/// With `preserve-env`: our environment, as the file has changed it.
+/// With `preserve-env`: the process environment, as modified by the configuration.
 fn inherited(config: &Config) -> BTreeMap<String, String> {
     if !config.global.checks_inherit_environment {
         return BTreeMap::new();

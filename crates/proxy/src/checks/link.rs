@@ -1,4 +1,4 @@
-//! The connection of a check: how long it may take, where it leads, and what comes back on it.
+//! The connection of a check: its deadline, destination and input.
 
 use std::ffi::OsStr;
 use std::future::{Future, poll_fn};
@@ -36,19 +36,19 @@ use tokio::time::{Instant, timeout_at};
 
 use super::subject::{Subject, no_address, put_off};
 
-/// The time that a check has for each of its connections. `timeout check` begins anew when a connection stands.
+/// The deadline for each connection of a check. `timeout check` restarts once the connection is established.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Deadline {
     until: Instant,
     connect: Duration,
     read: Option<Duration>,
-    /// `timeout check` may make the whole shorter. HAProxy 2.6.12 notices that only by chance, so that files for it may
-    /// have a time which their servers do not keep.
+    /// Whether `timeout check` may shorten the deadline. HAProxy 2.6.12 enforces that only by chance, so files written
+    /// for it may have a timeout that their servers do not meet.
     is_strict: bool,
 }
 
 impl Deadline {
-    /// From now on.
+    /// A deadline that starts now.
     pub(super) fn new(subject: &Subject, interval: Duration) -> Self {
         let timeouts = &subject.proxy.config.timeouts;
         let read = timeouts.check;
@@ -67,7 +67,7 @@ impl Deadline {
         }
     }
 
-    /// The handshakes are over too.
+    /// Called when the handshakes are complete too.
     fn ready(&mut self) {
         match self.read {
             Some(read) if self.is_strict => self.until = Instant::now() + read,
@@ -75,7 +75,7 @@ impl Deadline {
         }
     }
 
-    /// Waits for something; if it does not come in time, that is the verdict.
+    /// Waits for `future`. On timeout the verdict has `timeout_status`.
     pub(super) async fn wait<T>(
         &self,
         late: Status,
@@ -84,7 +84,7 @@ impl Deadline {
         timeout_at(self.until, future).await.map_err(|_| Verdict::new(late))
     }
 
-    /// What is left.
+    /// The remaining time.
     pub(super) fn left(&self) -> Duration {
         self.until.saturating_duration_since(Instant::now())
     }
@@ -102,17 +102,17 @@ pub(super) struct ConnectSpec<'a> {
     probes: Option<TcpProbes>,
     /// The server's `namespace`.
     namespace: Option<&'a str>,
-    /// `socks4`: the proxy that knows the way.
+    /// `socks4`: the proxy to connect through.
     via: Option<SocketAddr>,
     /// The version of the PROXY header.
     header: Option<u8>,
-    /// `set-proxy-v2-tlv-fmt`: a server may let nobody in without them.
+    /// `set-proxy-v2-tlv-fmt`: a server may reject connections without these TLVs.
     values: Vec<(u8, Vec<u8>)>,
-    /// `pp2-never-send-local`: it says that we are a client.
+    /// `pp2-never-send-local`: the PROXY header presents the check as a client.
     as_client: bool,
     tls: Option<Tls<'a>>,
     protocol: Protocol,
-    /// What is asked if FastCGI is spoken.
+    /// The application to request if the protocol is FastCGI.
     application: Option<&'a Arc<Application>>,
 }
 
@@ -123,9 +123,9 @@ struct Tls<'a> {
 }
 
 impl<'a> ConnectSpec<'a> {
-    /// As the server line says, and a `connect` line with its port. Without `default` that line may lead to another
-    /// service, for which `check-sni` and `check-proto` do not count. It fails if the server has no address yet, or TLS
-    /// cannot be had as configured.
+    /// Combines the server line with a `connect` line and its port. Without `default` that line may address another
+    /// service, to which `check-sni` and `check-proto` do not apply. Fails if the server has no address yet or its TLS
+    /// settings are unusable.
     pub(super) fn new(
         subject: &'a Subject,
         line: Option<&'a Connect>,
@@ -172,7 +172,7 @@ impl<'a> ConnectSpec<'a> {
             Some("h2") => Protocol::Http2(settings),
             Some(_) => Protocol::Plain,
         };
-        // A server may insist on the protocols of traffic. A check of HTTP/1 offers none that it might not speak.
+        // A server may require the ALPN protocols of traffic. An HTTP/1 check offers only those that it can speak.
         let speaks_them = match protocol {
             Protocol::Http2(_) => true,
             Protocol::Agreed(_) => subject.world.config.global.written_for.is_at_least(3, 2),
@@ -197,13 +197,13 @@ impl<'a> ConnectSpec<'a> {
         Ok(Self { via, header, values, tls, protocol, application, ..Self::plain(subject, to) })
     }
 
-    /// With this name for TLS, unless it has one.
+    /// Sets the SNI, unless there is one already.
     pub(super) fn or_named(self, name: Option<&'a str>) -> Self {
         let tls = self.tls.map(|tls| Tls { name: tls.name.or(name), ..tls });
         Self { tls, ..self }
     }
 
-    /// To the server's agent.
+    /// The spec for connecting to the server's agent.
     pub(super) fn to_agent(subject: &'a Subject, agent: &Agent) -> Result<Self, Verdict> {
         let ip = agent
             .address
@@ -214,7 +214,7 @@ impl<'a> ConnectSpec<'a> {
         Ok(Self { via, ..Self::plain(subject, To::Ip((ip, agent.port).into())) })
     }
 
-    /// From where the server's connections come, without TLS and headers.
+    /// A spec with the server's source settings, without TLS or PROXY header.
     fn plain(subject: &'a Subject, to: To) -> Self {
         let options = &subject.proxy.config.options;
         Self {
@@ -234,26 +234,27 @@ impl<'a> ConnectSpec<'a> {
     }
 }
 
-/// A connection that stands.
+/// An established check connection.
 #[derive(Debug)]
 pub(super) struct Link {
     stream: Stream,
-    /// What came since [`Self::send`].
+    /// The bytes received since [`Self::send`].
     pub(super) input: Buffer,
-    /// No more will come.
+    /// The input has ended.
     pub(super) ended: bool,
-    /// With TLS.
+    /// Whether it uses TLS.
     pub(super) secure: bool,
-    /// What is asked if FastCGI is spoken.
+    /// The application to request if the protocol is FastCGI.
     application: Option<Arc<Application>>,
-    /// Where it leads.
+    /// The remote address.
     pub(super) server: Option<SocketAddr>,
-    /// It has a port of `source`, which the next step and traffic need: only a reset frees that at once.
+    /// It uses a `source` port that the next step and traffic need. Only a reset frees that at once.
     must_reset: bool,
 }
 
 impl Link {
-    /// Connects, sends the PROXY header and begins TLS. It ends with a reset unless `in_order`.
+    /// Connects, sends the PROXY header and performs the TLS handshake. The connection ends with a reset unless
+    /// `graceful_close` is set.
     pub(super) async fn open(
         spec: &ConnectSpec<'_>,
         in_order: bool,
@@ -283,10 +284,10 @@ impl Link {
         };
         deadline.connected();
         if !in_order && let Some(options) = socket.options() {
-            // The server's port and ours are free at once.
+            // A reset frees the server's port and ours at once.
             sys::closing::by_reset(&*options);
         }
-        // Or a piece would wait until the server acknowledges the one before, and a reset would drop it.
+        // Otherwise a segment would wait for the ACK of the previous one, and a reset would drop it.
         let _ = socket.options().map(|options| options.set_tcp_nodelay(true));
         let mut plain = Stream::Plain(socket);
         if let Some(version) = spec.header {
@@ -338,12 +339,12 @@ impl Link {
         Ok(Self { stream, input, ended: false, secure, application, server, must_reset })
     }
 
-    /// HTTP/2 or FastCGI is spoken.
+    /// Whether the protocol is HTTP/2 or FastCGI.
     pub(super) fn is_stream(&self) -> bool {
         matches!(self.stream, Stream::Http2(_))
     }
 
-    /// Sends, and forgets what came before.
+    /// Discards earlier input and sends `bytes`.
     pub(super) async fn send(&mut self, bytes: &[u8], deadline: &Deadline) -> Result<(), Verdict> {
         self.input.clear();
         let mut rest = bytes;
@@ -352,7 +353,7 @@ impl Link {
             deadline.wait(Status::L7Timeout, greeted).await?;
             let mut head = Head::default();
             let limits = Limits { head: usize::MAX, fields: usize::MAX };
-            // What is no request cannot be said in HTTP/2.
+            // Only a valid request can be translated to HTTP/2.
             let Ok(Some(parsed)) = h1::parse_request(bytes, &mut head, &limits, true) else {
                 return Err(
                     Verdict::new(Status::SocketError).info("the check's request is not valid HTTP")
@@ -378,7 +379,7 @@ impl Link {
     /// Waits for more bytes, or for the end.
     pub(super) async fn hear(&mut self, late: Status, deadline: &Deadline) -> Result<(), Verdict> {
         let before = self.input.bytes().len();
-        // Its program hears of the connection only with our next packet, and may have to speak first.
+        // The server application sees the connection only after our next packet, and may have to send first.
         let _ = self.stream.options().map(|options| options.set_tcp_quickack(true));
         if let Stream::Http2(stream) = &mut self.stream
             && (before == 0 || !stream.is_answered())
@@ -389,7 +390,7 @@ impl Link {
         match deadline.wait(late, self.input.fill(&mut self.stream)).await? {
             Ok(0) => self.ended = true,
             Ok(_) => {}
-            // Whoever says all and then breaks off has said all.
+            // An error after some data counts as the end of the response.
             Err(_) if before > 0 => self.ended = true,
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => self.ended = true,
             Err(error) => return Err(Verdict::error(Status::SocketError, &error)),
@@ -397,7 +398,7 @@ impl Link {
         Ok(())
     }
 
-    /// Ends it in order, unless its port is needed.
+    /// Closes gracefully, unless the source port must be freed by a reset.
     pub(super) async fn close(mut self) {
         if self.must_reset {
             return;
@@ -415,7 +416,7 @@ async fn connect(
     within: Duration,
 ) -> Result<TcpStream, Verdict> {
     let source = spec.source;
-    // An address of the other family fails as traffic does, unless that comes from the clients' addresses.
+    // A source address of the other family fails as it does for traffic, unless traffic uses the clients' addresses.
     let from = source.and_then(|source| {
         source.address.filter(|from| source.as_client.is_none() || from.is_ipv4() == to.is_ipv4())
     });
@@ -442,10 +443,10 @@ async fn connect(
         };
         match probe::connect_tcp_from(&target, spec.namespace, AfterConnect::Close, prepare).await {
             Ok(stream) => return Ok(stream),
-            // Traffic goes without it too.
+            // Traffic also ignores a missing interface.
             Err(failure) if is_missing_interface(&failure.cause) => target.interface = None,
             Err(failure) if with_port.is_some() && is_port_taken(&failure.cause) => {
-                // Traffic may have all of them, which says nothing about the server.
+                // Traffic may be using all source ports, which says nothing about the server.
                 if !tries.again() {
                     with_port = None;
                 }
@@ -459,7 +460,7 @@ async fn connect(
         Cause::Refused => Verdict::refused(),
         Cause::Reset => problem("Connection reset by peer"),
         Cause::Unreachable(errno) => {
-            // Without a route our own system refuses; the others hear of it from the network.
+            // A missing route is reported by the local system; the other errors come from the network.
             match errno.0 {
                 nix::libc::ENETUNREACH => problem(&format!("General socket error ({errno})")),
                 _ => problem(&errno.to_string()),
@@ -483,7 +484,7 @@ fn is_missing_interface(cause: &Cause) -> bool {
     matches!(cause, Cause::Socket { step: probe::Socket::Interface, .. })
 }
 
-/// Version 1 tells our own address; version 2 says that nobody stands behind this connection.
+/// Builds the PROXY header. Version 1 carries our own address; version 2 marks the connection as LOCAL.
 fn proxy_header(version: u8, spec: &ConnectSpec<'_>, stream: &Stream) -> Vec<u8> {
     let address = |found: io::Result<socket2::SockAddr>| found.ok()?.as_socket();
     let addresses = stream

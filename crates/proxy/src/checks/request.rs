@@ -11,13 +11,13 @@ use proxy_transport::mux::websocket;
 use super::script::Run;
 use super::subject::Subject;
 
-/// The bytes of a request: names in lower case, the length and the end of the connection told by us.
-/// `is_stream`: it goes by HTTP/2 or FastCGI, where no server sees its first line.
+/// Serializes a request, with lower-case header names and our own `content-length` and `connection`. `is_stream`: it is
+/// sent over HTTP/2 or FastCGI, where the server never sees the request line.
 pub(super) fn write(run: &Run<'_>, request: &HttpRequest, is_stream: bool) -> Vec<u8> {
     let mut out = Vec::with_capacity(256);
     let mut put = |parts: &[&[u8]]| parts.iter().for_each(|part| out.extend_from_slice(part));
     let uri = target(run, request);
-    // The connection decides whether HTTP/2 is spoken, not this word.
+    // The connection decides whether HTTP/2 is used, not the configured version.
     let version = match request.version.to_ascii_uppercase().as_str() {
         "HTTP/1.1" | "HTTP/2" | "HTTP/2.0" => "HTTP/1.1",
         _ if is_stream && !request.version.starts_with("HTTP/1.") => "HTTP/1.1",
@@ -35,7 +35,7 @@ pub(super) fn write(run: &Run<'_>, request: &HttpRequest, is_stream: bool) -> Ve
     out
 }
 
-/// What a request asks for. A URL takes its host from `Host`: servers go by the URL, or refuse two names.
+/// The request target. An absolute URL takes its host from `Host`: servers use the URL, or reject a mismatch.
 fn target(run: &Run<'_>, request: &HttpRequest) -> Vec<u8> {
     let uri = run.render(&request.uri);
     if uri.is_empty() {
@@ -64,7 +64,7 @@ pub(super) fn host(run: &Run<'_>, request: &HttpRequest) -> Option<String> {
     Some(probe::tls::without_port(&value)).filter(|host| !host.is_empty()).map(str::to_owned)
 }
 
-/// The fields of a request whose body has this length.
+/// The headers of a request whose body has this length.
 fn fields(
     run: &Run<'_>,
     request: &HttpRequest,
@@ -74,7 +74,7 @@ fn fields(
     let written = request.headers.iter();
     let mut all: Vec<_> =
         written.map(|(name, value)| (name.to_ascii_lowercase(), run.render(value))).collect();
-    // A check has one request and knows its length. `:authority` and its kin are no fields.
+    // A check sends one request of known length. Pseudo-headers such as `:authority` are dropped.
     all.retain(|(name, value)| {
         !value.is_empty()
             && !name.starts_with(':')

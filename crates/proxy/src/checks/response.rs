@@ -1,30 +1,30 @@
-//! The response to an `http-check`, as far as it has come.
+//! The response to an `http-check`, as received so far.
 
 use http::Head;
 use http::h1::{Body, Limits, parse_response};
 
-/// Its body; the head is kept by the caller.
+/// The response body. The caller keeps the head.
 #[derive(Debug, Default)]
 pub(crate) struct Response {
-    /// Without chunk sizes.
+    /// The body, without chunk framing.
     pub(super) body: Vec<u8>,
-    /// All of the body is there, or more of it is not looked at.
+    /// The whole body is there, or the rest is ignored.
     pub(super) complete: bool,
-    /// How many bytes of the input were good, if the chunks behind them are broken.
+    /// The input offset at which the chunk framing is broken, if it is.
     pub(super) broken_at: Option<usize>,
-    /// How much of the input was looked at.
+    /// How many input bytes have been parsed.
     read: usize,
     rest: Option<Body>,
 }
 
-/// It is not HTTP.
+/// The response is not HTTP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct NotHttp;
 
 impl Response {
-    /// Looks at what is new in `input`, which begins with the response. Nothing follows if `ended`. The
-    /// head has status 0 until it has come. As in HAProxy it is the first one, also if that is interim; the body is that
-    /// of the final one.
+    /// Parses the new bytes of `input`, which starts with the response. `ended`: no more will follow. The head has
+    /// status 0 until it has arrived. As in HAProxy it is the first head, even an interim one; the body is that of the
+    /// final response.
     pub(super) fn read(
         &mut self,
         input: &[u8],
@@ -35,7 +35,7 @@ impl Response {
         while self.rest.is_none() {
             let (is_first, input) = (self.read == 0, &input[self.read..]);
             let head = if is_first { &mut *head } else { &mut Head::default() };
-            // RTSP, ICAP and SIP answer as HTTP does, under their own names.
+            // RTSP, ICAP and SIP respond like HTTP, under their own protocol names.
             let name = input.iter().take(4).take_while(|byte| byte.is_ascii_uppercase()).count();
             let as_http =
                 if name > 0 { [b"HTTP", &input[name..]].concat() } else { input.to_vec() };
@@ -53,7 +53,7 @@ impl Response {
         while self.read < input.len() && !rest.is_done() {
             let Ok(piece) = rest.advance(&input[self.read..]) else {
                 self.complete = true;
-                // The body is whole by then, and HAProxy may take names of trailers that we do not.
+                // The body is complete by the trailers, and HAProxy may accept trailer names that we do not.
                 self.broken_at = (!rest.is_at_trailers()).then_some(self.read);
                 return Ok(());
             };

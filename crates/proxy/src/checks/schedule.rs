@@ -1,10 +1,10 @@
-//! When checks run: the first ones spread out, the others as the server's state wants it. No I/O.
+//! When checks run: the first ones are spread out, later ones follow the server's state. No I/O.
 
 use std::time::Duration;
 
-/// How long each check waits for its first run, so that servers are not all asked at once: the later its
-/// server stands in the file, the larger the part of its own interval. `intervals` are those of all
-/// checks of the process; `most` is `max-spread-checks`.
+/// The delay before each check's first run, so that servers are not all checked at once: the later a server appears in
+/// the file, the larger the fraction of its own interval. `intervals` covers all checks of the process; `max_spread` is
+/// `max-spread-checks`.
 pub(super) fn first(intervals: &[Duration], most: Option<Duration>) -> Vec<Duration> {
     let longest = most.unwrap_or(Duration::MAX);
     let all = intervals.len().max(1) as f64;
@@ -12,7 +12,7 @@ pub(super) fn first(intervals: &[Duration], most: Option<Duration>) -> Vec<Durat
     places.map(|(place, own)| own.min(&longest).mul_f64(place as f64 / all)).collect()
 }
 
-/// An interval, longer or shorter by up to so many percent (`spread-checks`). `chance` is from 0 to 1.
+/// An interval with up to `percent` of jitter (`spread-checks`). `random` is from 0 to 1.
 pub(super) fn spread(interval: Duration, percent: u32, chance: f64) -> Duration {
     let share = f64::from(percent.min(50)) / 100.0;
     interval.mul_f64(1.0 + share * (2.0 * chance.clamp(0.0, 1.0) - 1.0))

@@ -1,4 +1,4 @@
-//! Scripts of `tcp-check` and `http-check`: connect, send, expect, as often as they say.
+//! Runs `tcp-check` and `http-check` scripts: sequences of connect, send and expect.
 
 use std::sync::Arc;
 
@@ -17,20 +17,20 @@ use super::response::Response;
 use super::subject::{Subject, no_address};
 use super::{expect, request};
 
-/// A script at work.
+/// A running script.
 pub(super) struct Run<'a> {
     pub(super) subject: &'a Subject,
     pub(super) txn: Transaction,
     /// `http-check`; otherwise `tcp-check`.
     pub(super) http: bool,
     link: Option<Link>,
-    /// What answers the last request.
+    /// The response to the last request.
     response: Response,
-    /// That of the request on this connection; empty before it.
+    /// The method of the request on this connection; empty until it is sent.
     method: Vec<u8>,
 }
 
-/// What expressions of a check look at.
+/// The transaction in which a check's expressions are evaluated.
 pub(super) fn transaction(subject: &Subject, http: bool) -> Transaction {
     let proxy = &subject.proxy;
     let world = Arc::clone(&subject.world);
@@ -61,7 +61,7 @@ pub(super) async fn run(
         _ => None,
     });
     let implied = (http && is_judged != Some(true)).then_some(&usual);
-    // Nothing but a connection is asked for.
+    // Stays `None` if the script only connects.
     let mut last = None;
     let mut last_connect = None;
     for (step, number) in steps.iter().chain(implied).zip(1..) {
@@ -91,7 +91,7 @@ pub(super) async fn run(
 }
 
 impl Run<'_> {
-    /// Does one step. A good answer is the verdict if no other step has one.
+    /// Runs one step. Returns the verdict of a successful `expect`; the last of these is the check's verdict.
     async fn step(
         &mut self,
         step: &Step,
@@ -121,7 +121,7 @@ impl Run<'_> {
                 self.send(&bytes, deadline).await?;
             }
             StepAction::Request(wanted) => {
-                // A connection carries one request. The next one goes the same way.
+                // A connection carries one request. The next one repeats the last `connect`.
                 if !self.method.is_empty()
                     && let Some(before) = self.link.take()
                 {
@@ -166,7 +166,7 @@ impl Run<'_> {
         self.connect_as(line, None, deadline).await
     }
 
-    /// `host`: the server's name for TLS, unless a line gives it one.
+    /// `host`: the SNI, unless the configuration sets one.
     async fn connect_as(
         &mut self,
         line: Option<&Connect>,
@@ -184,7 +184,7 @@ impl Run<'_> {
         Ok(self.link.insert(link))
     }
 
-    /// What came before is no answer to what follows.
+    /// Discards the previous response.
     fn forget(&mut self) {
         self.response = Response::default();
         self.txn.response.clear();
@@ -220,7 +220,8 @@ impl Run<'_> {
                 let fields = self.subject.world.config.global.tune.header_fields;
                 // The buffer limits the bytes.
                 let limits = Limits { head: usize::MAX, fields };
-                // A head that clients would get a 502 for fails the check. That of a stream has been judged already.
+                // A head that would give clients a 502 fails the check. That of a multiplexed stream is already
+                // validated.
                 let proxy = &self.subject.proxy.config;
                 let lenient = proxy.options.accept_invalid_response
                     || proxy.mode != Mode::Http
@@ -252,7 +253,7 @@ impl Run<'_> {
         }
     }
 
-    /// What came, as expressions see it.
+    /// The received bytes, as expressions see them.
     fn payload(&self) -> Bytes<'_> {
         match &self.link {
             Some(link) => Bytes { data: link.input.bytes(), complete: link.ended },
@@ -260,7 +261,7 @@ impl Run<'_> {
         }
     }
 
-    /// What came since something was sent.
+    /// The bytes received since the last send.
     pub(super) fn input(&self) -> &[u8] {
         self.payload().data
     }
@@ -293,7 +294,7 @@ impl Run<'_> {
     }
 }
 
-/// Where a `tcp-check` stood when the connection failed or nothing came.
+/// Adds the `tcp-check` step to the verdict of a failed connection or a timeout.
 fn place(http: bool, step: &Step, number: usize, verdict: Verdict) -> Verdict {
     if http {
         return verdict;

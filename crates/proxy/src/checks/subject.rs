@@ -1,4 +1,4 @@
-//! Whom a check is about, and one check of it from its begin to its verdict.
+//! The server under check, and one check of it from start to verdict.
 
 use std::cell::OnceCell;
 use std::rc::Rc;
@@ -26,7 +26,7 @@ pub(super) struct Subject {
     pub(super) world: Arc<World>,
     pub(super) proxy: Arc<ProxyState>,
     pub(super) server: Arc<ServerState>,
-    /// Made for the first check that needs it.
+    /// Created by the first check that needs it.
     client: OnceCell<Result<Arc<Connector>, String>>,
 }
 
@@ -44,13 +44,12 @@ impl Subject {
         }
     }
 
-    /// Goes over to the configuration in force. `false`: the server is gone or has other settings, so
-    /// that another task checks it.
+    /// Switches to the active generation. `false`: the server is gone or has other settings, so another task checks it.
     pub(super) fn renew(&mut self) -> bool {
         self.go_over(|old, new| std::ptr::eq(old, new))
     }
 
-    /// The same, for a task that continues while address and check are the same.
+    /// Like [`Self::refresh`], for a task that continues while address and check are unchanged.
     pub(super) fn follow_reloads(&mut self) -> bool {
         self.client.take();
         self.go_over(|old, new| Arc::ptr_eq(&old.checks, &new.checks))
@@ -66,16 +65,16 @@ impl Subject {
         true
     }
 
-    /// If a handshake for traffic may have failed, the next check makes a whole one: who goes on with a session sees and
-    /// shows no certificate, and does so for ever.
+    /// If a traffic handshake may have failed, makes the next check do a full handshake. A resumed session exchanges no
+    /// certificates, and could be resumed forever.
     pub(super) fn doubt_sessions(&mut self) {
         if self.server.checks.doubts_sessions.swap(false, Relaxed) {
             self.client.take();
         }
     }
 
-    /// TLS as the server line says, but for the protocols: what traffic agrees on is not what a check
-    /// speaks.
+    /// The TLS settings of the server line, except for ALPN: a check does not speak the protocols that traffic
+    /// negotiates.
     pub(super) fn tls(&self, alpn: Option<&[Vec<u8>]>) -> Result<Arc<Connector>, Verdict> {
         let make = || {
             let settings = ClientTls {
@@ -97,17 +96,17 @@ impl Subject {
         self.server.config.source.as_ref().or(self.proxy.config.source.as_ref())
     }
 
-    /// The network namespace from which the server is asked.
+    /// The network namespace from which the server is checked.
     pub(super) fn namespace(&self) -> Option<&str> {
         self.server.config.namespace.as_deref().filter(|name| *name != "*")
     }
 
-    /// What is asked of it.
+    /// The check settings that apply to the server.
     pub(super) fn checks(&self) -> &Checks {
         self.proxy.config.checks_of(&self.server.config)
     }
 
-    /// It gets requests now.
+    /// Whether the server currently gets requests.
     pub(super) fn is_up(&self) -> bool {
         lock(&self.server.health).usable() != Usable::No
     }
@@ -117,7 +116,7 @@ impl Subject {
         format!("{}/{}", self.proxy.config.name, self.server.config.name)
     }
 
-    /// Checks it once.
+    /// Checks the server once.
     pub(super) async fn check(&self, reaper: &Rc<ChildReaper>) -> Verdict {
         let began = Instant::now();
         let interval = self.server.config.check.interval;
@@ -135,7 +134,7 @@ impl Subject {
         Verdict { took: began.elapsed(), ..verdict }
     }
 
-    /// Connects as the server line says, and has a conversation in a known protocol, if there is one.
+    /// Connects as the server line says, and runs the built-in protocol check, if any.
     async fn converse(
         &self,
         conversation: Option<&Conversation>,
@@ -149,7 +148,7 @@ impl Subject {
             return Ok(Verdict::new(status));
         };
         let mut last = Verdict::new(Status::L7Ok);
-        // Where it ends in order the connection is a step of its own.
+        // With a graceful close, connecting counts as a step of its own.
         for (step, number) in steps.iter().zip(if in_order { 2.. } else { 1.. }) {
             match step {
                 Step::Send(bytes) => link.send(bytes, deadline).await?,
@@ -179,7 +178,7 @@ impl Subject {
     }
 }
 
-/// Runs a MySQL login. The link's input is the server's greeting.
+/// Runs a MySQL login. The connection's input holds the server's greeting.
 async fn log_in(
     mut login: MysqlLogin,
     link: &mut Link,
@@ -202,12 +201,12 @@ async fn log_in(
     }
 }
 
-/// We lack descriptors or the like for a check: that says nothing of the server, which stays as it is.
+/// The verdict when a local resource, such as descriptors, is lacking. The server's state stays unchanged.
 pub(super) fn put_off(reason: impl Into<String>) -> Verdict {
     Verdict::new(Status::Checked).info(reason.into())
 }
 
-/// A server whose name is not known yet.
+/// The verdict for a server whose name is not resolved yet.
 pub(super) fn no_address() -> Verdict {
     Verdict::new(Status::SocketError).info("the server has no address yet")
 }

@@ -1,4 +1,4 @@
-//! Tests of checks, orders and reloads that happen at the same moment.
+//! Tests of concurrent checks, commands and reloads.
 
 use balance::health::Order;
 use haproxy_cfg::model::Config;
@@ -42,7 +42,7 @@ fn checks_go_by_the_configuration_in_force_whichever_was_told_last() {
 
 #[test]
 fn no_outage_stays_on_record_that_another_thread_has_ended() {
-    // It takes a while to log.
+    // A long reason makes logging slow.
     let reason = "x".repeat(1 << 20);
     for _ in 0..20 {
         let world = world("");

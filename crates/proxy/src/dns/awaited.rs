@@ -1,4 +1,4 @@
-//! Names that somebody waits for: a request, a script, or the client of ACME.
+//! On-demand lookups, for a request, a script or the ACME client.
 
 use std::net::IpAddr;
 use std::pin::pin;
@@ -13,13 +13,13 @@ use tokio::time::{Instant, sleep, timeout};
 use super::client::{Client, full_name};
 use super::{Order, Trouble, addresses, first_answer, lacks_ipv4, order};
 
-/// When a question is tried again for which there was no descriptor.
+/// The delay before retrying a query that found no free descriptor.
 const PUT_OFF: Duration = Duration::from_millis(100);
-/// So long the system is asked alone: enough for `/etc/hosts` on a busy machine.
+/// How long only the system resolver is queried: enough for `/etc/hosts` on a busy machine.
 const HEAD_START: Duration = Duration::from_millis(250);
 
-/// What the system finds; what a section finds if that is nothing, or late. The system waits 5 s for a silent name
-/// server before it asks the next one, and does so each time.
+/// The system resolver's result, or the section's if that is empty or late. On every lookup, the system resolver waits
+/// 5 s for an unresponsive name server before it tries the next.
 pub(super) async fn either<T>(
     of_system: impl Future<Output = Vec<T>>,
     of_section: impl Future<Output = Vec<T>>,
@@ -35,8 +35,8 @@ pub(super) async fn either<T>(
     }
 }
 
-/// All addresses of a name; none if nobody has any. Name servers that restart or are overloaded fail at once: they get as
-/// many tries, and as much time, as silent ones.
+/// All addresses of a name, if any. Name servers that are restarting or overloaded fail at once; they get as many tries
+/// and as much time as unresponsive ones.
 pub(super) async fn ask_all(section: &Resolvers, ipv4_first: bool, name: &str) -> Vec<IpAddr> {
     let (began, order) = (Instant::now(), order(section, ipv4_first));
     let can_ask = || !section.servers.is_empty() && full_name(name).is_some();
@@ -44,7 +44,7 @@ pub(super) async fn ask_all(section: &Resolvers, ipv4_first: bool, name: &str) -
         let answer = ask_once(section, order, name).await;
         match (answer, section.timeout.saturating_mul(tried).checked_sub(began.elapsed())) {
             (Err(why), Some(left)) if !why.is_denial() && can_ask() => sleep(left).await,
-            // The error came slowly, or the time went on another name server that is silent.
+            // The error came late, or the time was spent on another, unresponsive name server.
             (Err(Trouble::Refused | Trouble::Other), None) if tried == 1 => {}
             (answer, _) => return answer.unwrap_or_default(),
         }
@@ -52,8 +52,8 @@ pub(super) async fn ask_all(section: &Resolvers, ipv4_first: bool, name: &str) -
     ask_once(section, order, name).await.unwrap_or_default()
 }
 
-/// All name servers are asked at the same time: a client waits, and one may be down. A name is denied only if all
-/// deny it: the one that fails may be the one that knows it.
+/// Queries all name servers at once, because a client is waiting and one may be down. The result is negative only if
+/// all say so: a failing name server may be the one that knows the name.
 async fn ask_once(section: &Resolvers, order: Order, name: &str) -> Result<Vec<IpAddr>, Trouble> {
     let (mut questions, denials) = (JoinSet::new(), Arc::new(AtomicUsize::new(0)));
     let (began, longest) = (Instant::now(), section.timeout.saturating_mul(section.retries.max(1)));
@@ -61,7 +61,7 @@ async fn ask_once(section: &Resolvers, order: Order, name: &str) -> Result<Vec<I
         let Ok(resolver) = Client::new(section, server).map(Client::sharing) else { continue };
         let (name, denials) = (name.to_owned(), Arc::clone(&denials));
         questions.spawn(async move {
-            // If no descriptor is free: other questions end soon.
+            // Retry if no descriptor is free: other queries end soon.
             loop {
                 match addresses(&resolver, order, &name).await {
                     Err(Trouble::Unasked) if began.elapsed() < longest => sleep(PUT_OFF).await,

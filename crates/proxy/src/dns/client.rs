@@ -1,5 +1,5 @@
-//! Questions to one name server. There is no cache, no `/etc/hosts` and no name that is answered here: a `resolvers`
-//! section names who is asked, and who asks again wants to know.
+//! A client for one name server. It has no cache, no `/etc/hosts` and no locally resolved names: a `resolvers` section
+//! says which servers to query, and a repeated query needs fresh data.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -27,34 +27,34 @@ use super::ports::{Ports, connected, is_shortage};
 use super::secured::Secured;
 use super::turns::{KEPT, Turns};
 
-/// Answers of this length by UDP are asked for at least: every network carries them.
+/// The smallest UDP payload size that is advertised. Every network carries it.
 const LEAST_PAYLOAD: u16 = 1232;
-/// How often an alias is asked for in turn.
+/// Maximum number of successive queries to follow CNAMEs.
 const MOST_ALIASES: usize = 8;
-/// SERVFAIL counts from this try on: the next follows without a pause, and the name server may be overloaded.
+/// SERVFAIL is final from this try on: retries follow without a pause, and the name server may be overloaded.
 const HASTY_TRIES: u32 = 3;
-/// The longest wait for the whole answer by TCP, if the part that came by UDP can be used.
+/// How long to wait for the full response over TCP if the truncated UDP response is usable.
 const LONGEST_FOR_WHOLE: Duration = Duration::from_secs(3);
 
 /// Connects when it is needed, and again when the connection has ended.
 type Connection = RetryDnsHandle<NameServerPool<TokioRuntimeProvider>>;
 
-/// Asks one name server.
+/// A client for one name server.
 pub(super) struct Client {
-    /// `None`: it speaks TCP alone.
+    /// `None`: the name server uses TCP only.
     by_udp: Option<SocketAddr>,
     ports: std::sync::Mutex<Ports>,
     shares_sockets: bool,
     by_tcp: NameServerConfig,
-    /// If it speaks TLS, nothing is asked in another way.
+    /// If set, all queries use TLS.
     by_tls: Option<Secured>,
     context: Arc<PoolContext>,
-    /// Each has one question at a time: a name server may answer in order, and be slow with one name.
+    /// TCP connections, each with one query at a time: a name server may respond in order and be slow for one name.
     kept: [Mutex<Option<Connection>>; KEPT],
-    /// A permit for each of these that nobody has locked.
+    /// One permit for each unlocked connection.
     free: Turns,
     payload: u16,
-    /// How often a question is sent, and how long each one is waited for.
+    /// How often a query is sent. Each try waits for `try_timeout`.
     tries: u32,
     patience: Duration,
 }
@@ -67,7 +67,7 @@ impl Client {
         let source = line.source.map(|from| SocketAddr::new(from, 0));
         connection.bind_addr = source;
         let server = NameServerConfig::new(address.ip(), true, vec![connection]);
-        // `resolve_retries` counts the first question too.
+        // `resolve_retries` counts the first query too.
         let tries = section.retries.max(1);
         let mut options = ResolverOpts::default();
         options.timeout = section.timeout.saturating_mul(tries);
@@ -91,12 +91,12 @@ impl Client {
         })
     }
 
-    /// For a name that is asked for once: see [`super::line`].
+    /// Shares UDP sockets with other queries, for one-off lookups: see [`super::query_socket`].
     pub(super) fn sharing(self) -> Self {
         Self { shares_sockets: true, ..self }
     }
 
-    /// An answer that has records of this kind for the name, or for the one whose alias it is.
+    /// Returns a response with records of this type for the name, following CNAMEs.
     pub(super) async fn ask(&self, name: &str, kind: RecordType) -> Result<Message, Trouble> {
         let mut name = full_name(name).ok_or(Trouble::Other)?;
         for _ in 0..MOST_ALIASES {
@@ -117,7 +117,7 @@ impl Client {
         Err(Trouble::Other)
     }
 
-    /// By UDP, and by TCP what does not fit.
+    /// Queries over UDP, and over TCP if the response is truncated.
     async fn exchange(&self, query: Query) -> Result<Message, Trouble> {
         let is_service = query.query_type() == RecordType::SRV;
         let mut edns = Edns::new();
@@ -139,21 +139,21 @@ impl Client {
             None => None,
         };
         let whole = Box::pin(self.stream(question));
-        // Firewalls often let UDP alone through. As in HAProxy, the SRV records that fit are used then.
+        // Firewalls often allow only UDP. As in HAProxy, the SRV records that fit are used then.
         if let Some(part) = part.filter(|it| is_service && !it.answers.is_empty()) {
             let whole = timeout(LONGEST_FOR_WHOLE, whole).await;
             return Ok(whole.ok().and_then(Result::ok).unwrap_or(part));
         }
         whole.await.map_err(|error| match trouble(&error) {
-            // It was not silent: the addresses of the other family may fit.
+            // Not a timeout, since UDP responded: the addresses of the other family may fit.
             Trouble::Timeout if self.by_udp.is_some() => Trouble::Other,
             why => why,
         })
     }
 
-    /// Asks over a connection that is kept. If slow names hold all of them, over one that ends with the answer.
-    /// None is kept to a name server of UDP: as long as one is open, dnsmasq answers on it what it knew when it was opened,
-    /// or with `--no-daemon` answers nobody else.
+    /// Queries over a pooled connection or, if slow queries hold all of them, over a one-off connection. No connection
+    /// to a UDP name server is pooled: while one is open, dnsmasq serves on it the data from when it was opened, or
+    /// with `--no-daemon` serves no other client.
     async fn stream(&self, question: Message) -> Result<Message, NetError> {
         let permit = Box::pin(self.free.take(self.patience)).await;
         let keeps = permit.is_some() && self.by_udp.is_none();
@@ -185,8 +185,8 @@ impl Client {
         RetryDnsHandle::new(pool, self.tries as usize - 1)
     }
 
-    /// Asks by UDP. NAT may have tied a kept port to a name server that is gone, so a new one is tried beside it. That
-    /// happens within the first try: some callers wait no longer.
+    /// Queries over UDP. NAT may have tied a reused port to a name server that is gone, so a new port is tried in
+    /// parallel. That happens within the first try, because some callers wait no longer.
     async fn datagrams(&self, to: SocketAddr, question: &Message) -> io::Result<Option<Message>> {
         let name = question.queries[0].name();
         let is_kept = lock(&self.ports).knows(name);
@@ -210,14 +210,14 @@ impl Client {
         }
     }
 
-    /// Sends the question until it is answered; a late answer to an earlier try counts. `None`: the answer cannot be
-    /// read, as when it ends within a record.
+    /// Sends the query until a response arrives; a late response to an earlier try counts. `None`: the response cannot
+    /// be parsed, as when it ends within a record.
     async fn ask_from(&self, mut socket: Line, question: &Message) -> io::Result<Option<Message>> {
         let name = question.queries[0].name();
         // A forger may have found the port, or a balancer may have tied it to a name server that fails or lacks the name.
         let distrust = || lock(&self.ports).forget(name);
         let bytes = question.to_vec().map_err(io::Error::other)?;
-        // Some send more than they are asked to.
+        // Some name servers exceed the advertised payload size.
         let mut buffer = vec![0; self.payload.max(4096).into()];
         let mut last = Err(ErrorKind::TimedOut.into());
         for tried in 1..=self.tries {
@@ -226,7 +226,7 @@ impl Client {
                 timeout(self.patience, receive(&mut socket, &mut buffer, question, distrust)).await;
             let message = heard.as_ref().ok().and_then(Option::as_ref);
             let code = message.map(|it| it.response_code);
-            // Most names have no address of IPv6.
+            // Most names have no IPv6 address.
             let is_empty = message.is_none_or(|it| it.answers.is_empty())
                 && question.queries[0].query_type() != RecordType::AAAA;
             if code != Some(ResponseCode::NoError) || is_empty {
@@ -244,9 +244,10 @@ impl Client {
     }
 }
 
-/// `None`: no name server can be asked for it.
+/// Parses a name as fully qualified. `None`: it is not valid in a query.
 pub(super) fn full_name(name: &str) -> Option<Name> {
-    // The library would make `admin` of `\141dmin`, or of wide letters: another name than rules have judged.
+    // The library would turn `\141dmin`, or full-width letters, into `admin`: a different name than the rules
+    // evaluated.
     if !name.is_ascii() || name.contains('\\') {
         return None;
     }
@@ -265,8 +266,8 @@ async fn ask_over(
     (answer.map(DnsResponse::into_message), connection)
 }
 
-/// Waits for an answer over a connection for the time of all tries: as by UDP, a late one counts. The connection may be
-/// dead, so after one try a `second` one is asked too; if that fails, the first may still answer. `None`: neither has.
+/// Waits for `first` for the duration of all tries: as with UDP, a late response counts. Its connection may be dead, so
+/// `second` starts after one try; if that fails, `first` may still succeed. `None`: neither responded.
 pub(super) async fn sooner<T, F: Future<Output = Option<T>>>(
     first: impl Future<Output = T>,
     second: impl FnOnce() -> F,
@@ -285,7 +286,7 @@ pub(super) async fn sooner<T, F: Future<Output = Option<T>>>(
     }
 }
 
-/// Where the aliases in an answer lead from this name.
+/// Follows the CNAMEs in a response, starting at this name.
 fn real_name<'a>(answer: &'a Message, name: &'a Name) -> &'a Name {
     let next = |name: &&'a Name| {
         answer.answers.iter().find_map(|record| match &record.data {
@@ -293,11 +294,11 @@ fn real_name<'a>(answer: &'a Message, name: &'a Name) -> &'a Name {
             _ => None,
         })
     };
-    // They may go round in a circle.
+    // CNAMEs may form a loop.
     std::iter::successors(Some(name), next).take(2 * MOST_ALIASES).last().unwrap_or(name)
 }
 
-/// Waits for the answer to this question; `None`: it cannot be read. `stray` is called for whatever else comes.
+/// Waits for the response to this query; `None`: it cannot be parsed. `stray` is called for any other datagram.
 async fn receive(
     socket: &mut Line,
     buffer: &mut [u8],
@@ -305,14 +306,14 @@ async fn receive(
     stray: impl Fn(),
 ) -> Option<Message> {
     loop {
-        // An error tells of a closed port: the name server may be back for the next try.
+        // An error means a closed port. The name server may be back for the next try.
         let Ok(length) = socket.recv(buffer).await else { return std::future::pending().await };
         if !buffer[..length].starts_with(&question.id.to_be_bytes()) {
             stray();
             continue;
         }
         let answer = probe::dns::decode(&buffer[..length])?;
-        // A refusal need not repeat the question.
+        // An error response need not repeat the question section.
         let is_bare = answer.queries.is_empty() && answer.answers.is_empty();
         if answer.message_type == MessageType::Response
             && (answer.queries == question.queries || is_bare)
@@ -325,7 +326,7 @@ async fn receive(
 
 fn trouble(error: &NetError) -> Trouble {
     match error {
-        // The library does not pass on why it has no connection: so we try to make a socket ourselves.
+        // The library hides why it has no connection, so create a socket to detect a local shortage.
         NetError::Timeout | NetError::Io(_) | NetError::NoConnections => {
             UnixDatagram::unbound().map_or_else(|error| unsent(&error), |_| Trouble::Timeout)
         }
@@ -335,12 +336,12 @@ fn trouble(error: &NetError) -> Trouble {
     }
 }
 
-/// Who cannot be reached does not answer, unless the fault is ours.
+/// An unreachable name server counts as a timeout, unless the cause is a local shortage.
 fn unsent(error: &io::Error) -> Trouble {
     if is_shortage(error) { Trouble::Unasked } else { Trouble::Timeout }
 }
 
-/// What the code of an answer without records says.
+/// The error for the code of a response without records.
 fn refusal(code: ResponseCode) -> Trouble {
     match code {
         ResponseCode::NXDomain => Trouble::NoName,

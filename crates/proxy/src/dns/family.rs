@@ -1,4 +1,4 @@
-//! `dns-accept-family`: for which versions of IP name servers are asked.
+//! `dns-accept-family`: which IP versions are queried.
 
 use std::net::{Ipv6Addr, UdpSocket};
 use std::sync::Mutex;
@@ -12,7 +12,7 @@ use super::ports::is_shortage;
 /// The address for which HAProxy looks up a route. Nothing is sent to it.
 const FAR_AWAY: Ipv6Addr = Ipv6Addr::new(0x2001, 0, 0, 0, 0, 0, 0, 0);
 
-/// How long the answer is kept.
+/// How long the result of the route lookup is cached.
 const KEPT: Duration = Duration::from_secs(30);
 
 /// IPv4 alone (`true`), IPv6 alone, or both.

@@ -1,5 +1,5 @@
-//! The socket of a question by UDP. `maxconn` leaves a client one more descriptor, not one for each name server: so
-//! questions of clients that wait at the same time share a socket. It is closed with the last of them.
+//! The socket of a UDP query. `maxconn` reserves one extra descriptor per client, not one per name server, so
+//! concurrent queries share a socket. It is closed with the last of them.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -14,31 +14,32 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 use super::ports::connected;
 
-/// Questions on one socket at a time: its buffer has room for so many answers of the usual size.
-/// Of a burst of larger ones some may be lost, and are asked for again.
+/// Maximum concurrent queries per socket: its buffer holds this many responses of typical size. In a burst of larger
+/// ones some may be lost and are retried.
 const MOST_QUESTIONS: usize = 32;
-/// So long a socket takes new questions. A forger gets little more time to find its port.
+/// How long a socket accepts new queries. This limits a forger's time to find its port.
 const OPEN_FOR: Duration = Duration::from_millis(250);
-/// Datagrams that are kept for a question until it reads them.
+/// Maximum datagrams queued for a query until it reads them.
 const UNREAD: usize = 4;
 
 thread_local! {
-    /// The newest socket for each name server and size of answers: who reads for others needs as much room as they do.
+    /// The newest socket for each name server and payload size. A query that reads for others needs a buffer as large
+    /// as theirs.
     static NEWEST: RefCell<HashMap<(SocketAddr, u16), Weak<Socket>>> = RefCell::default();
 }
 
 struct Socket {
     udp: UdpSocket,
     since: Instant,
-    /// By the id of the question.
+    /// The waiting queries, by ID.
     waiting: Mutex<HashMap<u16, Sender<Vec<u8>>>>,
 }
 
-/// The place of one question on a socket.
+/// One query's registration on a socket.
 pub(super) struct Line {
     socket: Arc<Socket>,
     id: u16,
-    /// What other questions have read for this one.
+    /// Datagrams that other queries have read for this one.
     passed: Receiver<Vec<u8>>,
 }
 
@@ -81,7 +82,7 @@ impl Line {
         }
     }
 
-    /// The next datagram that is not for another question.
+    /// Receives the next datagram that is not for another query.
     pub(super) async fn recv(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             let length = tokio::select! {

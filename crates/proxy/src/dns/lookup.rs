@@ -1,4 +1,5 @@
-//! A name is asked for once, however many backends have it: name servers limit how often they answer.
+//! Shared lookups: a name is queried once, however many backends use it, because name servers limit their response
+//! rate.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
@@ -19,15 +20,15 @@ use super::silent::Silent;
 use super::tally::{Tallies, Tally};
 use super::{Families, Question, Record, Trouble, first_answer};
 
-/// The least time between two questions for a name.
+/// The minimum time between two queries for a name.
 const SHORTEST: Duration = Duration::from_millis(10);
 
-/// The names that are followed, by section and name.
+/// The names that are resolved periodically, by section and name.
 #[derive(Default)]
 pub(crate) struct Lookups(RefCell<HashMap<(String, String), Rc<Lookup>>>);
 
 impl Lookups {
-    /// The one that all share who ask this section for this name.
+    /// The shared lookup of this name through this section.
     pub(super) fn of(
         &self,
         process: &Process,
@@ -49,36 +50,36 @@ impl Lookups {
         Ok(new)
     }
 
-    /// Forgets the names that nobody follows any more.
+    /// Drops the lookups that are no longer used.
     pub(crate) fn forget_unused(&self) {
         self.0.borrow_mut().retain(|_, lookup| Rc::strong_count(lookup) > 1);
     }
 }
 
-/// A name, and who is asked for it.
+/// A name and the name servers that are queried for it.
 pub(super) struct Lookup {
     name: String,
     section: Resolvers,
     sources: Vec<Source>,
-    /// By the preferred family, and by whether both are wanted. Who asks holds the lock.
+    /// Indexed by the preferred family, then by whether both are wanted. The querying task holds the lock.
     last: [[Mutex<Last>; 2]; 2],
 }
 
-/// The last round, and the hosts that were silent in it.
+/// The last round, and the hosts that timed out in it.
 type Last = (Option<Round>, Silent);
 
-/// A name server, and what is counted of it.
+/// A name server and its counters.
 #[derive(Clone)]
 pub(super) struct Source {
     pub(super) resolver: Rc<Client>,
     tally: Arc<Tally>,
 }
 
-/// What came of asking all name servers once.
+/// The result of querying all name servers once.
 #[derive(Clone)]
 pub(super) struct Round {
     pub(super) answers: Result<Vec<Record>, Trouble>,
-    /// When they are to be asked again.
+    /// When the next round is due.
     pub(super) due: Instant,
 }
 
@@ -96,7 +97,8 @@ impl Source {
 }
 
 impl Lookup {
-    /// A round that the caller has not had: that of another backend, or a new one. `known`: [`Round::due`] of its last.
+    /// Returns a round that the caller has not seen: another backend's, or a new one. `known` is the [`Round::due`] of
+    /// the caller's last round.
     pub(super) async fn next(&self, families: Families, known: Option<Instant>) -> Round {
         let interval = self.section.interval.max(SHORTEST);
         // A first round must end after this call: a reload may be made because the name has moved.
@@ -110,7 +112,7 @@ impl Lookup {
         let before = last.as_ref().and_then(|it| it.answers.as_deref().ok()).unwrap_or_default();
         let began = Instant::now();
         let mut answers = self.ask(families, before, &silent.hosts()).await;
-        // A moment's trouble must not count for a whole round, which may be longer than `hold`.
+        // A transient failure must not count for a whole round, which may be longer than `hold`.
         let is_news = last.as_ref().is_none_or(|it| it.answers.is_ok());
         for tried in 1..self.section.retries.max(2) {
             let trouble = match &answers {
@@ -119,7 +121,7 @@ impl Lookup {
             };
             let is_early = began.elapsed() < self.section.timeout.saturating_mul(tried);
             let asks_again = trouble.is_some_and(|why| match why {
-                // Who is silent has been asked again already, but not who refuses a connection.
+                // A timeout has been retried already, but a refused connection has not.
                 Trouble::Timeout => is_early,
                 Trouble::Refused | Trouble::Other => is_early || tried == 1,
                 Trouble::NoName | Trouble::NoRecord | Trouble::Unasked => tried == 1,
@@ -137,8 +139,8 @@ impl Lookup {
         last.insert(Round { answers, due }).clone()
     }
 
-    /// Why the host of an SRV record would lose the address that it had `before`, in a round of this `age`. `None` also if other
-    /// records have changed: that must not wait.
+    /// The error that would cost an SRV target the address it had `before`, in a round of this `age`. Also `None` if
+    /// other records have changed, which must not be delayed.
     fn loss(&self, before: &[Record], now: &[Record], age: Duration) -> Option<Trouble> {
         let why = now.iter().find_map(|record| {
             let why = *record.ips.as_ref().err()?;
@@ -152,7 +154,7 @@ impl Lookup {
         (now.len() == before.len() && now.iter().all(is_known)).then_some(why)
     }
 
-    /// Asks all name servers at once; the first good answer counts. `before`: that of the last round.
+    /// Queries all name servers at once; the first good response wins. `before` holds the records of the last round.
     async fn ask(
         &self,
         families: Families,
@@ -173,15 +175,16 @@ impl Lookup {
                 answer
             });
         }
-        // Who has the SRV records may still be asking for their hosts: that another one has none must not end that.
+        // A name server that has the SRV records may still be resolving their targets. A negative response from another
+        // must not cancel that.
         let patience = if is_service(&self.name) { Duration::MAX } else { self.section.timeout };
         let is_poor = |records: &Vec<Record>| lacks_family(families, before, records);
         first_answer(questions, patience, self.section.timeout, is_poor).await
     }
 }
 
-/// Whether a host has no address of a preferred family, which another name server may know. IPv6 is preferred by default,
-/// and most hosts have none: it is missed only where it was there `before`.
+/// Whether a host lacks an address of a preferred family, which another name server may know. IPv6 is preferred by
+/// default but most hosts have none, so it counts as missing only if it was there `before`.
 fn lacks_family(families: Families, before: &[Record], now: &[Record]) -> bool {
     let (before, now) = (families_of(before), families_of(now));
     now.iter().any(|&(host, ipv4)| {

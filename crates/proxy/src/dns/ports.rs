@@ -1,5 +1,5 @@
-//! The ports that questions by UDP come from. A new one for each question would fill the tables of firewalls; one for all
-//! would make answers easy to forge. So each name has its own for a while. It is open only while an answer is awaited.
+//! Source ports of UDP queries. A new port per query would fill firewall state tables; a single port would make
+//! responses easy to forge. So each name has its own port for a while, open only while a response is awaited.
 
 use std::collections::HashMap;
 use std::io;
@@ -12,7 +12,7 @@ use proxy_io::reserve::is_exhausted;
 /// After this time all names get new ports.
 const LIFE: Duration = Duration::from_secs(60);
 
-/// The ports for one name server. The kernel has chosen them at random.
+/// The source ports for one name server, chosen at random by the kernel.
 pub(super) struct Ports {
     by_name: HashMap<Name, u16>,
     since: Instant,
@@ -23,7 +23,7 @@ impl Ports {
         Self { by_name: HashMap::new(), since: Instant::now() }
     }
 
-    /// A socket for a question about this name. If its port is in use just now, any other will do.
+    /// Opens a socket for a query for this name. If the name's port is in use, any other is taken.
     pub(super) fn open(&mut self, name: &Name, to: SocketAddr) -> io::Result<UdpSocket> {
         if self.since.elapsed() >= LIFE {
             *self = Self::new();
@@ -39,13 +39,13 @@ impl Ports {
         self.by_name.contains_key(name)
     }
 
-    /// The next question about this name gets a new port.
+    /// Makes the next query for this name use a new port.
     pub(super) fn forget(&mut self, name: &Name) {
         self.by_name.remove(name);
     }
 }
 
-/// A socket with this port; 0: with any.
+/// A connected socket bound to this port, or to any port if it is 0.
 pub(super) fn connected(port: u16, to: SocketAddr) -> io::Result<UdpSocket> {
     let any: IpAddr = match to {
         SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
@@ -57,7 +57,7 @@ pub(super) fn connected(port: u16, to: SocketAddr) -> io::Result<UdpSocket> {
     Ok(socket)
 }
 
-/// We have no descriptor, memory or port left for a socket. Clients of `do-resolve` may hold all ports.
+/// Whether the error is a lack of descriptors, memory or ports. Clients of `do-resolve` may hold all ports.
 pub(super) fn is_shortage(error: &io::Error) -> bool {
     is_exhausted(error) || error.kind() == io::ErrorKind::AddrInUse
 }

@@ -1,4 +1,4 @@
-//! Questions to a name server by TLS (RFC 7858).
+//! DNS over TLS (RFC 7858).
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -23,37 +23,38 @@ use super::turns::Turns;
 
 type Connection = tokio_rustls::client::TlsStream<TcpStream>;
 
-/// What is known of each line. `do-resolve` begins anew for each request, and reading authorities takes long.
+/// The TLS state of each `nameserver` line. `do-resolve` creates a client per request, and loading CA certificates is
+/// slow.
 static KNOWN: Mutex<Vec<(Weak<ClientTls>, Arc<Shared>)>> = Mutex::new(Vec::new());
 
 struct Shared {
     connector: Arc<tls::Connector>,
     name: ServerName<'static>,
-    /// The log has told that handshakes fail.
+    /// A handshake failure has been logged.
     has_complained: AtomicBool,
 }
 
-/// Asks one name server.
+/// A DNS-over-TLS client for one name server.
 pub(super) struct Secured {
     way: Arc<Way>,
-    /// They end when this is dropped.
+    /// The running queries, cancelled on drop.
     questions: Mutex<JoinSet<()>>,
 }
 
-/// The way to one name server.
+/// The connections to one name server.
 struct Way {
     address: SocketAddr,
     source: Option<SocketAddr>,
     shared: Arc<Shared>,
-    /// Connections that have no question.
+    /// Connections without a query in flight.
     idle: Mutex<Vec<Connection>>,
-    /// A permit for each connection that may stay.
+    /// One permit for each connection that may stay open.
     free: Turns,
 }
 
 impl Secured {
     /// # Errors
-    /// The settings of TLS cannot be used.
+    /// The TLS settings are unusable.
     pub(super) fn new(
         address: SocketAddr,
         settings: &Arc<ClientTls>,
@@ -80,8 +81,8 @@ impl Secured {
         Ok(Self { way, questions: Mutex::default() })
     }
 
-    /// A question whose connection may stay goes on if nobody waits for it any more. Or else a name server that answers
-    /// later than another one would get a handshake for each name.
+    /// Sends a query. On a pooled connection it continues even if the caller stops waiting. Otherwise a name server
+    /// that is slower than another would get a handshake for each name.
     pub(super) async fn ask(
         &self,
         question: &Message,
@@ -92,7 +93,7 @@ impl Secured {
         let (mut asker, answer) = oneshot::channel::<io::Result<Message>>();
         while lock(&self.questions).try_join_next().is_some() {}
         lock(&self.questions).spawn(async move {
-            // If slow names hold all connections, this one gets another that ends with the answer.
+            // If slow queries hold all connections, this one gets its own, which is closed after the response.
             let permit = tokio::select! {
                 biased;
                 () = asker.closed() => return,
@@ -110,7 +111,7 @@ impl Secured {
 }
 
 impl Way {
-    /// Asks over a connection that is kept, or over at most so many new ones. `keeps`: it has a permit.
+    /// Queries over an idle connection, or over at most `tries` new ones. `is_pooled`: the query has a permit.
     async fn ask(
         &self,
         keeps: bool,
@@ -122,7 +123,7 @@ impl Way {
         if self.free.is_calm() {
             lock(&self.idle).clear();
         }
-        // The name server may have closed the one that was kept.
+        // The name server may have closed the idle connection.
         let tries = tries.saturating_add(kept.is_some().into());
         let first = Box::pin(self.ask_over(kept, question, tries));
         let second = || async { self.ask_over(None, question, 1).await.ok().map(io::Result::Ok) };
@@ -132,7 +133,7 @@ impl Way {
         Ok(answer)
     }
 
-    /// A connection that fails is replaced. Returns the one that has answered.
+    /// Queries, replacing any connection that fails. Returns the response and its connection.
     async fn ask_over(
         &self,
         mut kept: Option<Connection>,
@@ -177,7 +178,7 @@ impl Way {
     }
 }
 
-/// Each message has its length before it.
+/// Sends a query and reads its response. Each message has a length prefix.
 async fn exchange(connection: &mut Connection, question: &Message) -> io::Result<Message> {
     let bytes = question.to_vec().map_err(io::Error::other)?;
     let length = u16::try_from(bytes.len()).map_err(io::Error::other)?;

@@ -1,4 +1,4 @@
-//! Which server of a name gets which of its places.
+//! Assigns the addresses of a name to the servers that use it.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,16 +9,16 @@ use sample::pattern::Net;
 
 use super::Answer;
 
-/// What a server wants of an address.
+/// A server's preferences for its address.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Wish<'a> {
     /// Host and port of the SRV record that it has, or had last.
     record: Option<(&'a str, u16)>,
     /// `resolve-net`
     nets: &'a [Net],
-    /// `resolve-opts allow-dup-ip`: where none is left, it takes that of another server.
+    /// `resolve-opts allow-dup-ip`: if no address is left, it shares another server's.
     shares: bool,
-    /// `resolve-prefer`, where the answers may be of both families.
+    /// `resolve-prefer`, if the addresses may be of both families.
     ipv4: Option<bool>,
 }
 
@@ -39,18 +39,18 @@ impl<'a> Wish<'a> {
     }
 }
 
-/// The place that a server keeps if it is answered. One that an operator has moved to an address which is not answered holds on
-/// to that which it had.
+/// The address that a server keeps if DNS still returns it. A server that an operator moved to an address outside the
+/// response claims its previous one.
 fn claim(server: &ServerState, answers: &[Answer]) -> Option<SocketAddr> {
     let at = server.address()?;
     let before = lock(&server.overruled).filter(|_| !answers.iter().any(|it| it.leads_to(at)));
     Some(before.map_or(at, |ip| SocketAddr::new(ip, at.port())))
 }
 
-/// The same for all. States, cookies and stick tables go by the name of a server: it is to be the machine that a state file
-/// has for it. `init-addr last,libc` sends spare servers to one of those machines too: they give way.
+/// The claims of all servers. States, cookies and stick tables refer to a server by name, so it must stay the machine
+/// that the state file records. `init-addr last,libc` points spare servers at those machines too; they yield.
 pub(super) fn claims(servers: &[Arc<ServerState>], answers: &[Answer]) -> Vec<Option<SocketAddr>> {
-    // The machine of an SRV record is known by its host: its address may be that of another one by now.
+    // An SRV target is identified by its host name: its address may belong to another machine by now.
     let saved = |it: &ServerState| it.former.get().copied().filter(|_| lock(&it.target).is_none());
     let all: Vec<_> = servers.iter().map(|it| (claim(it, answers), saved(it))).collect();
     let places = all.iter().map(|&(at, former)| match at {
@@ -61,8 +61,8 @@ pub(super) fn claims(servers: &[Arc<ServerState>], answers: &[Answer]) -> Vec<Op
     places.collect()
 }
 
-/// Servers keep what is still answered; the others get what nobody has. `None`: nothing is left. Who prefers a
-/// network or a family leaves any other for it.
+/// Servers keep addresses that DNS still returns; the others get unused ones, or `None` if none is left. A server that
+/// prefers a network or family gives up any other address for it.
 pub(super) fn share<'a>(
     now: &[Option<SocketAddr>],
     wishes: &[Wish<'_>],
@@ -76,9 +76,9 @@ pub(super) fn share<'a>(
         Some(free.remove(place))
     };
     let mut given: Vec<_> = wishes.iter().map(own_record).collect();
-    // Those who can share go last. First as each prefers it, then anyhow.
+    // Servers that can share go last. Preferred addresses are assigned first, then any.
     for (shares, preferred) in [(false, true), (false, false), (true, true), (true, false)] {
-        // What they have; what nobody has; what they have with others; anything.
+        // In order: the current address, an unused one, the current one shared, any.
         for (alone, keep) in [(true, true), (true, false), (false, true), (false, false)] {
             for ((given, at), wish) in given.iter_mut().zip(now).zip(wishes) {
                 let is_picky = !wish.nets.is_empty() || wish.ipv4.is_some();

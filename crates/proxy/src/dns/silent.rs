@@ -1,5 +1,5 @@
-//! Hosts of SRV records for which the name servers were silent. They are asked for outside the rounds until they have an
-//! address or are denied, so that they do not delay changes of the other records.
+//! SRV targets whose queries timed out. They are queried outside the regular rounds until they resolve or get a
+//! negative response, so that they do not delay changes to the other records.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
@@ -12,18 +12,19 @@ use tokio::time::{Instant, sleep_until};
 use super::lookup::Source;
 use super::{Order, Record, TARGETS_AT_ONCE, Trouble, addresses};
 
-/// For each host a task for each name server, which ends when that has given an address, or all have denied the host.
+/// One task per host and name server. A task ends when its name server returns an address, or all have responded
+/// negatively.
 #[derive(Default)]
 pub(super) struct Silent(HashMap<String, JoinSet<()>>);
 
 impl Silent {
-    /// Those that still have no answer.
+    /// The hosts that still have no response.
     pub(super) fn hosts(&mut self) -> HashSet<String> {
         self.0.retain(|_, questions| questions.try_join_next().is_none());
         self.0.keys().cloned().collect()
     }
 
-    /// Watches the hosts that were silent in this round, and no others. A question begins at most once in `pause`.
+    /// Keeps querying the hosts that timed out in this round, and no others. A query starts at most once per `pause`.
     pub(super) fn watch(
         &mut self,
         round: &[Record],
@@ -35,7 +36,7 @@ impl Silent {
         let silent: HashSet<&String> = silent.map(|it| &it.target).collect();
         self.0.retain(|host, _| silent.contains(host));
         for host in silent {
-            // Each question takes a descriptor.
+            // Each query uses a descriptor.
             if self.0.len() >= TARGETS_AT_ONCE || self.0.contains_key(host) {
                 continue;
             }

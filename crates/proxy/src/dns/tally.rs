@@ -1,4 +1,4 @@
-//! What is counted of name servers, for `show resolvers`.
+//! Name server counters, for `show resolvers`.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,18 +8,18 @@ use proxy_io::lock::lock;
 
 use super::Trouble;
 
-/// Of one name server.
+/// The counters of one name server.
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
-    /// Questions.
+    /// Queries sent.
     pub sent: AtomicU64,
-    /// Answers that could be used.
+    /// Usable responses.
     pub valid: AtomicU64,
-    /// The name does not exist.
+    /// NXDOMAIN responses.
     pub missing: AtomicU64,
-    /// No answer.
+    /// Queries that timed out.
     pub timeouts: AtomicU64,
-    /// It would not answer.
+    /// REFUSED responses.
     pub refused: AtomicU64,
     /// Other errors.
     pub other: AtomicU64,
@@ -30,7 +30,7 @@ impl Tally {
         counter.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// A question was answered, or not.
+    /// Counts the result of a query.
     pub(super) fn judge(&self, trouble: Option<&Trouble>) {
         Self::count(match trouble {
             None => &self.valid,
@@ -42,12 +42,12 @@ impl Tally {
     }
 }
 
-/// All of them, by section and name. A reload keeps what was counted.
+/// The counters of all name servers, by section and name. They survive reloads.
 #[derive(Debug, Default)]
 pub(crate) struct Tallies(Mutex<BTreeMap<(String, String), Arc<Tally>>>);
 
 impl Tallies {
-    /// That of one name server.
+    /// The counters of one name server.
     pub(crate) fn of(&self, section: &str, server: &str) -> Arc<Tally> {
         let mut all = lock(&self.0);
         Arc::clone(all.entry((section.to_owned(), server.to_owned())).or_default())

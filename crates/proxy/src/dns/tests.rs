@@ -1,8 +1,8 @@
-//! The order of answers, and where the hosts of SRV records are.
+//! Tests of address ordering and of resolving SRV targets.
 
 use super::*;
 
-/// As HAProxy 2.6.12 gives them to its servers.
+/// The order in which HAProxy 2.6.12 assigns addresses to servers.
 #[test]
 fn answers_have_an_order_of_their_own() {
     for (network, is_service, expected) in [

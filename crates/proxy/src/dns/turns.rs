@@ -1,5 +1,5 @@
-//! How many connections a name server gets. Some serve only ten or twenty at a time, for all of their clients: questions
-//! take turns on one connection as long as that is fast enough.
+//! Limits the connections to a name server. Some serve only ten or twenty at a time across all clients, so queries take
+//! turns on one connection as long as that is fast enough.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -8,13 +8,13 @@ use proxy_io::lock::lock;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep};
 
-/// So many connections stay open at most.
+/// Maximum number of connections that stay open.
 pub(super) const KEPT: usize = 8;
-/// A question waits for the first connection for this part of its patience, or of a round if that is shorter.
+/// A query waits for the first connection for its timeout, or the resolve interval if shorter, divided by this.
 const PART: u32 = 20;
-/// Shorter rounds are no reason for more connections.
+/// Shorter resolve intervals do not justify more connections.
 const LEAST_ROUND: Duration = Duration::from_secs(1);
-/// Further connections that were not needed for so long are to end.
+/// Extra connections are closed when they have not been needed for this long.
 const CALM: Duration = Duration::from_secs(5);
 
 /// Permits for the connections to one name server.
@@ -22,18 +22,18 @@ pub(super) struct Turns {
     first: Semaphore,
     further: Semaphore,
     round: Duration,
-    /// When the first one was last not enough.
+    /// When the first connection was last insufficient.
     crowded: Mutex<Option<Instant>>,
 }
 
 impl Turns {
-    /// `round`: how often names are asked for.
+    /// `interval`: the time between two resolutions of a name.
     pub(super) fn new(round: Duration) -> Self {
         let (first, further) = (Semaphore::new(1), Semaphore::new(KEPT - 1));
         Self { first, further, round: round.max(LEAST_ROUND), crowded: Mutex::new(None) }
     }
 
-    /// A permit for a connection that may stay. `None`: slow names hold all of them.
+    /// A permit for a connection that may stay open. `None`: slow queries hold all of them.
     pub(super) async fn take(&self, patience: Duration) -> Option<SemaphorePermit<'_>> {
         let further = async {
             sleep(patience.min(self.round) / PART).await;

@@ -1,4 +1,4 @@
-//! What `show peers` tells of a section.
+//! The state of `peers` sections, for `show peers`.
 
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
@@ -10,13 +10,13 @@ use proxy_core::pool::spec::To;
 use proxy_core::state::Process;
 use proxy_io::lock::lock;
 
-/// A section as others see it.
+/// The state of a section, shared with other threads.
 #[derive(Debug)]
 pub(crate) struct Board {
     pub(crate) name: String,
     pub(crate) tables: std::sync::Arc<[Shared]>,
     pub(crate) members: Vec<Member>,
-    /// This process knows all that can be known.
+    /// The resync is complete.
     pub(crate) complete: std::sync::atomic::AtomicBool,
 }
 
@@ -24,40 +24,40 @@ pub(crate) struct Board {
 #[derive(Debug)]
 pub(crate) struct Member {
     pub(crate) name: std::sync::Arc<str>,
-    /// It is this process.
+    /// The peer is this process.
     pub(crate) local: bool,
     pub(crate) address: Option<To>,
     pub(crate) tls: bool,
     pub(crate) state: Mutex<State>,
 }
 
-/// Sessions with other peers, of all sections.
+/// The number of active peer sessions in all sections.
 pub(crate) fn sessions(process: &Process) -> u32 {
     let boards = lock(&process.extension::<Boards>().all).clone();
     let members = boards.iter().flat_map(|board| &board.members);
     members.filter(|member| lock(&member.state).active).count() as u32
 }
 
-/// How a peer is.
+/// The state and counters of a peer.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct State {
-    /// A session stands.
+    /// A session is established.
     pub(crate) active: bool,
-    /// What came of the last greeting.
+    /// The status of the last handshake.
     pub(crate) status: Option<Status>,
-    /// When that was.
+    /// The time of the last handshake.
     pub(crate) greeted: Option<Instant>,
-    /// Our end of the connection, and the other.
+    /// The local and the remote address of the connection.
     pub(crate) ends: Option<(SocketAddr, SocketAddr)>,
-    /// Connections that we began.
+    /// Outgoing connection attempts.
     pub(crate) calls: u32,
-    /// Sessions that ended by a broken protocol, and by silence.
+    /// Sessions ended by a protocol error, and by a timeout.
     pub(crate) faults: (u32, u32),
-    /// Two connections at once, of which one had to go.
+    /// Connections closed because there were two at once.
     pub(crate) collisions: u32,
-    /// Heartbeats that were sent, and that came.
+    /// Heartbeats sent and received.
     pub(crate) heartbeats: (u32, u32),
-    /// In the order of the tables.
+    /// The peer's position in each table, in table order.
     pub(crate) positions: Vec<Position>,
 }
 

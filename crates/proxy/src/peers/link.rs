@@ -1,4 +1,4 @@
-//! One connection with a peer: bytes and time for its session.
+//! One connection with a peer: drives its session with I/O and timers.
 
 use std::ffi::OsStr;
 use std::future::poll_fn;
@@ -23,20 +23,20 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::section::Section;
 
-/// Changes are told at once, but no more often than so: those that come together go together.
+/// Changes are sent at once, but at most this often, so that bursts are batched.
 const GATHER: Duration = Duration::from_millis(1);
 /// The most unsent bytes that the kernel queues for a peer. By default it takes megabytes at once, and the session
 /// would not see that a slow peer is still reading a full resync.
 const MAX_UNSENT: u32 = 64 * 1024;
 
-/// Who is on the other side.
+/// The role of the other side.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
-    /// The peer of this place.
+    /// The peer with this index.
     Peer(usize),
-    /// The process whose place we take: it tells us everything.
+    /// The process that this one replaces. It sends us all tables.
     Predecessor,
-    /// The process that takes our place.
+    /// The process that replaces this one.
     Successor,
 }
 
@@ -45,15 +45,15 @@ pub(super) enum Role {
 pub(super) enum Ended {
     /// The other side closed it.
     Closed,
-    /// It broke the protocol.
+    /// The other side violated the protocol.
     Fault(Fault),
-    /// There is a newer one.
+    /// A newer connection replaced it.
     Replaced,
-    /// The successor has everything.
+    /// The successor has received all tables.
     Done,
 }
 
-/// Connects from the `source` of its line.
+/// Connects to a peer from its configured `source`.
 pub(super) async fn connect(to: &To, source: Option<&Source>) -> io::Result<Socket> {
     let address = match to {
         To::Ip(address) => *address,
@@ -67,10 +67,10 @@ pub(super) async fn connect(to: &To, source: Option<&Source>) -> io::Result<Sock
     Ok(socket.connect(address).await?.into())
 }
 
-/// Reads something from the beginning of what came, and says how long it is; `None`: it is not complete.
+/// Parses a message at the start of the input, and returns it with its length. `None`: it is incomplete.
 type Read<T, E> = fn(&[u8]) -> Result<Option<(T, usize)>, E>;
 
-/// Reads until something is complete. Returns it with the bytes that came behind it.
+/// Reads one complete message. Returns it with the bytes that followed it.
 pub(super) async fn hear<T, E>(
     stream: &mut Stream,
     read: Read<T, E>,
@@ -88,10 +88,10 @@ pub(super) async fn hear<T, E>(
     }
 }
 
-/// A session with what it needs.
+/// The parameters of a session with a peer.
 pub(super) struct Talk<'a> {
     pub(super) section: &'a Section,
-    /// The peer's place.
+    /// The peer's index.
     pub(super) place: usize,
     pub(super) role: Role,
     pub(super) timed: bool,
@@ -101,7 +101,7 @@ pub(super) struct Talk<'a> {
 }
 
 impl Talk<'_> {
-    /// Talks until the end. `keep` gets to know how far the other side is.
+    /// Runs the session until it ends. `save_progress` is called to record the peer's positions.
     pub(super) async fn go_on(
         &self,
         mut stream: Stream,
@@ -125,7 +125,7 @@ impl Talk<'_> {
         let mut input = Buffer::default();
         let mut told = Instant::now();
         loop {
-            // Whoever rings from here on wakes us below.
+            // Any notification from here on wakes the `select!` below.
             let news = section.notifier.notify.notified();
             let turn = section.turn.notified();
             tokio::pin!(news, turn);
@@ -185,8 +185,7 @@ impl Talk<'_> {
         }
     }
 
-    /// What follows from what the other side did, and whether it is asked for everything. `true`: it has
-    /// everything and needs us no more.
+    /// Handles the session's events, and requests a full resync if one is due. `true`: the successor has all tables.
     fn heed(&self, session: &mut Session, heard: bool) -> bool {
         let mut learning = self.section.learning.borrow_mut();
         let mut changed = false;

@@ -1,4 +1,4 @@
-//! What a `peers` section is to do, from its settings, and whether a reload changes that.
+//! The resolved settings of a `peers` section, and whether a reload changes them.
 
 use std::cell::RefCell;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -15,47 +15,47 @@ use proxy_transport::listen::{Listener, Listeners};
 use proxy_transport::tls;
 use socket2::SockRef;
 
-/// What a section is to do.
+/// The resolved settings of a section.
 pub(super) struct Plan {
     pub(super) name: String,
     pub(super) own: Arc<str>,
     pub(super) tables: Arc<[Shared]>,
     pub(super) peers: Vec<Peer>,
-    /// Empty as soon as nobody is to come any more.
+    /// The listening sockets; empty once the section stops accepting.
     pub(super) bound_sockets: RefCell<Vec<Rc<BoundSocket>>>,
     /// Where this process can be reached.
     pub(super) affinity: Option<To>,
 }
 
-/// A peer by its line.
+/// A configured peer.
 pub(super) struct Peer {
     pub(super) name: Arc<str>,
     /// `None`: it is this process, or `disabled`.
     pub(super) address: Option<To>,
     pub(super) way: Way,
-    /// Made of [`Way::tls`].
+    /// Built from [`ConnectOptions::tls`].
     pub(super) tls: Option<Arc<tls::Connector>>,
 }
 
-/// How a peer is called. Nothing else is kept of its line: what is used is also compared at a reload.
+/// How to connect to a peer. Nothing else is kept of its line, so whatever is used is also compared on reload.
 #[derive(PartialEq)]
 pub(super) struct Way {
     pub(super) source: Option<Source>,
-    /// What `send-proxy` puts first; else empty.
+    /// The PROXY header of `send-proxy`, or empty.
     pub(super) header: Vec<u8>,
     pub(super) tls: Option<Box<ClientTls>>,
 }
 
-/// A socket where others come in.
+/// A socket that accepts peers.
 pub(super) struct BoundSocket {
     pub(super) listener: Listener,
     pub(super) tls: Option<Arc<tls::Acceptor>>,
-    /// What `tls` is made of.
+    /// The settings that `tls` was built from.
     settings: Option<Box<ServerTls>>,
 }
 
 impl BoundSocket {
-    /// How it is reached from this machine.
+    /// The address at which this machine reaches the socket.
     fn way_in(&self) -> Option<To> {
         match &self.listener.endpoint {
             Endpoint::Unix(path) => return To::unix(&Host::Unix(path.clone())),
@@ -74,7 +74,7 @@ impl BoundSocket {
 
 impl Plan {
     /// # Errors
-    /// A certificate cannot be used, or nobody listens where peers are to come.
+    /// A certificate is unusable, or a `bind` line has no listener.
     pub(super) fn new(
         settings: &Settings,
         tables: Arc<[Shared]>,
@@ -115,7 +115,7 @@ impl Plan {
         Ok(Self { name: settings.name.clone(), own, tables, peers, bound_sockets, affinity })
     }
 
-    /// Both do the same: connections that stand may stay.
+    /// Whether both plans are equivalent, so that established connections may stay.
     pub(super) fn is_same(&self, other: &Self) -> bool {
         fn called(Peer { name, address, way, tls: _ }: &Peer) -> impl PartialEq {
             (name, address, way)
@@ -124,7 +124,7 @@ impl Plan {
             let BoundSocket { listener, settings, tls: _ } = &**bound;
             (Arc::as_ptr(&listener.socket), settings)
         }
-        // The name tells which ones are compared, and `affinity` follows from the sockets.
+        // The name selects which plans are compared, and `local_address` follows from the sockets.
         let Self { own, tables, peers, bound_sockets, name: _, affinity: _ } = self;
         let sockets = [bound_sockets.borrow(), other.bound_sockets.borrow()];
         *own == other.own

@@ -1,4 +1,4 @@
-//! A `peers` section as it runs.
+//! A running `peers` section.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -27,16 +27,16 @@ use super::board::{self, Board};
 use super::link::{self, Ended, Role};
 use super::plan::{BoundSocket, Plan, same_table};
 
-/// A connection and its greeting take at most so long.
+/// The timeout for connecting and the handshake.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Between two calls of a peer that does not answer: the first pause, which doubles, and the longest. A
-/// HAProxy that starts waits only five seconds for somebody to learn from, and may not be able to call us.
+/// The first and the longest delay between connection attempts; it doubles. A starting HAProxy waits only five seconds
+/// for a peer to resync from, and may be unable to connect to us.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(1));
-/// After so many calls without success the log tells of a peer. One that is only reloaded answers sooner.
+/// Failed attempts before a peer is logged as unreachable. A peer that only reloads responds sooner.
 const MISSED: u32 = 4;
-/// Callers who have not said yet who they are.
+/// Maximum incoming connections that have not identified themselves yet.
 const STRANGERS: usize = 64;
-/// A connection that we began so short ago is not given up for one of the other side.
+/// An outgoing connection younger than this is not given up for an incoming one.
 const FRESH: Duration = Duration::from_secs(1);
 
 pub(super) struct Section {
@@ -44,7 +44,7 @@ pub(super) struct Section {
     pub(super) board: Arc<Board>,
     pub(super) notifier: Arc<TableNotifier>,
     pub(super) learning: RefCell<Learning>,
-    /// Rings when somebody else may be asked for everything.
+    /// Notified when another peer may be asked for a full resync.
     pub(super) turn: Notify,
     members: Vec<Member>,
 }
@@ -54,17 +54,17 @@ pub(super) struct Section {
 struct Member {
     positions: RefCell<Vec<Position>>,
     digests: RefCell<Vec<u64>>,
-    /// The session that stands: its number, when it began, and the process that called, unless we did.
+    /// The established session: its number, its start, and the remote PID if the connection is incoming.
     session: Cell<Option<(u64, Instant, Option<u32>)>>,
     sessions: Cell<u64>,
-    /// Our calls that have failed since the last session.
+    /// Failed connection attempts since the last session.
     failures: Cell<u32>,
-    /// Rings when a session has ended, or has to.
+    /// Notified when a session has ended or must end.
     change: Notify,
 }
 
 impl Member {
-    /// Waits until no session stands.
+    /// Waits until there is no session.
     async fn idle(&self) {
         while self.session.get().is_some() {
             self.change.notified().await;
@@ -73,7 +73,7 @@ impl Member {
 }
 
 impl Section {
-    /// `before`: the section until now, whose peers go on where they were.
+    /// `before`: the previous section, whose peers resume from their positions.
     pub(super) fn new(
         plan: Plan,
         before: Option<&Self>,
@@ -124,7 +124,8 @@ impl Section {
         })
     }
 
-    /// What the next plan goes on with. A table with other settings is a copy, which does not know what had changed here.
+    /// The resync state for the next plan. A table with changed settings is a copy, which has lost track of local
+    /// changes.
     fn learning_for(&self, next: &Plan) -> Learning {
         let mut learning = self.learning.borrow().clone();
         let is_copied = |old: &Shared| {
@@ -136,13 +137,13 @@ impl Section {
         learning
     }
 
-    /// How far a peer is with a table, if that is one of this section.
+    /// A peer's position in a table, if the table belongs to this section.
     fn position(&self, peer: usize, table: &Shared) -> Option<Position> {
         let place = self.plan.tables.iter().position(|it| same_table(it, table))?;
         self.members[peer].positions.borrow().get(place).copied()
     }
 
-    /// Listens, and calls the others.
+    /// Starts listening and connecting to the other peers.
     pub(super) fn begin(self: &Rc<Self>) -> JoinSet<()> {
         let mut tasks = JoinSet::new();
         for bound in &*self.plan.bound_sockets.borrow() {
@@ -162,16 +163,16 @@ impl Section {
         tasks
     }
 
-    /// Nobody can reach us any more. The sockets close with their last owner.
+    /// Stops accepting connections. The sockets close with their last owner.
     pub(super) fn stop_listening(&self) {
         self.plan.bound_sockets.borrow_mut().clear();
     }
 
-    /// Who has nobody to learn from knows all after a while.
+    /// Declares the tables complete after a timeout if no peer provides a resync.
     async fn wait_for_teachers(self: Rc<Self>) {
         loop {
             let until = self.learning.borrow().poll_timeout();
-            // Who is being taught has no limit, and gets one again if the teacher is new itself or goes away.
+            // There is no timeout during a resync. It applies again if that peer is incomplete itself or disconnects.
             let left = until.map(|until| until.since(time()));
             tokio::select! {
                 () = sleep(left.unwrap_or_default()), if left.is_some() => {}
@@ -183,7 +184,7 @@ impl Section {
         }
     }
 
-    /// Something has changed in what we know.
+    /// Publishes a change of the resync state.
     pub(super) fn note_learning(&self) {
         self.board.complete.store(self.learning.borrow().is_complete(), Ordering::Relaxed);
         self.turn.notify_waiters();
@@ -218,13 +219,14 @@ impl Section {
         }
     }
 
-    /// Hears who calls, and says whether that is welcome.
+    /// Reads the greeting of an incoming connection, and accepts or rejects it.
     async fn greet(
         &self,
         bound: &BoundSocket,
         mut socket: Socket,
     ) -> io::Result<(usize, Greeting, Stream, Vec<u8>)> {
-        // Whatever `accept-proxy` says: HAProxy 2.6 sends none despite `send-proxy`, and nothing goes by a peer's address.
+        // Regardless of `accept-proxy`: HAProxy 2.6 sends no header despite `send-proxy`, and nothing depends on a
+        // peer's address.
         skip_proxy_header(&mut socket).await?;
         let mut stream = match &bound.tls {
             Some(acceptor) => Stream::accept_tls(acceptor, socket, &mut None).await?.0,
@@ -235,7 +237,8 @@ impl Section {
         if let Ok((peer, _)) = &found
             && self.keeps_own_call(*peer)
         {
-            // No status: after "try again later" HAProxy never does, and we may have reached the process before it.
+            // Send no status: HAProxy never retries after "try again later", and our connection may be to its previous
+            // process.
             lock(&self.board.members[*peer].state).collisions += 1;
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
@@ -254,7 +257,7 @@ impl Section {
         }
     }
 
-    /// The place of who calls.
+    /// The index of the connecting peer.
     fn know(&self, greeting: &Greeting) -> Result<usize, Status> {
         if *greeting.to != *self.plan.own {
             return Err(Status::NotMe);
@@ -262,26 +265,26 @@ impl Section {
         let place = self.plan.peers.iter().position(|peer| *peer.name == *greeting.from);
         let place = place.ok_or(Status::Unknown)?;
         let own = *greeting.from == *self.plan.own;
-        // After reloads in quick succession several processes bring their tables: one after the other.
-        // The number of a process says nothing: in another container it may be ours.
+        // After reloads in quick succession several processes hand over their tables, one at a time. The PID proves
+        // nothing: in another container it may equal ours.
         if own && self.members[place].session.get().is_some() {
             return Err(Status::Later);
         }
         Ok(place)
     }
 
-    /// This peer calls at the same moment as we did, and our connection stays: that of the first by name.
+    /// Whether both sides connected at once and our connection wins. That of the peer whose name sorts first does.
     fn keeps_own_call(&self, place: usize) -> bool {
         let session = self.members[place].session.get();
         self.precedes(place) && matches!(session, Some((_, began, None)) if began.elapsed() < FRESH)
     }
 
-    /// Our name comes before that of this peer.
+    /// Whether our name sorts before this peer's.
     fn precedes(&self, place: usize) -> bool {
         *self.plan.own < *self.plan.peers[place].name
     }
 
-    /// Calls a peer whenever there is no session with it.
+    /// Connects to a peer whenever there is no session with it.
     async fn call(self: Rc<Self>, place: usize, address: To) {
         let member = &self.members[place];
         let mut pause = PAUSES.0;
@@ -292,8 +295,8 @@ impl Section {
             lock(&self.board.members[place].state).calls += 1;
             match called.await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
                 Ok((stream, early)) => {
-                    // If each has welcomed the other's call, the first by name goes on with its own. The second
-                    // takes the one that is left open: HAProxy closes its own, whatever its name.
+                    // If each side accepted the other's connection, the first by name keeps its own. The second uses
+                    // whichever stays open: HAProxy closes its own, whatever its name.
                     if !self.precedes(place) && timeout(FRESH, member.idle()).await.is_err() {
                         continue;
                     }
@@ -305,7 +308,7 @@ impl Section {
                 }
                 Err(error) => self.note_failure(place, &address, &error),
             }
-            // Not all at the same moment.
+            // Add jitter, so that peers do not all reconnect at once.
             let change = member.change.notified();
             tokio::select! {
                 () = sleep(pause.mul_f64(0.5 + fastrand::f64())) => {}
@@ -315,11 +318,11 @@ impl Section {
         }
     }
 
-    /// A call has failed.
+    /// Records a failed connection attempt.
     fn note_failure(&self, place: usize, address: &To, error: &io::Error) {
         let (member, name) = (&self.members[place], &self.plan.peers[place].name);
         log::debug!("peers '{}': {address}: {error}", self.plan.name);
-        // It may have called us meanwhile.
+        // The peer may have connected to us meanwhile.
         if member.session.get().is_some() {
             return;
         }
@@ -332,7 +335,7 @@ impl Section {
         }
     }
 
-    /// Connects and says who we are.
+    /// Connects and sends our greeting.
     async fn reach(&self, place: usize, address: &To, name: &str) -> io::Result<(Stream, Vec<u8>)> {
         let peer = &self.plan.peers[place];
         let mut socket = link::connect(address, peer.way.source.as_ref()).await?;
@@ -363,7 +366,7 @@ impl Section {
         }
     }
 
-    /// Talks with a peer until that ends. An older session with it ends now. `greeting`: it has called.
+    /// Runs a session with a peer, replacing any older one. `greeting` is set for an incoming connection.
     async fn serve(
         &self,
         place: usize,
@@ -381,7 +384,8 @@ impl Section {
         }
         let timed = greeting.as_ref().is_none_or(|it| it.minor > 0);
         let caller = greeting.map(|it| it.process);
-        // Both have called at once, or the same process again. Another one, as at a reload, has numbers of its own.
+        // Both sides connected at once, or the same process reconnected. Another process, as after a reload, has its
+        // own update numbers.
         let renews = member.session.get().is_some_and(|(_, began, before)| {
             began.elapsed() < FRESH && (before.is_none() || caller.is_none() || before == caller)
         });
@@ -440,7 +444,7 @@ impl Section {
             member.session.set(None);
             member.change.notify_waiters();
         }
-        // What was asked in it nobody answers any more, though there may be a newer one with the same peer.
+        // A resync request in this session gets no response now, even if there is a newer session with the peer.
         if let Role::Peer(peer) = role {
             self.learning.borrow_mut().lost(peer, time());
             self.note_learning();
@@ -451,17 +455,17 @@ impl Section {
         self.plan.peers.iter().position(|it| it.name == self.plan.own)
     }
 
-    /// Waits while the process before us tells what it knows.
+    /// Waits while the previous process hands over its tables.
     pub(super) async fn hear_predecessor_out(&self) {
         if let Some(place) = self.own_place() {
             self.members[place].idle().await;
         }
     }
 
-    /// Calls the process that has taken our place, and tells it everything.
+    /// Connects to the process that replaces this one, and sends it all tables.
     ///
     /// # Errors
-    /// There is one, and it does not let us in.
+    /// A successor exists but did not accept the handover in time.
     pub(super) async fn find_successor(&self) -> Result<(), Elapsed> {
         let Some((affinity, place)) = self.plan.affinity.as_ref().zip(self.own_place()) else {
             return Ok(());
@@ -482,11 +486,11 @@ impl Section {
                         return Ok(());
                     }
                 }
-                // Nobody takes our place.
+                // There is no successor.
                 Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => return Ok(()),
-                // Nor can anybody be reached by a file that is gone, or outside of the `chroot`.
+                // The socket file is gone or outside the `chroot`, so no successor is reachable.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-                // As long as our own sockets are not closed everywhere, they may get the call.
+                // Until our own listening sockets are closed everywhere, they may get the connection.
                 Err(_) => {}
             }
             timeout_at(until, sleep(Duration::from_millis(50))).await?;

@@ -59,7 +59,7 @@ pub fn dropped_by(config: Config, mut changes: Vec<RuntimeChange>) -> Vec<Runtim
     changes
 }
 
-/// A generation as it starts, in a process of its own that serves nobody.
+/// A newly built generation, with its own `Process` that serves no clients.
 fn started(config: Arc<Config>) -> World {
     let world = World::new(config, Arc::new(crate::new_process()), None, 1);
     world.set_limits();
@@ -130,7 +130,7 @@ impl Snapshot {
     fn note_server(&mut self, proxy: &ProxyState, server: &ServerState) {
         let config = &server.config;
         let subject = format!("server {}/{}", proxy.config.name, config.name);
-        // What name servers have answered is kept: it counts as the value of the line.
+        // DNS results survive a reload, so they count as the configured value.
         let (resolved, resolved_weight) = match *lock(&server.resolution) {
             Some(Resolution::At(at, weight)) => (Some(at), weight),
             _ => (None, None),

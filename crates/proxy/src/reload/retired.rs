@@ -1,6 +1,6 @@
-//! What reloads leave behind. A session keeps the configuration that it began with, and all its lists, until it
-//! ends: a tunnel may do so for weeks. `hard-stop-after` and `mworker-max-reloads` set limits to that, as they do for
-//! HAProxy's old processes.
+//! The generations that reloads leave behind. A session keeps its generation, with all its lists, until it ends, which
+//! for a tunnel may take weeks. `hard-stop-after` and `mworker-max-reloads` limit that, as they do for HAProxy's old
+//! processes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,31 +14,31 @@ use proxy_io::clock::{self, Millis};
 /// Interval for checking whether an earlier configuration is still in use. The next reload may need its memory.
 const LOOK: Millis = 250;
 
-/// Configurations that are not in force any more, until nobody uses them: who drops one with large lists is busy for
-/// a while, which is not to be a thread that serves clients.
+/// Holds inactive generations until they are unused. Dropping one with large lists is slow, and must not happen on a
+/// worker thread.
 #[derive(Debug, Default)]
 pub(crate) struct Retired {
     worlds: Vec<Arc<World>>,
     limits: Vec<Limit>,
-    /// The [`World::generation`] that each reload has brought, as far back as `mworker-max-reloads` counts.
+    /// The [`Generation::id`] of each reload, as far back as `mworker-max-reloads` counts.
     reloads: Vec<u64>,
-    /// When clients are reminded of the first and of the last reload that they have not been reminded of, and its
-    /// [`World::generation`].
+    /// For the first and the last reload that clients have not been notified of: when to notify them, and the
+    /// [`Generation::id`].
     reminders: Vec<(Millis, u64)>,
 }
 
-/// The end of the sessions of earlier configurations.
+/// A deadline for the sessions of earlier generations.
 #[derive(Debug)]
 struct Limit {
     at: Millis,
-    /// The first [`World::generation`] that stays.
+    /// The first [`Generation::id`] that is not affected.
     generation: u64,
-    /// The keyword that asks for it.
+    /// The keyword that set the deadline.
     keyword: &'static str,
 }
 
 impl Retired {
-    /// `now` has taken the place of `before`. Sessions get a limit only if somebody has asked for a reload.
+    /// Records that `now` has replaced `before`. Sessions get a deadline only after a requested reload.
     pub(crate) fn add(&mut self, before: Arc<World>, now: &World, cause: Cause) {
         self.worlds.push(before);
         self.reminders.truncate(1);
@@ -60,7 +60,7 @@ impl Retired {
         }
     }
 
-    /// How long until there may be something to do. `None`: nothing is left.
+    /// The time until there may be work to do. `None`: nothing is left.
     pub(crate) fn patience(&self) -> Option<Duration> {
         let times =
             self.limits.iter().map(|it| it.at).chain(self.reminders.iter().map(|(at, _)| *at));
@@ -69,7 +69,7 @@ impl Retired {
         limits.chain(look).min().map(Duration::from_millis)
     }
 
-    /// Has clients that wait for a request go over to `world` or leave, and others give up their places, if that is due.
+    /// When due, makes idle clients switch to `generation` or close, and other draining clients release their slots.
     pub(crate) fn remind(&mut self, world: &World) {
         let due = self.reminders.extract_if(.., |(at, _)| *at <= clock::tick());
         if let Some(generation) = due.map(|(_, generation)| generation).max() {
@@ -78,14 +78,14 @@ impl Retired {
         }
     }
 
-    /// Ends the sessions whose time is over. `world` is in force.
+    /// Cancels the sessions whose deadline has passed. `generation` is the active one.
     pub(crate) fn cut_overdue(&mut self, world: &World) {
         let over = self.limits.extract_if(.., |it| it.at <= clock::tick());
         let Some(Limit { generation, keyword, .. }) = over.max_by_key(|it| it.generation) else {
             return;
         };
         world.process.former.overdue.send_modify(|before| *before = generation.max(*before));
-        // Those that cannot go over, and only wait for `option idle-close-on-response`.
+        // Wake the clients that cannot switch, and only wait because of `option idle-close-on-response`.
         let clients = world.process.clients.all();
         clients.iter().filter(|it| it.is_parting()).for_each(|served| served.remind());
         if let count @ 1.. = world.process.clients.hard_stop(Some(generation)) {
@@ -95,19 +95,19 @@ impl Retired {
         }
     }
 
-    /// Takes out the configurations that nobody uses any more.
+    /// Removes and returns the generations that are no longer used.
     pub(crate) fn take_unused(&mut self) -> Vec<Arc<World>> {
         self.worlds.extract_if(.., |world| Arc::strong_count(world) == 1).collect()
     }
 }
 
-/// Drops these configurations; whether there was one.
+/// Drops these generations. Returns whether there were any.
 pub(crate) fn forget(unused: Vec<Arc<World>>) -> bool {
     let found = !unused.is_empty();
     let scripts: Vec<_> =
         unused.into_iter().filter_map(|it| it.config.global.scripts.clone()).collect();
     if !scripts.is_empty() {
-        // An interpreter ends only when its commands of `io.popen` have. Without a thread it ends here.
+        // Dropping an interpreter waits for its `io.popen` commands. If no thread can be started, it is dropped here.
         let _ = std::thread::Builder::new().name("lua".to_owned()).spawn(move || drop(scripts));
     }
     found

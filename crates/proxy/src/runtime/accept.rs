@@ -1,5 +1,5 @@
-//! Accepting connections and dealing them out: each goes to the thread that has the fewest. What is
-//! more than allowed stays in the system's queue.
+//! Accepts connections, and dispatches each to the worker that has the fewest. Connections over a limit stay in the
+//! kernel's backlog.
 
 mod counters;
 
@@ -41,10 +41,11 @@ use crate::running::Notices;
 
 pub(crate) use self::counters::SocketCounters;
 
-/// Clients that have sent their first bytes with their first packet, and are not accepted yet.
+/// The TCP Fast Open queue length: clients that sent data with their SYN and are not accepted yet.
 const FAST: i32 = 1024;
 
-/// A listener at work, and what it deals connections out by. A reload changes that while it waits.
+/// An active listener, with the generation and workers that it dispatches to. A reload replaces it while the listener
+/// waits.
 #[derive(Debug)]
 pub(crate) struct ListenerContext {
     pub(crate) bound: BoundSocket,
@@ -54,7 +55,7 @@ pub(crate) struct ListenerContext {
 
 pub(crate) type SharedContext = Rc<RefCell<Rc<ListenerContext>>>;
 
-/// Options of a listening socket, which its connections have from the start.
+/// Options of a listening socket, which its connections inherit.
 #[derive(Debug, PartialEq)]
 struct Wanted<'a> {
     probes: Option<&'a TcpProbes>,
@@ -84,7 +85,7 @@ impl ListenerContext {
     pub(crate) fn prepare(&self, before: Option<&Self>) {
         let socket = SockRef::from(&self.bound.socket);
         let alone = lock(&SWITCHING);
-        // A socket that somebody else bound, or `shutdown frontend` closed, may not listen yet.
+        // A socket that another process bound, or `shutdown frontend` closed, may not listen yet.
         if !self.bound.front.paused.load(Ordering::Relaxed) {
             listen(&socket, &self.bound.bind_state.bind, &self.bound.front, &self.world);
         } else if let Endpoint::Ip(_) = self.bound.listening.endpoint {
@@ -96,7 +97,7 @@ impl ListenerContext {
         if before.is_some_and(|before| before.wanted() == wanted) {
             return;
         }
-        // A unix socket knows none of them.
+        // These options fail on a Unix socket.
         let _ = socket.set_tcp_nodelay(true);
         let _ = match wanted.probes {
             Some(probes) => sockopt::probe(&socket, probes),
@@ -119,13 +120,13 @@ impl ListenerContext {
     }
 }
 
-/// What counts now.
+/// The listener's context, updated to the active generation if possible.
 pub(crate) fn current(shared: &SharedContext) -> Rc<ListenerContext> {
     let mut context = shared.borrow_mut();
     // The runtime API may have changed servers.
     if let Some(world) = context.world.process.newer(&context.world)
         && let Some(place) = world.frontends.get(&context.bound.front.config.name)
-        // Who is judged by the old `bind` line must not pass for a client of the new one, and stay.
+        // A client checked against the old `bind` line must not pass for a client of the new one and stay.
         && Arc::ptr_eq(&world.proxies[*place].demands, &context.bound.front.demands)
         && world.proxies[*place].listening.iter().any(|it| it.is_like(&context.bound.listening))
     {
@@ -137,8 +138,8 @@ pub(crate) fn current(shared: &SharedContext) -> Rc<ListenerContext> {
     Rc::clone(&context)
 }
 
-/// Accepts on one socket until `closing` rings, and then those who wait there already: the system resets them when
-/// the socket closes.
+/// Accepts on one socket until `closing` is notified. Then drains the backlog, which the kernel would reset when the
+/// socket closes.
 pub(crate) async fn accept(shared: SharedContext, closing: Rc<Notify>) {
     let _awaited = Awaited::begin(&current(&shared).world.process);
     tokio::select! {
@@ -160,8 +161,8 @@ pub(crate) async fn accept(shared: SharedContext, closing: Rc<Notify>) {
     }
 }
 
-/// A descriptor of our own, for the event loop. Of `TcpStream` only the wait for readiness is used, which is the same
-/// for any socket.
+/// Registers a duplicate of the descriptor with the event loop. `TcpStream` is used only for readiness, which works for
+/// any socket.
 async fn register(shared: &SharedContext) -> TcpStream {
     let endpoint = current(shared).bound.listening.endpoint.clone();
     persist(&endpoint, || TcpStream::from_std(current(shared).bound.socket.try_clone()?.into()))
@@ -186,7 +187,8 @@ async fn accept_all(shared: &SharedContext) -> io::Result<Infallible> {
                     }
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    // It was paused, and listens again. For the event loop what was closed once is ready for ever.
+                    // The socket was paused and listens again. Register it again, or the event loop reports it ready
+                    // forever.
                     if ready.is_read_closed() {
                         socket = match socket.into_std().and_then(TcpStream::from_std) {
                             Ok(socket) => socket,
@@ -198,7 +200,7 @@ async fn accept_all(shared: &SharedContext) -> io::Result<Infallible> {
                     let last =
                         lock(&current(shared).world.process.extension::<Notices>().exhausted)
                             .replace(clock::now());
-                    // It goes on until connections end, which needs no further lines.
+                    // The shortage lasts until connections end, so log it only once.
                     if last.is_none_or(|last| clock::now().saturating_sub(last) > 10_000) {
                         log::error!("cannot accept connections: {error}");
                     }
@@ -216,7 +218,7 @@ async fn accept_all(shared: &SharedContext) -> io::Result<Infallible> {
                     tokio::time::sleep(Duration::from_secs(1)).await;
                 }
             }
-            // Other sockets that wait for a place get the next one.
+            // Let other sockets that wait for a slot get the next one.
             if has_waited {
                 break;
             }
@@ -237,7 +239,7 @@ fn is_of_client(error: &io::Error) -> bool {
     ) || matches!(error.raw_os_error(), Some(EPROTO | EPERM | ENETDOWN | ENOPROTOOPT))
 }
 
-/// Waits until process, frontend and socket may have another connection. `false`: they may at once.
+/// Waits until process, frontend and socket allow another connection. Returns whether it had to wait.
 async fn room(shared: &SharedContext) -> bool {
     let mut has_waited = false;
     loop {
@@ -253,7 +255,7 @@ async fn room(shared: &SharedContext) -> bool {
     }
 }
 
-/// Reports that a `maxconn` or the memory limit keeps clients out. `fate`: what they do then.
+/// Reports that a `maxconn` or the memory limit keeps clients out. `consequence`: what happens to them.
 pub(crate) fn tell_limit(context: &ListenerContext, fate: &str) {
     let (process, front) = (&context.world.process, &context.bound.front);
     memory::report_if_full(&**process);
@@ -270,7 +272,7 @@ pub(crate) fn tell_limit(context: &ListenerContext, fate: &str) {
     }
 }
 
-/// Process, frontend or socket may have no other client now.
+/// Whether process, frontend or socket is at its limit.
 pub(crate) fn is_full(context: &ListenerContext) -> bool {
     free_places(context) == 0
 }
@@ -280,13 +282,13 @@ pub(crate) fn free_places(context: &ListenerContext) -> u32 {
     let ListenerContext { bound, world, .. } = context;
     let (process, front) = (&world.process, &bound.front);
     let is_secured = bound.bind_state.tls.is_some();
-    // A datagram that finds no place is lost.
+    // A datagram that finds no slot is lost.
     let can_wait = !matches!(bound.listening.endpoint, Endpoint::Datagram(_));
     if front.paused.load(Ordering::Relaxed)
         || front.maxconn.load(Ordering::Relaxed) == NOBODY
         || process.is_hurried(is_secured, can_wait)
         || front.config.session_rate.is_some_and(|most| {
-            // Rules may refuse all who are arriving.
+            // Rules may still reject all arriving clients.
             let are_counted = can_wait || is_session_at_once(front, &bound.bind_state);
             let arriving =
                 if are_counted { Arc::strong_count(&front.arriving) as u32 - 1 } else { 0 };
@@ -327,13 +329,13 @@ fn deal(
     Ok(())
 }
 
-/// The address that a client has connected to, also where the firewall of this machine has led it to another one.
+/// The address that a client connected to, even if the local firewall redirected the connection.
 fn asked(
     bound: &BoundSocket,
     client: &socket2::Socket,
     source: SocketAddr,
 ) -> io::Result<Option<SocketAddr>> {
-    // Before `REDIRECT` or `DNAT`. As in HAProxy, sockets of IPv6 are not asked.
+    // The address before `REDIRECT` or `DNAT`. As in HAProxy, IPv6 sockets are not queried.
     if source.is_ipv4()
         && let Ok(original) = client.original_dst_v4()
     {
@@ -347,7 +349,7 @@ fn asked(
     })
 }
 
-/// Counts a client, and gives it to the thread that has the fewest. `ends`: its address, and the one that it asked.
+/// Counts a client, and sends it to the worker that has the fewest.
 pub(crate) fn admit(
     context: &ListenerContext,
     socket: Origin,
@@ -368,7 +370,7 @@ pub(crate) fn admit(
     bound.front.front.connection_rate.count();
     count(&bound.front.front.connections_total);
     bound.connections.fetch_add(1, Ordering::Relaxed);
-    // Among equals this thread itself: nobody needs to be woken.
+    // In a tie prefer this thread, which saves a wakeup.
     let load =
         |worker: &Worker| (worker.connections.load(Ordering::Relaxed), worker.number != here());
     let Some(worker) = workers.iter().min_by_key(|worker| load(worker)) else { return };
@@ -405,7 +407,7 @@ pub(crate) fn admit(
     }
 }
 
-/// What is known of a connection that has just begun.
+/// The sample inputs of a new connection.
 fn connection(
     context: &ListenerContext,
     (source, destination): Ends,
@@ -430,7 +432,7 @@ fn connection(
     }
 }
 
-/// What expressions see of a client of QUIC that is nobody's yet.
+/// The transaction in which expressions see a QUIC client that has no session yet.
 fn stranger(context: &ListenerContext, ends: Ends) -> Transaction {
     let (world, front) = (Arc::clone(&context.world), Arc::clone(&context.bound.front));
     Transaction::new(world, front, connection(context, ends, None), true)

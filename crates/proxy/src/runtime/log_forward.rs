@@ -1,4 +1,4 @@
-//! `log-forward`: takes the log lines of others, from datagrams and streams, and sends them on.
+//! `log-forward`: receives log lines over datagram and stream sockets, and forwards them.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -23,7 +23,7 @@ use crate::running::Running;
 
 /// The longest line that is taken from a stream.
 const LONGEST: usize = 65536;
-/// Stands for another process that has come by a unix socket.
+/// The placeholder address of another process that connects over a Unix socket.
 const NAMELESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
 /// Serves these sockets until the sender of `stopped` is dropped, and then their clients until they have gone.
@@ -49,8 +49,8 @@ pub(crate) async fn serve_all(
     senders.recv().await;
 }
 
-/// Serves one socket of a section, as long as it is polled. Call it on a `LocalSet` or its like.
-/// `bind`: the line of the socket. Its clients go on without it, and each has a copy of `alive` until it ends.
+/// Serves one socket of a section while it is polled. Call it on a `LocalSet` or equivalent. `bind` is the socket's
+/// line. Its clients outlive this future, and each holds a clone of `alive` until it ends.
 ///
 /// # Errors
 /// The socket cannot be used.
@@ -88,7 +88,7 @@ async fn serve(
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
-        // An order or ACME may have brought another certificate.
+        // A command or ACME may have replaced the certificate.
         let world = running.world();
         let mut lines = world.config.forwards.iter().flat_map(|it| &it.binds);
         if let Some(line) =
@@ -105,7 +105,7 @@ async fn serve(
         let (bind, endpoint) = (Arc::clone(&bind), listener.endpoint.clone());
         tokio::task::spawn_local(async move {
             tokio::select! {
-                // Who has gone has said everything.
+                // An error only means that the sender is gone.
                 _ = stream(client, sender, &*running, &section, proxied, tls.as_deref()) => {}
                 () = shut_out(&*running, generation, &section.name, &bind, &endpoint) => {
                     log::warn!("hard-stop-after: closing a sender of log-forward {}.", section.name);
@@ -116,8 +116,8 @@ async fn serve(
     }
 }
 
-/// Returns when `hard-stop-after` is over for this `generation`, and the section has no such line any more. Other senders
-/// stay: they go by the new file, and would lose lines.
+/// Returns when `hard-stop-after` has expired for this `generation_id` and the section no longer has an equivalent
+/// `bind` line. Other senders stay: they follow the new configuration, and would lose lines.
 async fn shut_out(
     running: &dyn Running,
     generation: u64,
@@ -160,7 +160,7 @@ async fn stream(
     while tokio::time::timeout(patience, news.fill(&mut client)).await?? > 0 {
         input.extend_from_slice(news.bytes());
         news.clear();
-        // A connection may last for months: its lines go where the file says now.
+        // A connection may last for months, so use the active configuration.
         let world = running.world();
         let now = world.config.forwards.iter().find(|it| it.name == section.name);
         let now = now.unwrap_or(section);
@@ -178,7 +178,7 @@ async fn stream(
     Ok(())
 }
 
-/// What comes before the lines: a PROXY header, then the handshake of TLS.
+/// Reads the PROXY header, then performs the TLS handshake.
 async fn greet(mut socket: Socket, proxied: bool, tls: Option<&Acceptor>) -> io::Result<Stream> {
     if proxied && !skip_proxy_header(&mut socket).await? {
         return Err(io::ErrorKind::InvalidData.into());

@@ -1,4 +1,4 @@
-//! The running proxy: starts its threads, and gives them and all others each configuration.
+//! The running proxy: starts the workers and background threads, and passes each generation to them.
 
 use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd};
@@ -39,10 +39,10 @@ use crate::{checks, pause, peers};
 pub use proxy_core::build::Cause;
 pub use proxy_core::state::descriptors::descriptors;
 
-/// What the command line and the system say.
+/// Settings from the command line and the system.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// Connections of the process, at most.
+    /// The maximum number of connections of the process.
     pub maxconn: u32,
     /// `-m`, in megabytes.
     pub memory: Option<u64>,
@@ -50,14 +50,14 @@ pub struct Options {
     pub memory_limits: Option<Arc<Limits>>,
     /// `-q`
     pub quiet: bool,
-    /// What the process that ended in our place had told [`Proxy::keep_states`] last. For the servers that it
-    /// knew this counts, and no `server-state-file`.
+    /// The last server states that the previous process reported through [`Proxy::start_state_reports`]. For the
+    /// servers that it knew, they override `server-state-file`.
     pub states: Option<String>,
-    /// It takes the place of another process, which brings its stick tables (`-sf`).
+    /// This process replaces another, which hands over its stick tables (`-sf`).
     pub succeeds: bool,
     /// A master holds its sockets too: `shutdown frontend` cannot free them, so `-x` must still get them.
     pub has_master: bool,
-    /// Writes certificates that authorities have made to the disk.
+    /// Writes ACME certificates to disk.
     pub keeper: Option<Arc<dyn Keeper>>,
 }
 
@@ -66,7 +66,7 @@ pub struct Options {
 #[error("{0}")]
 pub struct StartError(String);
 
-/// A panic ends the process, but for one that costs only the connection in which it happens.
+/// Makes a panic end the process, unless it affects only the connection in which it happens.
 pub fn heed_panics() {
     sys::panics::end_the_process_unless(thread::is_serving);
 }
@@ -81,7 +81,7 @@ struct Shared {
     process: Arc<Process>,
     listeners: Mutex<Listeners>,
     workers: Arc<[Worker]>,
-    /// Held while the configuration changes: reloads and orders come from several threads.
+    /// Held while the configuration changes: reloads and commands come from several threads.
     changing: Mutex<()>,
     retired: Mutex<Retired>,
     checks: Mutex<Option<checks::Checks>>,
@@ -92,15 +92,15 @@ struct Shared {
     authorities: Mutex<Option<Authorities>>,
     keeper: Option<Arc<dyn Keeper>>,
     talkers: Mutex<Talkers>,
-    /// Wakes the thread of [`Proxy::keep_states`], which drops what it gets when it has told them.
+    /// Wakes the thread of [`Proxy::start_state_reports`], which drops the received sender once it has reported.
     states: OnceLock<Sender<Sender<()>>>,
 }
 
 impl Proxy {
-    /// Begins to serve.
+    /// Starts serving.
     ///
     /// # Errors
-    /// A certificate cannot be used, or the system has no threads for us.
+    /// A certificate is unusable, or a thread cannot be started.
     pub fn start(
         mut config: Config,
         options: Options,
@@ -148,7 +148,7 @@ impl Proxy {
         let _ = world.process.extension::<Started>().0.set(Arc::new(Handle(Arc::clone(&shared))));
         // Clients may be waiting already.
         shared.measure_memory();
-        // A task must not put another configuration in force before this one is.
+        // A Lua task must not activate another generation before this one is active.
         let alone = lock(&shared.changing);
         let hold = script::task::begin(&world);
         shared.serve(&world, bound_sockets);
@@ -158,11 +158,11 @@ impl Proxy {
         Ok(Self(shared))
     }
 
-    /// Goes over to another configuration: connections that stand go on, new requests see the new one.
-    /// `maxconn`: connections of the process, at most, if the file has a new number.
+    /// Switches to another configuration. Established connections continue, and new requests use the new one. `maxconn`
+    /// is the process's new connection limit, if it changed.
     ///
     /// # Errors
-    /// It cannot be used; nothing has changed then.
+    /// The configuration is unusable. Nothing has changed then.
     pub fn reload(
         &self,
         mut config: Config,
@@ -178,7 +178,7 @@ impl Proxy {
         self.0.process.extension::<Stapling>().pass_on(&mut config);
         self.0.go_over(config, listeners, cause, maxconn)?;
         drop(alone);
-        // Not before: orders hold the shelves while they wait for their turn to change something.
+        // Only after unlocking: commands hold the certificate stores while they wait for `changing`.
         *Shelves::lock(&self.0.process) = Shelves::default();
         lock(&self.0.retired).add(before, &self.world(), cause);
         if let Some(maxconn) = maxconn {
@@ -193,7 +193,7 @@ impl Proxy {
         self.0.measure_memory();
     }
 
-    /// Whether a thread that serves clients stands still for so long from now on.
+    /// Whether a worker thread stays unresponsive for `timeout` from now.
     pub fn hangs(&self, patience: Duration) -> bool {
         worker::any_hangs(&self.0.workers, patience)
     }
@@ -203,8 +203,8 @@ impl Proxy {
         lock(&self.0.retired).patience()
     }
 
-    /// Reminds idle clients of a reload, ends sessions of earlier configurations after `hard-stop-after`, and forgets the
-    /// configurations that nobody uses any more; whether there was one.
+    /// Notifies idle clients of a reload, ends sessions of earlier generations after `hard-stop-after`, and drops
+    /// unused generations. Returns whether any was dropped.
     pub fn retire(&self) -> bool {
         lock(&self.0.retired).remind(&self.world());
         lock(&self.0.retired).cut_overdue(&self.world());
@@ -212,7 +212,7 @@ impl Proxy {
         retired::forget(unused)
     }
 
-    /// Remembers what was said at the start, for `show startup-logs`.
+    /// Stores the startup messages, for `show startup-logs`.
     pub fn remember_start(&self, text: String) {
         *lock(&self.0.process.extension::<Notices>().startup) = text;
     }
@@ -222,12 +222,12 @@ impl Proxy {
         *lock(&self.0.process.extension::<Notices>().refusal) = reason;
     }
 
-    /// From now on `stopping` holds: who watches `monitor-uri` can send clients elsewhere during `grace`.
+    /// Makes `stopping` true, so that a monitor of `monitor-uri` can send clients elsewhere during `grace`.
     pub fn announce_stop(&self) {
         self.0.process.told_to_stop.store(true, Ordering::Relaxed);
     }
 
-    /// Accepts nobody any more; who is served may finish.
+    /// Stops accepting clients. Existing sessions may finish.
     pub fn soft_stop(&self) {
         self.announce_stop();
         let shared = &self.0;
@@ -237,7 +237,7 @@ impl Proxy {
         // A change that is under way would give the threads their sockets back.
         let alone = lock(&shared.changing);
         let world = shared.world();
-        // Each thread shall be the last to have its sockets.
+        // Each worker must be the last owner of its sockets.
         *lock(&shared.listeners) = Listeners::default();
         shared.listen(&world, Vec::new());
         drop(alone);
@@ -245,23 +245,23 @@ impl Proxy {
             peers.hand_over(&world);
         }
         lock(&shared.checks).take();
-        // Who takes our place answers there now.
+        // The successor process serves these sockets now.
         *lock(&shared.talkers) = Talkers::default();
         for worker in &*shared.workers {
             let _ = worker.orders.send(Order::Part);
         }
-        // Last: its thread is waited for, which may wait for a file to be written, or need that lock for a change that
-        // it has begun.
+        // This comes last because it joins the ACME thread, which may be waiting for a file write, or need `changing`
+        // for a change in progress.
         let authorities = lock(&shared.authorities).take();
         drop(authorities);
     }
 
-    /// Cuts all sessions that are not between two requests, as `shutdown sessions` does.
+    /// Cancels all sessions that are not between two requests, as `shutdown sessions` does.
     pub fn hard_stop(&self) {
         self.0.process.clients.hard_stop(None);
     }
 
-    /// Answers those who depend on this proxy. A later socket takes the place of this one.
+    /// Serves the watchers of this proxy (`track_proxy`) on this socket. A later call replaces the socket.
     ///
     /// # Errors
     /// Out of descriptors or threads.
@@ -269,7 +269,7 @@ impl Proxy {
         watchers::listen(listener, Arc::new(Handle(Arc::clone(&self.0))))
     }
 
-    /// From now on there is a journal.
+    /// Starts the event journal.
     ///
     /// # Errors
     /// Out of threads.
@@ -277,8 +277,7 @@ impl Proxy {
         crate::admin::journal::start(Box::new(Handle(Arc::clone(&self.0))), keep)
     }
 
-    /// Tells `keep` what is known of the servers, and again when that has changed: for a process that may have
-    /// to take the place of this one.
+    /// Passes the server states to `keep`, now and after each change, for a process that may have to replace this one.
     ///
     /// # Errors
     /// Out of threads.
@@ -296,14 +295,14 @@ impl Proxy {
                     last = now;
                 }
                 drop(waiter);
-                // With very many servers more seldom: this is to cost nothing.
+                // With very many servers report less often, to keep the cost negligible.
                 waiter = woken.recv_timeout(Duration::from_secs(1).max(began.elapsed() * 200)).ok();
             }
         })?;
         Ok(())
     }
 
-    /// Returns when [`Self::keep_states`] has told what is known now.
+    /// Waits until the thread of [`Self::start_state_reports`] has reported the current states.
     pub fn tell_states(&self) {
         let (waiter, told) = channel();
         if self.0.states.get().is_some_and(|wake| wake.send(waiter).is_ok()) {
@@ -311,17 +310,17 @@ impl Proxy {
         }
     }
 
-    /// Tells those who depend on this proxy that it is going to stop. `false`: nobody does.
+    /// Notifies the watchers that this proxy is about to stop. `false`: there are none.
     pub fn leave(&self) -> bool {
         self.0.process.extension::<Watchers>().leave()
     }
 
-    /// Nobody who depends on this proxy needs it any more.
+    /// Whether no watcher needs this proxy any more.
     pub fn is_released(&self) -> bool {
         self.0.process.extension::<Watchers>().is_released()
     }
 
-    /// Refuses connections, or takes them again: another process wants to try its luck with our addresses.
+    /// Pauses or resumes all listeners, so that another process can try to bind their addresses.
     pub fn pause(&self, pause: bool) {
         let listeners = lock(&self.0.listeners).clone();
         let world = self.world();
@@ -331,12 +330,12 @@ impl Proxy {
         self.0.process.extension::<Watchers>().tell();
     }
 
-    /// Answers a client of the runtime API who came by the master's and may do everything.
+    /// Serves a runtime API client that came through the master's socket and has full privileges.
     pub fn answer(&self, client: UnixStream) {
         let running = Handle(Arc::clone(&self.0));
         let answering = move || {
             if let Ok(runtime) = runtime() {
-                // A client that has gone needs no answer.
+                // An error only means that the client has gone.
                 let _ = runtime.block_on(api::answer(client, &running));
             }
         };
@@ -345,14 +344,14 @@ impl Proxy {
         }
     }
 
-    /// For the end of the process: tells clients of HTTP/3, and waits a moment until all log lines are sent.
+    /// Before the process exits: closes HTTP/3 connections, and waits briefly until all log lines are sent.
     pub fn flush(&self) {
         #[cfg(feature = "http3")]
         proxy_transport::quic::close_all();
         self.0.process.logger.flush(Duration::from_millis(300));
     }
 
-    /// No client is left or can come, and nobody is getting our stick tables.
+    /// Whether no client is left or can arrive, and no stick table handover is running.
     pub fn is_idle(&self) -> bool {
         let process = &self.0.process;
         process.awaited.load(Ordering::Relaxed) == 0
@@ -362,7 +361,7 @@ impl Proxy {
             && !process.extension::<Boards>().handing_over.load(Ordering::Relaxed)
     }
 
-    /// Configuration and state.
+    /// The active generation.
     pub fn world(&self) -> Arc<World> {
         self.0.world()
     }
@@ -379,7 +378,7 @@ impl Shared {
         }
     }
 
-    /// Changes the configuration in force; nobody else changes it meanwhile.
+    /// Modifies the active configuration, excluding concurrent changes.
     fn amend(self: &Arc<Self>, change: &mut dyn FnMut(&mut Config)) -> Result<(), String> {
         let _alone = lock(&self.changing);
         if self.process.stopping.load(Ordering::Relaxed) {
@@ -404,7 +403,7 @@ impl Shared {
         cause: Cause,
         maxconn: Option<u32>,
     ) -> Result<(), String> {
-        // The same sockets: who accepts on them goes on.
+        // Reuse the known sockets, so that their accept tasks continue.
         let listeners = listeners.as_known(&lock(&self.listeners));
         // Everything that can be refused comes before the first change.
         let openings = openings(&config, &listeners, self.process.extension::<SocketCounters>())?;
@@ -415,7 +414,7 @@ impl Shared {
         };
         let has_scripts = world.config.global.scripts.as_ref().is_some_and(other);
         let bound_sockets = openings.into_iter().filter_map(|it| it.belongs_to(&world)).collect();
-        // An order does not undo others.
+        // A command must not reset what other commands have set.
         if cause != Cause::Order {
             world.configure_process();
         }
@@ -426,13 +425,13 @@ impl Shared {
             crate::reload::finish::finish(&world, &before, &listeners);
         }
         *lock(&self.listeners) = listeners;
-        // Orders go by the new configuration already, requests do not yet.
+        // Commands already use the new generation, but requests do not yet.
         let hold = has_scripts.then(|| script::task::begin(&world));
         self.process.put_in_force(&world);
         before.close_what_is_not_in(&world);
         tls::forget_unused();
         self.serve(&world, bound_sockets);
-        // No order changes its sockets, and there may be no descriptors to begin anew.
+        // No command changes the API or `log-forward` sockets, and there may be no descriptors to restart them.
         if cause != Cause::Order {
             self.talk(&world);
         }
@@ -440,9 +439,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Goes over to a configuration that has other servers or other settings of them: listeners and who
-    /// is talking to the runtime API notice nothing. `false`: it was made from one that is not in force any
-    /// more.
+    /// Switches to a configuration that differs only in its servers. Listeners and runtime API clients are unaffected.
+    /// `false`: generation `from`, on which it is based, is no longer active.
     fn change(&self, config: Config, from: u64) -> bool {
         let _alone = lock(&self.changing);
         let before = self.world();
@@ -485,7 +483,7 @@ impl Shared {
         }
     }
 
-    /// Tends certificates that authorities make, and what they say of them.
+    /// Passes the generation to the thread for ACME and OCSP updates, starting it if needed.
     fn certify(self: &Arc<Self>, world: &Arc<World>) {
         let mut authorities = lock(&self.authorities);
         let config = &world.config;
@@ -504,7 +502,7 @@ impl Shared {
         }
     }
 
-    /// Listens, checks servers, shares tables, and tends certificates.
+    /// Passes the generation to the listeners, checks, peers and ACME.
     fn serve(self: &Arc<Self>, world: &Arc<World>, bound_sockets: Vec<BoundSocket>) {
         self.listen(world, bound_sockets);
         self.check(world);
@@ -528,8 +526,8 @@ impl Shared {
         }
     }
 
-    /// Serves all `stats socket`s on one thread, and `log-forward` on another: datagrams would be lost while a long
-    /// answer is made.
+    /// Serves all `stats socket`s on one thread, and `log-forward` on another: datagrams would be lost while a long API
+    /// response is built.
     pub(super) fn talk(self: &Arc<Self>, world: &Arc<World>) {
         let mut left = lock(&self.listeners).clone();
         let binds =
@@ -607,14 +605,14 @@ impl running::Running for Handle {
     }
 }
 
-/// A listening socket with the settings of its line, before it is known what its proxy counts.
+/// A listening socket with the settings of its line, before it is attached to a generation.
 struct Opening {
     socket: Arc<OwnedFd>,
     bind_state: Arc<BindState>,
     connections: Arc<AtomicU32>,
-    /// The place of the proxy in the configuration.
+    /// The index of the proxy in the configuration.
     place: usize,
-    /// Its place among the sockets of that proxy. Several may have the same address.
+    /// The socket's index within that proxy. Several may have the same address.
     number: usize,
 }
 
@@ -627,17 +625,17 @@ impl Opening {
     }
 }
 
-/// Whether certificates, keys and all other settings of TLS can be used.
+/// Checks that certificates, keys and all other TLS settings are usable.
 ///
 /// # Errors
-/// The first that cannot.
+/// The first unusable setting.
 pub fn check(config: &Config) -> Result<(), String> {
     let checked = entrances(config).map(drop);
     tls::forget_unused();
     checked
 }
 
-/// What `bind` lines with their certificates do, each with the place of its proxy.
+/// Builds the state of each `bind` line, TLS included, with the index of its proxy.
 fn entrances(config: &Config) -> Result<Vec<(usize, Arc<BindState>)>, String> {
     check_sections(config)?;
     let mut all = Vec::new();
@@ -668,7 +666,7 @@ fn at(config: &Config, place: findings::source::Span) -> String {
     format!(" [{file}:{}]", config.sources.location(place).line)
 }
 
-/// Whether the settings of TLS can be used that `resolvers`, `ring`, `log-forward` and `peers` have.
+/// Checks the TLS settings of `resolvers`, `ring`, `log-forward` and `peers` sections.
 fn check_sections(config: &Config) -> Result<(), String> {
     for it in &config.resolvers {
         for settings in it.servers.iter().filter_map(|server| server.tls.as_ref()) {
@@ -729,7 +727,8 @@ fn openings(
     Ok(openings)
 }
 
-/// Those of the configuration in force. They accept nobody when this is dropped, and end with their last clients.
+/// The threads for the runtime API and `log-forward`. When this is dropped they stop accepting, and end with their last
+/// clients.
 #[derive(Debug, Default)]
 pub(super) struct Talkers {
     stop: Option<watch::Sender<()>>,

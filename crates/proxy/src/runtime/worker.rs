@@ -26,7 +26,7 @@ use tokio::task::AbortHandle;
 use super::accept::{self, ListenerContext, SharedContext};
 use crate::admin::watchers::Watchers;
 
-/// A thread as others see it.
+/// The handle of a worker thread.
 #[derive(Debug)]
 pub(crate) struct Worker {
     pub(crate) number: u32,
@@ -34,35 +34,35 @@ pub(crate) struct Worker {
     pub(crate) connections: Arc<AtomicU32>,
 }
 
-/// What a thread is told.
+/// A command to a worker.
 pub(crate) enum Order {
     /// Serve this connection.
     Serve(Box<(Arrival, Admitted)>),
-    /// Listen on these from now on, and on nothing else, and deal connections out to these threads.
+    /// Listen on exactly these sockets from now on, and dispatch connections to these workers.
     Listen(Arc<World>, Vec<BoundSocket>, Arc<[Worker]>),
     /// End connections that wait for a request.
     Part,
-    /// Drop this when what has happened until now is dealt with.
+    /// Drop this token once all events so far are handled.
     CatchUp(crate::running::Token),
     /// Drop this, as a sign of life.
     Respond(Sender<()>),
 }
 
-/// A socket that listens, and what belongs to its line.
+/// A listening socket and the state of its `bind` line.
 #[derive(Clone, Debug)]
 pub(crate) struct BoundSocket {
     pub(crate) socket: Arc<OwnedFd>,
     pub(crate) listening: Arc<Listening>,
     pub(crate) bind_state: Arc<BindState>,
-    /// Its connections now.
+    /// The current number of connections.
     pub(crate) connections: Arc<AtomicU32>,
     pub(crate) front: Arc<ProxyState>,
 }
 
-/// Starts a thread that serves clients.
+/// Starts a worker thread.
 ///
 /// # Errors
-/// The system has no thread or no descriptors for it.
+/// Out of threads or descriptors.
 pub(crate) fn start(number: u32, config: &Config) -> io::Result<Worker> {
     let (orders, received) = mpsc::unbounded_channel();
     let connections = Arc::new(AtomicU32::new(0));
@@ -80,9 +80,9 @@ pub(crate) fn start(number: u32, config: &Config) -> io::Result<Worker> {
     Ok(worker)
 }
 
-/// Whether one of these threads takes no order within this time.
+/// Whether any of these workers fails to handle a command within `timeout`.
 pub(crate) fn any_hangs(workers: &[Worker], patience: Duration) -> bool {
-    /// A pause of the whole machine uses up only one of them.
+    /// The timeout is split into steps, so that a pause of the whole machine uses up only one.
     const STEPS: u32 = 10;
     let (token, dropped) = channel();
     for worker in workers {
@@ -92,12 +92,12 @@ pub(crate) fn any_hangs(workers: &[Worker], patience: Duration) -> bool {
     (0..STEPS).all(|_| dropped.recv_timeout(patience / STEPS) == Err(RecvTimeoutError::Timeout))
 }
 
-/// What takes clients of a socket.
+/// The task that accepts the clients of a socket.
 enum Task {
     Plain(AbortHandle),
     /// It accepts connections.
     Accepting(Rc<Notify>),
-    /// It also hears those who are being served.
+    /// It also receives the packets of established connections.
     #[cfg(feature = "http3")]
     Quic(proxy_transport::accept::quic::Closing),
 }
@@ -124,7 +124,7 @@ impl Task {
         Self::Accepting(closing)
     }
 
-    /// Nobody new comes.
+    /// Stops accepting new clients.
     fn end(&self) {
         match self {
             Self::Plain(task) => task.abort(),
@@ -135,10 +135,10 @@ impl Task {
     }
 }
 
-/// What a thread has to do.
+/// The state of a worker thread.
 #[derive(Default)]
 struct Work {
-    /// By the number of the socket.
+    /// The listeners, by descriptor.
     listening: HashMap<RawFd, (Task, SharedContext)>,
     world: Option<Arc<World>>,
     /// When the present period of failures began.
@@ -157,7 +157,7 @@ async fn work(mut orders: mpsc::UnboundedReceiver<Order>) {
                 None => return,
                 Some(Order::Serve(arrived)) => session::spawn(arrived),
                 Some(Order::Listen(world, sockets, workers)) => {
-                    // Only a thread that has had a turn is missed, and its first client may stop it.
+                    // Stalls are detected only after a thread's first heartbeat, and its first client may block it.
                     world.process.extension::<Watchers>().turn();
                     work.listen(&world, sockets, &workers);
                     spoe::end_former(&world);
@@ -168,7 +168,7 @@ async fn work(mut orders: mpsc::UnboundedReceiver<Order>) {
                 Some(Order::Respond(token)) => drop(token),
                 Some(Order::CatchUp(token)) => {
                     tokio::task::spawn_local(async move {
-                        // The thread looks at its sockets before it comes back here.
+                        // Yielding makes the thread poll its sockets first.
                         tokio::task::yield_now().await;
                         drop(token);
                     });
@@ -180,7 +180,7 @@ async fn work(mut orders: mpsc::UnboundedReceiver<Order>) {
 }
 
 impl Work {
-    /// What is due every second.
+    /// The housekeeping that runs every second.
     fn look_round(&mut self) {
         // A thread that never sleeps does not read the clock otherwise.
         clock::tick();
@@ -207,7 +207,7 @@ impl Work {
         private::purge();
     }
 
-    /// Listens on these sockets, and on no others. Who accepts on one of them already goes on.
+    /// Listens on exactly these sockets. Existing accept tasks for them continue.
     fn listen(&mut self, now: &Arc<World>, sockets: Vec<BoundSocket>, workers: &Arc<[Worker]>) {
         let mut before = std::mem::take(&mut self.listening);
         for bound in sockets {
@@ -217,7 +217,8 @@ impl Work {
             let before = before.remove(&number).filter(|(task, shared)| {
                 let old = shared.borrow();
                 let is_quic = |it: &ListenerContext| it.bound.bind_state.bind.quic.is_some();
-                // The number may be that of another socket by now. And QUIC has another task than `mode udp`.
+                // The descriptor may have been reused for another socket. Also, QUIC needs a different task than
+                // `mode udp`.
                 let same = Arc::ptr_eq(&old.bound.socket, &context.bound.socket)
                     && is_quic(&old) == is_quic(&context);
                 if !same {

@@ -1,8 +1,8 @@
-//! The engines of compression: what a thread needs to press pieces of many responses, whose turns mix.
+//! The compression engines with which a thread compresses interleaved pieces of many responses.
 //!
-//! Gzip, deflate and brotli let a stream go on with an engine that knows nothing of its beginning: one engine
-//! for each serves all responses of a thread. Zstandard can only do so with a new frame, and many clients
-//! stop reading after the first one: there a response has an engine of its own.
+//! A gzip, deflate or brotli stream can be continued by an engine that has not seen its start, so one engine of each
+//! kind serves all responses of a thread. Zstandard would need a new frame for that, and many clients stop reading
+//! after the first frame, so each Zstandard response has its own engine.
 
 use brotli::enc::StandardAlloc;
 use brotli::enc::encode::{
@@ -19,28 +19,28 @@ const BROTLI_HEADER: &[u8] = &[0x63, 0];
 const BROTLI_WINDOW: u32 = 18;
 /// An empty last block.
 const BROTLI_END: u8 = 3;
-/// Engines for frames that a thread keeps for the next responses.
+/// How many idle Zstandard engines a thread keeps for reuse.
 const IDLE_FRAMES: usize = 4;
 
-/// What the client must be able to read after some input.
+/// How much of the input the client must be able to decode from the output so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Flush {
-    /// Nothing yet: more comes at once.
+    /// Nothing yet: more input follows immediately.
     Later,
-    /// All that came.
+    /// All input so far.
     Now,
-    /// All, and that it is all.
+    /// All input, and the end of the stream.
     End,
 }
 
-/// A frame of Zstandard that is not at its end.
+/// An unfinished Zstandard frame.
 pub(super) struct Frame(CCtx<'static>);
 
 impl Frame {
-    /// The most bytes that one takes.
+    /// The maximum memory of a frame's engine, in bytes.
     pub(super) const MEMORY: u64 = 330 * 1024;
 
-    /// Its window is that of gzip.
+    /// Starts a frame with the same window size as gzip.
     fn begin(mut engine: CCtx<'static>, level: u32) -> Option<Self> {
         engine.reset(ResetDirective::SessionAndParameters).ok()?;
         for parameter in [
@@ -81,9 +81,9 @@ impl std::fmt::Debug for Frame {
 
 type Brotli = BrotliEncoderStateStruct<StandardAlloc>;
 
-/// An engine whose output fits behind that of any other, from a whole byte on.
+/// Creates a brotli engine whose output can be appended to that of any other at a byte boundary.
 fn brotli(level: u32) -> Option<Brotli> {
-    // Each takes about the time of gzip at its level.
+    // Each quality takes about as long as gzip at that level.
     let quality = match level {
         0 | 1 => 0,
         2..=4 => 2,
@@ -97,7 +97,7 @@ fn brotli(level: u32) -> Option<Brotli> {
         engine.set_parameter(Parameter::BROTLI_PARAM_CATABLE, 1);
         engine.set_parameter(Parameter::BROTLI_PARAM_BARE_STREAM, 1);
     } else {
-        // The quickest one refers to nothing but the piece at hand, but for a header that is written already.
+        // Quality 0 never refers to earlier pieces. Only its header must be discarded: one has been written already.
         write_brotli(&mut engine, b"", &mut Vec::new())?;
     }
     Some(engine)
@@ -123,26 +123,27 @@ fn write_brotli(engine: &mut Brotli, input: &[u8], out: &mut Vec<u8>) -> Option<
         if !goes_on {
             return None;
         }
-        // As long as there is output the flush may still be to come.
+        // While there is output, the flush may be incomplete.
         if left == 0 && size == 0 {
             return Some(());
         }
     }
 }
 
-/// What a thread needs to compress, and the last piece that it did.
+/// A thread's compression engines, and the output for the current piece.
 #[derive(Default)]
 pub(super) struct Machine {
     level: u32,
-    /// With the level that it was made for.
+    /// The deflate engine, and the level that it was created for.
     deflate: Option<(u32, Compress)>,
-    /// It is in the middle of a piece, as after a broken chunk. At level 1 its `reset` does not forget that a block is open.
+    /// The deflate engine is in the middle of a piece, as after an invalid chunk. At level 1, its `reset` does not
+    /// clear an open block.
     is_unflushed: bool,
     brotli: Option<Brotli>,
-    /// What brotli gets at once: it writes a block for each input.
+    /// Input collected for brotli, which writes a block for each call.
     gathered: Vec<u8>,
     frames: Vec<CCtx<'static>>,
-    /// The response that it works for, and the last one that was given a number.
+    /// The ID of the response that is being compressed. `last_id` is the last one assigned.
     works_for: u64,
     numbers: u64,
     pub(super) out: Vec<u8>,
@@ -154,8 +155,8 @@ impl Machine {
         self.numbers
     }
 
-    /// Begins a piece of a response. If the last one was another's, everything is forgotten: nobody's
-    /// data refers to somebody else's.
+    /// Starts a piece of the response with this ID. If the last piece belonged to another response, the history is
+    /// reset, so that no response refers to another's data.
     pub(super) fn turn_to(&mut self, number: u64, level: u32) {
         self.out.clear();
         self.gathered.clear();
@@ -170,7 +171,7 @@ impl Machine {
         }
     }
 
-    /// Compresses. `None`: the engine refuses, which it has no reason to.
+    /// Compresses `input` into `out`. `None`: the engine has failed, which is not expected.
     pub(super) fn press(
         &mut self,
         algorithm: Algorithm,
@@ -189,7 +190,7 @@ impl Machine {
         Some(())
     }
 
-    /// Without a header.
+    /// Writes raw deflate data, without a header.
     fn deflate(&mut self, mut input: &[u8], flush: Flush) -> Option<()> {
         let flush = match flush {
             Flush::Later => FlushCompress::None,
@@ -247,10 +248,10 @@ impl Machine {
     }
 }
 
-/// What stands before the compressed data.
+/// The bytes that precede the compressed data.
 pub(super) fn header(algorithm: Algorithm) -> &'static [u8] {
     match algorithm {
-        // Without a name and a time, from an unknown system.
+        // No file name, no timestamp, unknown operating system.
         Algorithm::Gzip => &[0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff],
         Algorithm::Deflate => &[0x78, 0x01],
         Algorithm::Brotli => BROTLI_HEADER,
@@ -258,7 +259,7 @@ pub(super) fn header(algorithm: Algorithm) -> &'static [u8] {
     }
 }
 
-/// Of the data so far.
+/// The checksum of the uncompressed data so far.
 #[derive(Debug)]
 pub(super) enum Checksum {
     None,
@@ -297,7 +298,7 @@ impl Checksum {
         }
     }
 
-    /// What stands behind the compressed data.
+    /// Writes the bytes that follow the compressed data.
     pub(super) fn end(&self, out: &mut Vec<u8>) {
         match self {
             Self::None => {}
@@ -323,7 +324,7 @@ mod tests {
                 brotli::Decompressor::new(packed, 4096).read_to_end(&mut plain).unwrap();
             }
             Algorithm::Zstd => {
-                // One frame, and nothing behind it.
+                // Exactly one frame, with nothing after it.
                 assert_eq!(zstd_safe::find_frame_compressed_size(packed), Ok(packed.len()));
                 plain.reserve(2 << 20);
                 zstd_safe::decompress(&mut plain, packed).unwrap();
@@ -335,8 +336,8 @@ mod tests {
         plain
     }
 
-    /// Two responses whose pieces come in turn: each is a whole stream that knows nothing of the other, and
-    /// what came of it can be read at once.
+    /// Of two interleaved responses, each is a complete stream that is independent of the other, and each piece is
+    /// flushed.
     #[test]
     fn pieces_are_one_stream_whoever_was_served_in_between() {
         let texts = ["one line of text, and another", "other words for somebody else"];
@@ -374,7 +375,7 @@ mod tests {
         }
     }
 
-    /// Each piece goes out whole: a client that gets no more can read all of it.
+    /// Each piece is flushed: a client can decode all of it without further data.
     #[test]
     fn what_came_can_be_read_before_the_end() {
         for level in [1, 2, 9] {
@@ -396,7 +397,7 @@ mod tests {
         }
     }
 
-    /// Text, noise and sameness in pieces of all sizes.
+    /// Data of low and high entropy, in pieces of all sizes.
     #[test]
     fn any_data_comes_back() {
         let mut random = fastrand::Rng::with_seed(7);

@@ -1,4 +1,4 @@
-//! Both directions of an exchange at the same time: when it ends, and who was silent for too long.
+//! Runs both directions of an exchange at the same time, and decides when it ends and which side has timed out.
 
 use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
@@ -11,30 +11,30 @@ use super::{Fault, Flow, Side, State};
 use crate::state::sessions::Timer;
 use crate::txn::termination::Halt;
 
-/// Times of silence that are allowed.
+/// The inactivity timeouts of an exchange.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SilenceLimits {
-    /// Of the client.
+    /// The client's timeout.
     pub client: Millis,
-    /// Of the server.
+    /// The server's timeout.
     pub server: Millis,
-    /// Of the client after its server has closed its direction.
+    /// The client's timeout after the server has closed its direction.
     pub client_fin: Millis,
-    /// Likewise, of the server.
+    /// The server's timeout after the client has closed its direction.
     pub server_fin: Millis,
-    /// A client that closes its connection does not want the answer any more.
+    /// A client that closes its connection aborts the request.
     pub may_leave: bool,
-    /// A client that is silent for too long may still get an answer, as if it had closed its direction.
+    /// A client that times out may still get a response, as if it had closed its direction.
     pub may_listen: bool,
-    /// A pause in the body of the request is the client's silence, not the server's.
+    /// A pause in the request body counts against the client's timeout, not the server's.
     pub request_first: bool,
 }
 
-/// Waits for more of an answer, while the request goes on. 0: nothing more will come. [`Halt`]: the client
-/// `may_leave`, and has gone, or it has broken its tunnel off, or what it sends must not go on.
+/// Waits for more of a response while the request is forwarded. 0: nothing more will arrive. [`Halt`]: the client has
+/// closed with `abort_on_close`, has aborted its tunnel, or has sent data that must not be forwarded.
 ///
 /// # Errors
-/// It took too long.
+/// The deadline has passed.
 pub(crate) async fn more(
     (client, may_leave): (&mut Side, bool),
     server: &mut Side,
@@ -45,7 +45,7 @@ pub(crate) async fn more(
         match up.poll(context, client, server) {
             Poll::Ready(Err(Fault::Broken)) => return Poll::Ready(Err(Halt::BadClient)),
             Poll::Ready(Err(Fault::Source)) if up.tunnel => return Poll::Ready(Err(Halt::Client)),
-            // The answer may still come. The flow tells of its failure again.
+            // The response may still arrive. The flow will report its failure again.
             _ => {}
         }
         let Poll::Ready(read) = server.input.poll_fill(context, &mut server.stream) else {
@@ -58,13 +58,13 @@ pub(crate) async fn more(
     timer.within(deadline, more).await
 }
 
-/// What is left of an answer whose server is done. Its connection may serve others meanwhile.
+/// The buffered rest of a response that the server has sent completely. The server connection can be reused meanwhile.
 #[derive(Debug)]
 pub(crate) struct Remainder(Side);
 
 impl Remainder {
-    /// Takes it from the server, after [`Exchange::finish`] has left `down` unfinished. What the server has said beyond
-    /// its answer is thrown away, and `false` tells of that.
+    /// Takes the rest from the server's buffer, after [`Exchange::finish`] has left `down` unfinished. Bytes beyond the
+    /// response are discarded, and `false` reports that there were some.
     pub(crate) fn take(down: &mut Flow, server: &mut Side) -> (Box<Self>, bool) {
         let mut side = Side::new(Stream::nowhere());
         side.input = std::mem::take(&mut server.input);
@@ -73,10 +73,10 @@ impl Remainder {
         (Box::new(Self(side)), is_all)
     }
 
-    /// Until the client has it.
+    /// Sends the rest to the client.
     ///
     /// # Errors
-    /// It has gone, or has taken nothing for too long.
+    /// The client has closed or timed out.
     pub(crate) async fn deliver(
         &mut self,
         client: &mut Side,
@@ -88,7 +88,7 @@ impl Remainder {
     }
 }
 
-/// Two connections and what goes between them.
+/// Two connections, and the flow of the request between them.
 #[derive(Debug)]
 pub(crate) struct Exchange<'a> {
     /// The client.
@@ -97,7 +97,7 @@ pub(crate) struct Exchange<'a> {
     pub server: &'a mut Side,
     /// From the client to the server.
     pub up: &'a mut Flow,
-    /// How long it may take.
+    /// The inactivity timeouts.
     pub limits: SilenceLimits,
 }
 
@@ -110,7 +110,8 @@ impl Exchange<'_> {
         })
     }
 
-    /// Since when the server is waited for, if it has been silent since `silent`. [`NEVER`]: it waits for the request.
+    /// When the timeout starts for a server that has been inactive since `idle_since`. [`NEVER`]: the server is waiting
+    /// for the request.
     fn server_awaited_since(&self, silent: Millis) -> Millis {
         match self.up.state {
             _ if !self.limits.request_first => silent,
@@ -119,7 +120,7 @@ impl Exchange<'_> {
         }
     }
 
-    /// Since when the rest of the request is waited for. Who listens to the answer meanwhile is not silent.
+    /// When the timeout for the rest of the request starts. A client that is receiving the response counts as active.
     fn request_awaited_since(&self) -> Millis {
         match self.limits.request_first {
             true => self.client.moved().max(self.server.moved()),
@@ -127,7 +128,8 @@ impl Exchange<'_> {
         }
     }
 
-    /// It may be a call of gRPC with `timeout server 0`: until its answer is over, the request may pause for any time.
+    /// Whether this may be a gRPC call with `timeout server 0`: until the response ends, the request may pause
+    /// indefinitely.
     fn is_endless_call(&self) -> bool {
         let is_stream = |side: &Side| matches!(&side.stream, Stream::Http2(it) if !it.is_script());
         self.limits.server >= NEVER
@@ -136,20 +138,20 @@ impl Exchange<'_> {
             && is_stream(self.server)
     }
 
-    /// Until more of the answer is there. 0 bytes: the server has closed.
+    /// Reads more of the response. 0 bytes: the server has closed.
     ///
     /// # Errors
-    /// The request cannot go on, or somebody was silent for too long.
+    /// The request cannot be forwarded, or a side has timed out.
     pub(crate) async fn answer(&mut self, timer: &mut Timer) -> Result<usize, Halt> {
         poll_fn(|context| {
             match self.poll_up(context) {
-                // The server may have answered before it closed: that counts.
+                // The server may have responded before it closed: that response is valid.
                 Poll::Ready(Err(Halt::Server)) => self.up.abandon(),
                 Poll::Ready(Err(halt)) => return Poll::Ready(Err(halt)),
                 _ => {}
             }
             match self.server.poll_answer(context) {
-                // A few bytes of a head are no sign of life: the whole of it must be there in time.
+                // A partial head does not restart the timeout: the whole head must arrive in time.
                 Poll::Ready(Ok(length)) => return Poll::Ready(Ok(length)),
                 Poll::Ready(Err(_)) => return Poll::Ready(Err(Halt::Server)),
                 Poll::Pending => {}
@@ -164,7 +166,7 @@ impl Exchange<'_> {
                 State::Held => NEVER,
                 _ => self.server_awaited_since(self.server.last).saturating_add(self.limits.server),
             };
-            // While the server is waited for, its limit counts alone: uploads and streams of messages may pause.
+            // While waiting for the server, only its timeout applies: uploads and message streams may pause.
             let may_pause = server < NEVER || self.is_endless_call();
             let client = match !self.up.is_done() && self.up.is_reading() && !may_pause {
                 true => self.request_awaited_since().saturating_add(self.limits.client),
@@ -180,17 +182,17 @@ impl Exchange<'_> {
         .await
     }
 
-    /// Until both directions are done, or with [`Flow::ahead`] until the server is.
+    /// Forwards until both directions are done or, with [`Flow::read_ahead_limit`], until the server is.
     ///
     /// # Errors
-    /// It ended before that.
+    /// The exchange was aborted or timed out.
     pub(crate) async fn finish(&mut self, down: &mut Flow, timer: &mut Timer) -> Result<(), Halt> {
-        // Who has waited for a queue, for rules or for the other's head was not silent.
+        // Time spent waiting for a queue, for rules or for the other side's head is not inactivity.
         (self.client.last, self.server.last) = (clock::now(), clock::now());
         let (mut broken, mut was_half) = (false, false);
         let ended = poll_fn(|context| {
             let up = match self.poll_up(context) {
-                // What the server said before it closed is still to be read.
+                // What the server sent before it closed must still be read.
                 Poll::Ready(Err(Halt::Server)) => {
                     broken = self.up.tunnel;
                     self.up.abandon();
@@ -198,7 +200,7 @@ impl Exchange<'_> {
                 }
                 up => up?,
             };
-            // If a write is told of a reset, the read after it takes that for the proper end of the answer.
+            // If a write has consumed a reset, the next read looks like a normal end of the response: do not cache it.
             if !self.up.is_whole() && down.body.may_close() {
                 down.copies.clear();
             }
@@ -208,7 +210,7 @@ impl Exchange<'_> {
                     Fault::Broken => Halt::BadServer,
                     Fault::Sink => Halt::Client,
                 })?;
-            // Who has answered may not want the rest of the request.
+            // A server that has responded may not want the rest of the request.
             if back.is_ready()
                 && up.is_pending()
                 && (down.ends_request || self.server.is_broken(context))
@@ -216,7 +218,7 @@ impl Exchange<'_> {
                 self.up.abandon();
                 return Poll::Ready(Ok(()));
             }
-            // A server that closes a WebSocket hears nothing more: its client is not waited for.
+            // A server that closes a WebSocket receives nothing more: do not wait for the client.
             if back.is_ready() && self.up.is_upgrade && self.up.is_reading() {
                 (self.up.state, self.up.cut) = (State::Ended, true);
                 context.waker().wake_by_ref();
@@ -245,7 +247,7 @@ impl Exchange<'_> {
             {
                 return Poll::Ready(Err(Halt::Client));
             }
-            // Who is waited for, and who has closed one direction already?
+            // Find out which side is awaited, and whether one direction is closed already.
             let half = self.up.tunnel && (up.is_ready() || back.is_ready());
             let waits = |reads: &Flow, writes: &Flow| reads.is_reading() || writes.is_writing();
             let deadline = |waits: bool, last: Millis, span: Millis| match waits {
@@ -254,7 +256,7 @@ impl Exchange<'_> {
             };
             let SilenceLimits { client, server, client_fin, server_fin, .. } = self.limits;
             if half && !std::mem::replace(&mut was_half, true) {
-                // Limits of their own begin now, however long the connection was quiet.
+                // Separate half-close timeouts start now, however long the connection was idle.
                 if client_fin != client {
                     self.client.last = clock::now();
                 }
@@ -262,12 +264,12 @@ impl Exchange<'_> {
                     self.server.last = clock::now();
                 }
             }
-            // Who has closed first keeps its usual time to take the rest.
+            // The side that closed first keeps its normal timeout to receive the rest.
             let client = if half && back.is_ready() { client_fin } else { client };
             let server = if half && up.is_ready() { server_fin } else { server };
             let since = self.server_awaited_since(self.server.awaited_since(down.is_reading()));
             let server = deadline(waits(down, self.up), since, server);
-            // See [`Self::answer`]. In a tunnel each side has its own limit.
+            // See `read_response`. In a tunnel each side has its own timeout.
             let may_pause = !self.up.tunnel
                 && !down.is_writing()
                 && (server < NEVER || (back.is_pending() && self.is_endless_call()));
@@ -287,7 +289,7 @@ impl Exchange<'_> {
             }
             let may_listen = self.limits.may_listen && timer.cut().is_none();
             if client > server {
-                // Its client may be in the middle of what it says (`option independent-streams`), or in a pause that it is allowed.
+                // The client may still be sending (`option independent-streams`), or pausing within its own timeout.
                 let has_time = self.limits.client > self.limits.server && !self.up.is_upgrade;
                 let may_talk = self.server.listens || has_time;
                 let goes_on = may_talk && self.up.tunnel && !half && !self.up.silent;
@@ -298,7 +300,7 @@ impl Exchange<'_> {
                 context.waker().wake_by_ref();
                 return Poll::Pending;
             }
-            // With `option independent-streams` it may have gone on taking bytes while it was silent.
+            // With `option independent-streams`, the client may have kept reading while it sent nothing.
             let is_stuck = down.is_writing() && self.client.moved() <= since;
             if !may_listen || !self.up.tunnel || !self.up.is_reading() || is_stuck {
                 return Poll::Ready(Err(Halt::ClientTimeout));

@@ -1,4 +1,4 @@
-//! What goes between two connections.
+//! Tests of forwarding between two connections.
 
 use std::future::poll_fn;
 use std::io::{Read as _, Write as _};
@@ -53,7 +53,7 @@ async fn the_last_words_of_a_server_reach_a_client_that_still_sends() {
     let ((mut user, client), (mut server, mut peer)) = (pair(), pair());
     server.write_all(b"unread").unwrap();
     peer.write_all(b"too large").unwrap();
-    // It ends with a reset, since something was not read.
+    // Closing with unread data sends a reset.
     drop(peer);
     user.write_all(b"more").unwrap();
     let (mut client, mut server) = (side(client), side(server));
@@ -146,7 +146,7 @@ async fn what_a_client_said_before_it_left_counts_where_it_wants_no_answer() {
     };
     let never = std::future::pending::<()>();
     assert_eq!(unless_gone(Some((&mut leaves(), Gone::Anyhow)), never).await, None);
-    // It is still being connected to when the client has long gone.
+    // The connection to the server completes long after the client has closed.
     let mut polls = 0;
     let connecting = poll_fn(|context| {
         polls += 1;

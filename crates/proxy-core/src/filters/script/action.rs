@@ -1,4 +1,4 @@
-//! `http-request lua.name` and its like.
+//! Lua actions, such as `http-request lua.name`.
 
 use std::future::poll_fn;
 use std::io;
@@ -23,33 +23,33 @@ use crate::txn::local_response::{self, Body};
 use crate::txn::verdict::Verdict;
 use crate::txn::{Opening, Transaction};
 
-/// How long a rule waits that wants to be run again, unless it says how long.
+/// The delay before a yielding action runs again, unless it sets a wake time.
 const AGAIN: clock::Millis = 1000;
-/// Why an action is broken off at [`Inspection::deadline`].
+/// The error for an action that is aborted at [`Inspection::deadline`].
 const TOO_LATE: &str = "still waiting when 'inspect-delay' expired";
 
-/// What an action has done to the streams of its connection.
+/// The changes that an action has made to the channels of its connection.
 #[derive(Debug, Default)]
 pub(crate) struct Said {
-    /// The bytes under inspection, if it has changed them.
+    /// The bytes under inspection, if the action has changed them.
     pub edited: Option<Vec<u8>>,
-    /// What overtakes them: to the server, and to the client.
+    /// Bytes to send ahead of those: to the server, and to the client.
     pub sent: [Vec<u8>; 2],
-    /// It has found the client's connection broken. To who reads next that looks like a proper end.
+    /// The action got a read error from the client's connection. To the next reader, that looks like a normal EOF.
     pub is_broken: bool,
 }
 
-/// What `tcp-request content` and `tcp-response content` give an action, and rules on messages do not.
+/// What an action gets from `tcp-request content` and `tcp-response content`, but not from HTTP rules.
 #[derive(Default)]
 pub(crate) struct Inspection<'s> {
-    /// Where bytes come from that are not there yet.
+    /// The connection from which more bytes can be read.
     pub stream: Option<&'s mut Stream>,
     /// The end of `inspect-delay`: the action waits for nothing beyond it.
     pub deadline: Option<clock::Millis>,
 }
 
 impl Inspection<'_> {
-    /// Sends what the action has for the client. If this is given up, the rest stays in `text`.
+    /// Sends the action's output to the client. If this is cancelled, the rest stays in `text`.
     async fn send(&mut self, text: &mut Vec<u8>) -> io::Result<()> {
         let Some(stream) = self.stream.as_mut() else { return Ok(()) };
         while !text.is_empty() {
@@ -59,16 +59,16 @@ impl Inspection<'_> {
         poll_fn(|context| stream.poll_flush(context)).await
     }
 
-    /// Adds what comes next to the bytes under inspection. `false`: there is nothing more.
+    /// Appends the next input to the bytes under inspection. `false`: there is no more.
     async fn more(&mut self, txn: &Transaction, received: Received<'_>, said: &mut Said) -> bool {
-        // The client may say no more until it has its answer.
+        // The client may send nothing more until it has a response.
         if txn.trace.is_none() && self.send(&mut said.sent[1]).await.is_err() {
             return false;
         }
         let known = said.edited.as_deref().unwrap_or(received.payload.unwrap_or_default().data);
         let may_read = txn.trace.is_none() && known.len() < txn.world.config.global.tune.buffer;
         let Some(stream) = self.stream.as_mut().filter(|_| may_read) else { return false };
-        // Together they must fit into the buffer that they go back to.
+        // The total must fit into the buffer that it goes back to.
         let mut all = Buffer::default();
         all.replace(known);
         let read = all.fill(*stream).await;
@@ -80,7 +80,7 @@ impl Inspection<'_> {
         true
     }
 
-    /// Adds all that comes while the action waits for something else.
+    /// Keeps reading input while the action waits for something else.
     async fn during<T>(
         &mut self,
         mut waiting: impl Future<Output = T> + Unpin,
@@ -97,7 +97,7 @@ impl Inspection<'_> {
     }
 }
 
-/// Runs an action until it says what becomes of the request.
+/// Runs an action until it returns a verdict.
 pub(crate) async fn run(
     action: &Action,
     txn: &mut Transaction,
@@ -144,14 +144,14 @@ async fn verdict(
         let (status, denied) = match code {
             // `act.STOP` and `act.DONE` end the list of rules, not the request.
             1 | 4 => return Verdict::Pass,
-            // The same rule once more.
+            // `act.YIELD`: run the same rule again.
             2 => {
                 let deadline = inspection.deadline.unwrap_or(clock::NEVER);
                 if clock::now() >= deadline {
                     failed(txn, name, TOO_LATE);
                     return Verdict::Go;
                 }
-                // Others must get their turn: the script may be waiting for one of them.
+                // Let other tasks run: the script may be waiting for one of them.
                 tokio::task::yield_now().await;
                 let again = deadline.min(clock::now() + wakes.unwrap_or(AGAIN));
                 if timer.within(again, inspection.more(txn, received, said)).await == Ok(false) {
@@ -207,7 +207,7 @@ pub(crate) fn run_at_once(
     Verdict::Answer { body, denied: false }
 }
 
-/// What a run begins with.
+/// The arguments with which a run starts.
 fn given(name: &str, arguments: &[String], txn: &Transaction) -> Vec<Datum> {
     let mut given: Vec<Datum> = vec!["action".into(), name.into(), txn.record.http.into()];
     given.extend(arguments.iter().map(|text| Datum::from(&*sample::raw::show(text.as_bytes()))));
@@ -216,9 +216,9 @@ fn given(name: &str, arguments: &[String], txn: &Transaction) -> Vec<Datum> {
 
 /// How a run ended.
 enum Ended {
-    /// With a number of the class `act`.
+    /// With a code of the `act` class.
     Code(i64),
-    /// The request ends, with this answer or without any.
+    /// The request ends, with this response or without one.
     Reply(Option<Datum>),
 }
 
@@ -251,7 +251,7 @@ async fn go(
     let mut waits = Waits::default();
     let mut answers = given(name, arguments, txn);
     loop {
-        // The head of a request may have come while the script waited.
+        // The head of a request may have arrived while the script waited.
         if txn.opening == Opening::Unread
             && let Some(bytes) = &said.edited
         {
@@ -276,7 +276,7 @@ async fn go(
                     let more = timer.within(deadline, inspection.more(txn, received, said)).await;
                     vec![(more == Ok(true)).into()]
                 }
-                // Who only tries a configuration neither waits nor asks others.
+                // A dry run neither waits nor contacts other hosts.
                 _ if txn.leaves_out() => return Ended::Code(0),
                 _ => {
                     let deadline = inspection.deadline.unwrap_or(clock::NEVER);
@@ -300,17 +300,17 @@ async fn go(
     }
 }
 
-/// Logs why an action has come to no result. Before the server is chosen it may be a guard, so the request is refused.
+/// Logs why an action has failed. A request action may enforce access control, so the request is refused.
 fn failed(txn: &Transaction, name: &str, why: &str) {
     if name.starts_with("http-req") || name.starts_with("tcp-req") {
         txn.record.rule_error.set(Some(RuleError::Script));
     }
-    // Its place stands before it.
+    // The name is prefixed with the kind of rule.
     let name = name.rsplit(' ').next().unwrap_or_default();
     complain(&txn.world, &format!("Lua function '{name}': {why}."));
 }
 
-/// Begins the head of a script's answer. A status that cannot end a request, such as a `100` that the script has copied,
+/// Starts the head of a script's response. A status that cannot be final, such as a `100` that the script has copied,
 /// must not become a success.
 pub(super) fn begin_answer(head: &mut http::Head, status: Option<&Datum>, reason: Option<&Datum>) {
     let (status, reason) = match u16::try_from(status.and_then(Datum::int).unwrap_or(200)) {
@@ -321,7 +321,7 @@ pub(super) fn begin_answer(head: &mut http::Head, status: Option<&Datum>, reason
     head.begin_response(status, &reason, Version::Http11);
 }
 
-/// The answer that `txn:done` gives: its head stands in [`Transaction::response`].
+/// Builds the response of `txn:done`: puts its head into [`Transaction::response`], and returns its body.
 pub(super) fn reply(txn: &mut Transaction, reply: &Datum) -> Option<Body> {
     if !txn.record.http {
         return None;

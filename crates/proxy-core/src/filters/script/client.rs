@@ -1,4 +1,4 @@
-//! `core.httpclient`: a request to any server, and its answer.
+//! `core.httpclient`: sends a request to any server, and reads the response.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -21,22 +21,22 @@ use crate::state::World;
 use crate::state::control::ControlPlane;
 use crate::upstream::fetch;
 
-/// So often a request is tried again, unless the file says so.
+/// The default of `httpclient.retries`.
 const RETRIES: u32 = 3;
 
-/// An address in HAProxy's words, and the port if that has none.
+/// An address in HAProxy's syntax, and the port if the address has none.
 type Address = (String, Option<u16>);
-/// How TLS is spoken, and the name of the server.
+/// The TLS settings and the server name.
 type Tls<'a> = Option<(&'a Arc<tls::Connector>, Option<&'a str>)>;
 
-/// Why there is no answer.
+/// Why there is no response.
 #[derive(Clone, Copy, Debug)]
 enum Failure {
-    /// The request has not left.
+    /// The request was not sent.
     Unsent,
-    /// The server has closed, or its answer cannot be understood.
+    /// The server has closed, or its response is invalid.
     Broken,
-    /// It was silent for the script's `timeout`.
+    /// The server was inactive for the script's `timeout`.
     Silent,
 }
 
@@ -46,8 +46,8 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// Sends a request; the arguments are its method and the table that says the rest. Without an answer there
-/// is one of our own, as HAProxy has it.
+/// Sends a request; the arguments are its method and a table of parameters. Without a response, returns an error page,
+/// as HAProxy does.
 pub(super) async fn ask(args: &[Datum]) -> Vec<Datum> {
     let [method, about, ..] = args else { return vec![Datum::Nil] };
     let (head, body) = exchange(method, about).await.unwrap_or_else(|failure| {
@@ -68,9 +68,9 @@ pub(super) async fn ask(args: &[Datum]) -> Vec<Datum> {
     ])]
 }
 
-/// How servers are asked who they are: `httpclient.ssl.verify` and `httpclient.ssl.ca-file`.
+/// How servers are verified: `httpclient.ssl.verify` and `httpclient.ssl.ca-file`.
 static TLS: RwLock<Option<Arc<tls::Connector>>> = RwLock::new(None);
-/// Who knows the addresses of servers: `httpclient.resolvers.id`, or `resolvers default`.
+/// The resolvers for server names: `httpclient.resolvers.id`, or `resolvers default`.
 static RESOLVERS: RwLock<Option<Arc<Resolvers>>> = RwLock::new(None);
 /// Looks up names.
 static CONTROL: RwLock<Option<&'static dyn ControlPlane>> = RwLock::new(None);
@@ -79,7 +79,7 @@ static IPV4_FIRST: RwLock<Option<bool>> = RwLock::new(None);
 /// `httpclient.retries` and `httpclient.timeout.connect`
 static TRIES: RwLock<(u32, Duration)> = RwLock::new((RETRIES, CONNECT));
 
-/// Takes over what the configuration says.
+/// Applies the `httpclient.*` settings of a generation.
 pub(crate) fn configure(world: &World) {
     let config = &world.config;
     *CONTROL.write().unwrap_or_else(PoisonError::into_inner) = world.process.control;
@@ -102,7 +102,7 @@ pub(crate) fn configure(world: &World) {
     *TLS.write().unwrap_or_else(PoisonError::into_inner) = wanted;
 }
 
-/// `None`: no authorities are known to judge servers by.
+/// The TLS connector. `None`: there are no CAs to verify servers with.
 fn client_tls() -> Option<Arc<tls::Connector>> {
     TLS.read().unwrap_or_else(PoisonError::into_inner).clone()
 }
@@ -114,7 +114,7 @@ async fn exchange(method: &Datum, about: &Datum) -> Result<(Head, Vec<u8>), Fail
     };
     let url = text("url").ok_or(Failure::Unsent)?;
     let (scheme, rest) = url.split_once("://").ok_or(Failure::Unsent)?;
-    // Else ` https://…` would go in clear text, and `a.example/?http://b.example` to the second host.
+    // Otherwise ` https://…` would be sent in clear text, and `a.example/?http://b.example` to the second host.
     if !scheme.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte)) {
         return Err(Failure::Unsent);
     }
@@ -125,7 +125,7 @@ async fn exchange(method: &Datum, about: &Datum) -> Result<(Head, Vec<u8>), Fail
     let mut request = request(&method, host, path, about);
     let secured = scheme.eq_ignore_ascii_case("https");
     let tls = if secured { Some(client_tls().ok_or(Failure::Unsent)?) } else { None };
-    // The URL says where the server is, `Host` who it has to be.
+    // The URL gives the server's address, and `Host` the name to verify.
     let name = String::from_utf8_lossy(request.get(b"host").unwrap_or_default()).into_owned();
     let name = Some(probe::tls::without_port(&name));
     let tls = tls.as_ref().map(|tls| (tls, name));
@@ -150,7 +150,7 @@ async fn exchange(method: &Datum, about: &Datum) -> Result<(Head, Vec<u8>), Fail
         return Err(Failure::Unsent);
     }
     let body = about.get("body").and_then(Datum::text);
-    // A script that passes a request on may copy its fields too.
+    // A script that forwards a request may copy its framing headers too.
     request.remove(b"content-length");
     request.remove(b"transfer-encoding");
     if let Some(body) = &body {
@@ -164,7 +164,7 @@ async fn exchange(method: &Datum, about: &Datum) -> Result<(Head, Vec<u8>), Fail
     let silence = time.map_or(FOREVER, |time| Duration::from_millis(time as u64));
     let mut side = deliver(&addresses, tls, &method, &out, silence).await?;
     let answer = fetch::answer(&mut side, &method, LARGEST, Some(silence)).await?;
-    // A close in order would keep our port for a minute: it is only for a request that is still on its way.
+    // A graceful close would hold our port for a minute: use it only if the request is still being sent.
     if side.backlog().is_some()
         && let Some(options) = side.stream.options()
     {
@@ -173,7 +173,7 @@ async fn exchange(method: &Datum, about: &Datum) -> Result<(Head, Vec<u8>), Fail
     Ok(answer)
 }
 
-/// Sends a request until an answer begins to come, or no try is left.
+/// Sends a request until a response starts to arrive, or no retry is left.
 async fn deliver(
     addresses: &[Address],
     tls: Tls<'_>,
@@ -188,7 +188,7 @@ async fn deliver(
             None => Failure::Unsent,
             Some(stream) => match send(stream, request, silence).await {
                 Ok(side) => return Ok(side),
-                // The server may have carried it out.
+                // The server may have executed the request.
                 Err(error) if method == b"POST" => return Err(error.into()),
                 Err(error) => error.into(),
             },
@@ -200,7 +200,7 @@ async fn deliver(
     }
 }
 
-/// Connects to the first address that takes it; each has this time.
+/// Connects to the first address that accepts. `limit` is the timeout for each.
 async fn reach(addresses: &[Address], tls: Tls<'_>, limit: Duration) -> Option<Stream> {
     for (address, port) in addresses {
         if let Ok(Ok(stream)) = timeout(limit, connect(address, *port, tls)).await {
@@ -210,10 +210,10 @@ async fn reach(addresses: &[Address], tls: Tls<'_>, limit: Duration) -> Option<S
     None
 }
 
-/// Sends a request, and waits for the first bytes of the answer.
+/// Sends a request, and waits for the first bytes of the response.
 async fn send(stream: Stream, request: &[u8], silence: Duration) -> io::Result<Side> {
     let mut side = Side::new(stream);
-    // If the request is given up, the system must not deliver it later.
+    // If the request is cancelled, the kernel must not deliver it later.
     side.stream.reset_on_drop();
     timeout(silence, side.stream.send(request)).await??;
     match timeout(silence, side.input.fill(&mut side.stream)).await?? {
@@ -222,7 +222,7 @@ async fn send(stream: Stream, request: &[u8], silence: Duration) -> io::Result<S
     }
 }
 
-/// A head with the script's fields, and the usual ones that it has left out.
+/// Builds a head with the script's headers, and defaults for those that it has left out.
 fn request(method: &[u8], host: &str, path: &str, about: &Datum) -> Head {
     let target = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
     let mut request = Head::request(method, target.as_bytes(), Version::Http11);

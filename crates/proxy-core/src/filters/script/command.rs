@@ -1,4 +1,4 @@
-//! `core.register_cli`: commands of the runtime API that a script answers.
+//! `core.register_cli`: runtime API commands that scripts implement.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -22,14 +22,14 @@ pub fn find(world: &World, words: &[String]) -> Option<Arc<str>> {
     commands.map(|function| &function.name).find(|name| begins(name)).map(Arc::clone)
 }
 
-/// What help says of the commands of scripts: their words, and what they do.
+/// The help entries of the scripts' commands: keywords and usage.
 pub fn help(world: &World) -> Vec<(String, String)> {
     let functions = world.config.global.scripts.iter().flat_map(|scripts| scripts.functions());
     let commands = functions.filter(|function| function.kind == Kind::Command);
     commands.map(|function| (function.name.to_string(), function.usage.clone())).collect()
 }
 
-/// Runs a command; returns what it sends. The client has nothing more to say to it.
+/// Runs a command, and returns its output. The script gets no further input from the client.
 pub async fn run(world: &Arc<World>, name: &str, words: &[String]) -> String {
     let scripts = world.config.global.scripts.as_ref();
     let Some(mut run) = scripts.and_then(|all| all.begin(Kind::Command, name, here())) else {

@@ -1,7 +1,7 @@
-//! `filter lua.name`: scripts that see the messages of a stream on their way, and may change them.
+//! `filter lua.name`: scripts that inspect the messages of a stream in transit, and may change them.
 //!
-//! Heads are shown to them by the session ([`Session::filter_head`]), data by the flow that moves them ([`Sieve`]). A
-//! flow moves while rules use the transaction: filters have a copy of their own meanwhile.
+//! The session passes heads to them ([`filter_head`]), and the flow passes data (`LuaBodyFilter`). A flow runs while
+//! rules use the transaction, so filters work on a copy of it meanwhile.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -24,12 +24,12 @@ use crate::txn::Transaction;
 use crate::txn::conditions::Received;
 use crate::txn::termination::{End, Halt};
 
-/// How long a filter waits that does not say how long.
+/// The delay before a waiting filter is called again, unless it sets a wake time.
 const AGAIN: Millis = 1000;
-/// A filter may keep back so many times `tune.bufsize`. In HAProxy a stream stalls at one.
+/// A filter may hold back this many times `tune.bufsize`. In HAProxy a stream stalls at one.
 const MOST_HELD: usize = 16;
-/// How often a filter is called again at once although what it keeps back has not become less. Its thread serves
-/// nobody else meanwhile.
+/// How often a filter is called again immediately although its held data has not shrunk. Its thread is blocked
+/// meanwhile.
 const MOST_REPEATS: usize = 1000;
 
 /// The filters of a stream. An extension of the transaction.
@@ -38,11 +38,11 @@ type Shared = Rc<RefCell<Filters>>;
 #[derive(Debug)]
 struct Filters {
     all: Vec<Filter>,
-    /// What they see of the stream while data go through.
+    /// The copy of the transaction that filters see while data is forwarded.
     txn: Option<Box<Transaction>>,
-    /// Its variables when the stream last heard of them.
+    /// The variables of that copy when they were last merged into the stream.
     known: Variables,
-    /// The response has begun.
+    /// Whether the response has started.
     responds: bool,
 }
 
@@ -50,32 +50,32 @@ struct Filters {
 struct Filter {
     name: Arc<str>,
     run: Run,
-    /// `set_priv`: as in HAProxy, not what actions and fetches keep.
+    /// The value of `set_priv`. As in HAProxy, it is separate from that of actions and fetches.
     kept: Option<Kept>,
     /// Whether it wants the data of the request and of the response.
     wants: [bool; 2],
     over: bool,
 }
 
-/// What came of a function of a filter.
+/// The result of a filter's callback.
 #[derive(Debug, Default)]
 struct Told {
-    /// What it returned.
+    /// The return value.
     value: Option<i64>,
-    /// The message must not go on.
+    /// The message must not be forwarded.
     failed: bool,
-    /// The script has said so: that is no error in it.
+    /// The script has refused the message deliberately: the failure is not a script error.
     refused: bool,
-    /// What `txn:done` answers in its place.
+    /// The response that `txn:done` sends instead.
     reply: Option<Datum>,
-    /// When it wants to be called again.
+    /// The delay after which the filter wants to be called again.
     wakes: Option<Millis>,
-    /// What goes on now, and what is left; `None`: everything goes on as it is.
+    /// The data to forward now, and the data that is held back. `None`: everything is forwarded unchanged.
     data: Option<(Vec<u8>, Vec<u8>)>,
 }
 
 impl Filter {
-    /// Calls a function of the filter. `text`: the data that it can have.
+    /// Calls a callback of the filter. `text` is the data that is available to it.
     fn tell(
         &mut self,
         txn: &mut Transaction,
@@ -122,7 +122,7 @@ impl Filter {
                     _ => return told,
                 }
             }
-            // Its class makes nothing of this stream.
+            // The filter's class has declined this stream.
             Step::Done(values) if values.is_empty() => None,
             Step::Done(values) => values.get(1).and_then(Datum::text),
             Step::Failed(why) => {
@@ -142,12 +142,12 @@ impl Filter {
     }
 }
 
-/// The filters of this proxy begin.
+/// Starts the filters of this proxy.
 ///
 /// # Errors
-/// One of them refuses the request.
+/// A filter refuses the request.
 pub(crate) fn begin_filters(txn: &mut Transaction, proxy: &ProxyState) -> Result<(), End> {
-    // Who only tries a configuration has no stream.
+    // A dry run has no stream.
     if proxy.config.script_filters.is_empty() || txn.leaves_out() {
         return Ok(());
     }
@@ -189,10 +189,10 @@ fn answer_refusal(txn: &mut Transaction, reply: Option<Datum>, response: bool) -
     }
 }
 
-/// The response comes.
+/// Notifies the filters that the response starts.
 ///
 /// # Errors
-/// One of them refuses it.
+/// A filter refuses the response.
 pub(crate) fn begin_filtered_response(txn: &mut Transaction) -> Result<(), End> {
     let Some(filters) = of(txn).cloned() else { return Ok(()) };
     let filters = &mut *filters.borrow_mut();
@@ -207,10 +207,10 @@ pub(crate) fn begin_filtered_response(txn: &mut Transaction) -> Result<(), End> 
     Ok(())
 }
 
-/// Shows the head of a message to the filters.
+/// Passes the head of a message to the filters.
 ///
 /// # Errors
-/// One of them refuses it.
+/// A filter refuses the message.
 pub(crate) async fn filter_head(
     txn: &mut Transaction,
     timer: &mut Timer,
@@ -241,10 +241,10 @@ pub(crate) async fn filter_head(
     Ok(())
 }
 
-/// Tells filters of the end of a message of which no body goes on. `body`: what they see of it.
+/// Notifies the filters of the end of a message whose body is not forwarded. `body` is what they see of it.
 ///
 /// # Errors
-/// One of them refuses it.
+/// A filter refuses the message.
 pub(crate) fn filter_end(txn: &mut Transaction, response: bool, body: &[u8]) -> Result<(), End> {
     if let Some(mut sieve) = Sieve::new(txn, response, Framing::None)
         && sieve.pass(body.to_vec(), true).is_none()
@@ -257,7 +257,7 @@ pub(crate) fn filter_end(txn: &mut Transaction, response: bool, body: &[u8]) -> 
 }
 
 impl Filters {
-    /// Data go through from now on.
+    /// Updates the copy of the transaction that filters use while data is forwarded.
     fn lend(&mut self, txn: &Transaction) {
         self.give_back(txn);
         let own = self.txn.get_or_insert_with(|| {
@@ -276,7 +276,7 @@ impl Filters {
         own.variables.replace(self.known.clone());
     }
 
-    /// What filters have set meanwhile counts for the stream, beside what its rules have set.
+    /// Merges the variables that filters have set into the stream's, keeping those that rules have set.
     fn give_back(&mut self, txn: &Transaction) {
         let Some(own) = &self.txn else { return };
         let now = own.variables.borrow();
@@ -289,10 +289,11 @@ impl Filters {
     }
 }
 
-/// How a message goes on whose body came in this way: who has changed its length, or taken it away, may change that.
+/// The framing with which a body is forwarded. It differs from `received` if a filter has changed or removed
+/// `Content-Length`.
 pub(crate) fn framing(txn: &Transaction, response: bool, came: Framing) -> Framing {
     let Some(filters) = of(txn) else { return came };
-    // Only then a sieve writes the body, and keeps it to what the head says.
+    // Only then does a body filter write the body, and enforce the framing of the head.
     if !matches!(came, Framing::Length(1..)) || !filters.borrow().want(response) {
         return came;
     }
@@ -308,7 +309,7 @@ pub(crate) fn framing(txn: &Transaction, response: bool, came: Framing) -> Frami
     }
 }
 
-/// The stream is over.
+/// Notifies the filters that the stream has ended.
 pub(crate) fn end(txn: &mut Transaction) {
     let Some(filters) = txn.extensions.take::<Shared>() else { return };
     let Ok(mut filters) = filters.try_borrow_mut() else { return };
@@ -321,30 +322,30 @@ pub(crate) fn end(txn: &mut Transaction) {
     }
 }
 
-/// The copies that are made before filters see the data, which [`Transaction::copies`] puts first, and the others.
+/// Splits the cache copies into those of unfiltered data, which `cache::copies` puts first, and the others.
 fn split(copies: &mut [Copying]) -> (&mut [Copying], &mut [Copying]) {
     copies.split_at_mut(copies.partition_point(|copy| copy.is_unfiltered))
 }
 
-/// Shows filters the data of one direction.
+/// Passes the data of one direction through the Lua filters.
 #[derive(Debug)]
 struct Sieve {
     filters: Shared,
     response: bool,
     event: &'static str,
-    /// What each of them has not let go yet.
+    /// The data that each filter holds back.
     held: Vec<Vec<u8>>,
-    /// How it goes on, and how much may still come.
+    /// The output framing, with the remaining length.
     framing: Framing,
     ended: bool,
-    /// What is still to be compressed.
+    /// Filtered data that is still to be compressed.
     plain: (Body, Vec<u8>),
-    /// What `txn:done` answers, if that has broken the body off.
+    /// The response of `txn:done`, if that has aborted the body.
     reply: Option<Datum>,
 }
 
 impl Sieve {
-    /// For a body that goes on like this. `None`: nobody wants to see it.
+    /// For a body that is forwarded with this framing. `None`: no filter wants its data.
     fn new(txn: &Transaction, response: bool, framing: Framing) -> Option<Box<Self>> {
         let filters = of(txn).filter(|it| it.borrow().want(response))?;
         filters.borrow_mut().lend(txn);
@@ -364,7 +365,7 @@ impl Sieve {
         }))
     }
 
-    /// What the filters make of the data, one after the other.
+    /// Passes the data through each filter in turn, and returns the result.
     fn pass(&mut self, mut data: Vec<u8>, ended: bool) -> Option<Vec<u8>> {
         self.ended = ended;
         let filters = &mut *self.filters.borrow_mut();
@@ -401,7 +402,7 @@ impl Sieve {
                     break;
                 }
                 if stays {
-                    // What it keeps at the end nobody will ever get.
+                    // Data that is held back at the end would never be delivered.
                     if ended || text.len() / MOST_HELD > txn.world.config.global.tune.buffer {
                         return None;
                     }
@@ -411,7 +412,7 @@ impl Sieve {
             }
             if ended && self.event == "http_payload" {
                 let told = filter.tell(txn, "http_end", self.response, None, true);
-                // As in HAProxy, an error in the script does not cost a response its end.
+                // As in HAProxy, a script error in `http_end` does not truncate a response.
                 if told.refused || told.failed && !self.response {
                     self.reply = told.reply;
                     return None;
@@ -421,7 +422,7 @@ impl Sieve {
         Some(data)
     }
 
-    /// Writes data as the message has them. `end`: that is all, and these trailers follow chunks.
+    /// Writes data in the message's framing. `end`: the body is complete, and these trailers follow the last chunk.
     fn write(&mut self, data: &[u8], end: Option<&[u8]>, out: &mut Vec<u8>) -> Option<()> {
         match &mut self.framing {
             Framing::Chunked => {
@@ -435,7 +436,7 @@ impl Sieve {
                     out.extend_from_slice(trailers);
                 }
             }
-            // The head has said how long it is.
+            // The body must match `Content-Length`.
             Framing::Length(left) => {
                 *left = left.checked_sub(data.len() as u64)?;
                 out.extend_from_slice(data);

@@ -1,4 +1,4 @@
-//! What scripts ask of the proxy, and what they change.
+//! The calls with which scripts read and change the proxy's state.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -20,34 +20,34 @@ use crate::state::control::ControlPlane;
 use crate::txn::Transaction;
 use crate::txn::conditions::Received;
 
-/// So many compiled expressions are kept by each thread.
+/// How many compiled expressions each thread caches.
 const KEPT: usize = 1024;
-/// The file of a public key has no more bytes.
+/// The maximum size of a public key file, in bytes.
 const LARGEST_KEY: u64 = 65536;
-/// Scripts add no keys beyond these: tokens that choose the path can spell it in many ways.
+/// Scripts load no more keys than this: a token that chooses the path can spell it in many ways.
 const MOST_KEYS: usize = 4096;
-/// What a task is told that uses the `txn` of an action.
+/// The error for a task that uses the `txn` of an action.
 const NO_REQUEST: &str =
     "a task cannot access a request: read the values that it needs before 'register_task'";
 
 type Answer = Result<Vec<Datum>, String>;
 
 thread_local! {
-    /// Expressions that scripts have used: by configuration, proxy and text.
+    /// The expressions that scripts have used, by generation, proxy and text.
     static COMPILED: RefCell<HashMap<(u64, String, String), Expression>> = RefCell::default();
 }
 
-/// Where a script runs.
+/// The context in which a script runs.
 pub(super) struct Stage<'s> {
     pub(super) world: &'s World,
     pub(super) about: About<'s>,
-    /// Whose table and servers fetches mean that name none. `None`: those of the proxy that has the stream now.
+    /// The proxy whose table and servers fetches use by default. `None`: the proxy that has the stream now.
     pub(super) proxy: Option<&'s str>,
     /// `act:wake_time`: when an action wants to be run again, in milliseconds.
     pub(super) wakes: Option<u64>,
-    /// It looks at what a server said, not at what the client did.
+    /// The script inspects the response, not the request.
     pub(super) of_response: bool,
-    /// What the script does to the streams.
+    /// The script's changes to the channels.
     pub(super) said: Said,
 }
 
@@ -57,13 +57,13 @@ impl<'s> Stage<'s> {
     }
 }
 
-/// What it may look at and change.
+/// What a script may inspect and change.
 pub(super) enum About<'s> {
     /// No connection.
     Nothing,
-    /// An expression is evaluated: variables may change, messages do so afterwards.
+    /// An expression is being evaluated: variables change at once, messages only afterwards.
     Look(&'s Inputs<'s>),
-    /// A rule runs.
+    /// A rule is running.
     Rule(&'s mut Transaction, Received<'s>),
 }
 
@@ -75,7 +75,7 @@ impl Args {
         self.bytes(at).map(|text| String::from_utf8_lossy(&text).into_owned())
     }
 
-    /// As a word of the configuration, which loses no byte.
+    /// The argument as a configuration word, which preserves every byte.
     fn word(&self, at: usize) -> Result<String, String> {
         self.bytes(at).map(|text| sample::raw::hide(&text))
     }
@@ -94,7 +94,7 @@ impl Args {
         self.0.get(at).is_some_and(Datum::is_true)
     }
 
-    /// The call of a fetch or a converter, from its name on: `name("a","b")`.
+    /// Formats the arguments, from the name at `from` on, as a call of a fetch or a converter: `name("a","b")`.
     fn call(&self, from: usize) -> Result<String, String> {
         let mut text = self.text(from)?;
         let given = self.0.iter().rposition(|it| *it != Datum::Nil).map_or(0, |last| last + 1);
@@ -136,7 +136,7 @@ impl Host for Stage<'_> {
                 let value = name.and_then(|it| lock(&self.world.variables).get(&it).cloned());
                 Ok(vec![value.map_or(Datum::Nil, |value| as_configured(self.world, value))])
             }
-            // Files are read while the configuration is: here there may be none.
+            // Files are read only while the configuration loads: at run time they may be unavailable.
             "file" => Ok(vec![Datum::Nil]),
             "info" => Ok(vec![words(self.control()?.process_statistics(self.world))]),
             "proxies" => Ok(self.proxies(args.0.first().and_then(Datum::int))),
@@ -208,8 +208,7 @@ impl Stage<'_> {
         Some(self.said.edited.as_deref().unwrap_or(received))
     }
 
-    /// Puts a text in place of so many bytes from an offset on. Answers with its length, or -1 if there is no
-    /// room.
+    /// Replaces a range of the input with a text. Returns the text's length, or -1 if there is no room.
     fn edit(&mut self, args: &Args) -> Answer {
         match &self.about {
             About::Rule(txn, _) if !txn.record.http => {}
@@ -228,7 +227,7 @@ impl Stage<'_> {
         Ok(vec![Datum::Int(text.len() as i64)])
     }
 
-    /// Sends a text to the server or to the client, ahead of what waits.
+    /// Sends a text to the server or to the client, ahead of the buffered data.
     fn send(&mut self, args: &Args) -> Answer {
         let to_client = args.flag(0);
         match &mut self.about {
@@ -242,10 +241,10 @@ impl Stage<'_> {
         Ok(vec![Datum::Int(text.len() as i64)])
     }
 
-    /// To the log of the proxy, or of the process, and to standard error.
+    /// Writes to the log of the proxy or of the process, and to standard error.
     fn log(&self, args: &Args) -> Answer {
         let (level, text) = (args.int(0)?.clamp(0, 7), args.text(1)?);
-        // Scripts log what clients have sent: that must not begin a line of its own.
+        // Scripts log what clients have sent: prevent injected log lines.
         let text = text.replace(char::is_control, ".");
         lua::say(level, &text);
         let own = match &self.about {
@@ -261,7 +260,7 @@ impl Stage<'_> {
         Ok(Vec::new())
     }
 
-    /// All proxies with their servers and listeners, unless the script knows this configuration.
+    /// All proxies with their servers and listeners, unless the script already has them for this generation.
     fn proxies(&self, known: Option<i64>) -> Vec<Datum> {
         let generation = self.world.generation as i64;
         if known == Some(generation) {
@@ -287,7 +286,7 @@ impl Stage<'_> {
         Ok(vec![found.map_or(Datum::Nil, words)])
     }
 
-    /// Says a command to the runtime API. Answers with what was wrong.
+    /// Runs a runtime API command. Returns its error message, if any.
     fn order(&self, args: &Args, payload: Option<&str>) -> Answer {
         let words = (0..args.0.len()).map(|at| args.text(at)).collect::<Result<Vec<_>, _>>()?;
         let answer = self.control()?.run_command(self.world, &words, payload).ok_or(NOT_RUNNING)?;
@@ -299,14 +298,14 @@ impl Stage<'_> {
         self.world.process.control.ok_or(NOT_RUNNING)
     }
 
-    /// The map of a file, by a matching method.
+    /// Loads a map file for a matching method.
     fn map(&self, args: &Args) -> Result<Expression, String> {
         let text = format!("str(),map_{}({})", args.text(1)?, quoted(&args.text(0)?));
         compiled(self.world, "", text)
     }
 }
 
-/// A table with words for keys.
+/// A Lua table with string keys.
 fn words<K: AsRef<str>>(all: impl IntoIterator<Item = (K, Datum)>) -> Datum {
     Datum::Table(all.into_iter().map(|(key, value)| (key.as_ref().into(), value)).collect())
 }
@@ -315,7 +314,7 @@ fn quoted(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
 }
 
-/// Scripts look at the environment, and at no files but the keys of `jwt_verify`.
+/// What scripts' expressions can read: the environment, and no files except the keys of `jwt_verify`.
 struct Outside<'a> {
     world: &'a World,
     reads_key: bool,
@@ -362,7 +361,7 @@ fn compiled(world: &World, proxy: &str, text: String) -> Result<Expression, Stri
     Ok(made)
 }
 
-/// Forgets this thread's expressions of earlier configurations: they hold their maps and lists.
+/// Drops this thread's cached expressions of earlier generations, which keep their maps and lists alive.
 pub fn forget_former(world: &World) {
     COMPILED
         .with_borrow_mut(|all| all.retain(|(generation, ..), _| *generation >= world.generation));
@@ -376,7 +375,7 @@ fn as_configured(world: &World, value: Value<'_>) -> Datum {
     }
 }
 
-/// Questions about a connection.
+/// Handles the calls that need only an expression's inputs: fetches, converters, variables, start lines and headers.
 fn look(
     world: &World,
     proxy: Option<&str>,
@@ -397,7 +396,7 @@ fn look(
             found(expression.eval(inputs).value(), args.flag(0))
         }
         "converter" => {
-            // Its value stands between its name and its arguments.
+            // The input value is between the converter's name and its arguments.
             let mut call = Args(args.0.clone());
             let input = if call.0.len() > 2 { call.0.remove(2) } else { Datum::Nil };
             let expression = compiled(world, proxy, format!("str(),{}", call.call(1)?))?;
@@ -462,7 +461,7 @@ fn start_line(head: &Head) -> Datum {
     }
 }
 
-/// All fields by name, their values counted from 0.
+/// All headers by name, with their values indexed from 0.
 pub(super) fn headers(head: &Head) -> Datum {
     let mut all: Vec<(Datum, Vec<(Datum, Datum)>)> = Vec::new();
     for (name, value) in head.fields() {
@@ -477,7 +476,7 @@ pub(super) fn headers(head: &Head) -> Datum {
     Datum::Table(all.into_iter().map(|(name, values)| (name, Datum::Table(values))).collect())
 }
 
-/// Changes that a script makes.
+/// Applies a script's change to the transaction.
 pub(super) fn change(txn: &mut Transaction, name: &str, args: &Args) -> Result<(), String> {
     let request = &mut txn.request;
     match name {
@@ -528,7 +527,8 @@ pub(super) fn change(txn: &mut Transaction, name: &str, args: &Args) -> Result<(
             let field = args.bytes(2)?;
             match &*args.text(1)? {
                 "add" => head.add(&field, &args.bytes(3)?),
-                // Without a value the script fails, and a response passes: not with what its sender has put there.
+                // Without a value the script fails, but a response is still forwarded: it must not keep the sender's
+                // value.
                 "set" => match args.bytes(3) {
                     Ok(value) => head.set(&field, &value),
                     Err(why) => {

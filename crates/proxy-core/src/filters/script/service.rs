@@ -1,5 +1,5 @@
-//! `use-service lua.name`: a script answers in a server's place. It sits at the other end of a connection
-//! within the process, so that rules, compression and logs see an answer as any other.
+//! `use-service lua.name`: a script responds instead of a server. It runs at the other end of an in-process connection,
+//! so that rules, compression and logs treat its response like any other.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -27,17 +27,17 @@ use crate::state::sessions::Timer;
 use crate::txn::conditions::Received;
 use crate::txn::{Transaction, local_response};
 
-/// Bytes that may be on the way to or from a script.
+/// The bytes that can be buffered to or from a script.
 const ON_THE_WAY: usize = 64 << 10;
 
 /// The service of a request. An extension of the transaction.
 #[derive(Debug)]
 pub(crate) struct Service {
-    /// Its name.
+    /// The name of the service.
     name: Arc<str>,
-    /// The script, once it runs, and the variables that it leaves.
+    /// The script's task, once it runs, and its latest variables.
     runs: Option<(JoinHandle<()>, Told)>,
-    /// Its variables when the request last heard of them.
+    /// The script's variables when they were last merged into the request.
     known: Variables,
 }
 
@@ -71,7 +71,7 @@ pub(crate) async fn finish(txn: &mut Transaction, timer: &mut Timer) {
     }
 }
 
-/// Begins the service that a rule asked for: the connection to it.
+/// Starts the service that a rule has requested, and returns the connection to it.
 pub(crate) fn begin(txn: &mut Transaction) -> Option<Held> {
     let name =
         Arc::clone(&txn.extensions.get::<Service>().filter(|service| service.runs.is_none())?.name);
@@ -83,7 +83,7 @@ pub(crate) fn begin(txn: &mut Transaction) -> Option<Held> {
     let mut own = Transaction::new(world, front, txn.client.clone(), txn.record.http);
     own.back.clone_from(&txn.back);
     own.request = txn.request.clone();
-    // It is made now at the latest: else the script and the log would each make their own.
+    // Generate the unique ID now, or the script and the log would each generate their own.
     let _ = txn.plain().unique_id();
     own.record.unique_id.clone_from(&txn.record.unique_id);
     own.variables = txn.variables.clone();
@@ -111,7 +111,7 @@ pub(crate) fn begin(txn: &mut Transaction) -> Option<Held> {
     Some(Link::inside(Side::new(Stream::Plain(ours))))
 }
 
-/// What the script has set until now counts for the request, too.
+/// Merges the variables that the script has set so far into the request.
 pub(crate) fn learn(txn: &mut Transaction) {
     let Some(service) = txn.extensions.get_mut::<Service>() else { return };
     if let Some(now) = service.runs.as_ref().and_then(|(_, told)| told.borrow_mut().take()) {
@@ -120,36 +120,36 @@ pub(crate) fn learn(txn: &mut Transaction) {
     }
 }
 
-/// How far the answer is.
+/// How far the response has progressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Answer {
     None,
-    /// Its body goes as it is, or in chunks.
+    /// The head is sent, and the body is not chunked.
     Plain,
     Chunked,
 }
 
-/// A service at work.
+/// A running service.
 struct Applet {
     name: Arc<str>,
     side: Side,
-    /// What is to come, and what came and was not asked for yet.
+    /// The parser of the request body. `ready` holds data that the script has not read yet.
     body: Body,
     ready: Vec<u8>,
     txn: Transaction,
     http: bool,
     answer: Answer,
     told: Told,
-    /// `set_priv`, of the request.
+    /// The request's `set_priv` value.
     kept: Rc<Cell<Option<Kept>>>,
 }
 
 impl Applet {
     async fn serve(mut self, run: Run) {
-        // Who has asked is gone: nobody needs an answer.
+        // Ignore errors: the client has gone, and needs no response.
         let _ = run.drive(async |run| self.answer(run).await).await;
         let Side { stream, input, .. } = &mut self.side;
-        // What the script has not read is thrown away: a client that is cut off while it sends may miss the answer.
+        // Discard what the script has not read: a client that is disconnected while it sends may miss the response.
         if stream.close().await.is_ok() && self.http {
             input.clear();
             while let Ok(1..) = input.fill(stream).await {
@@ -177,7 +177,7 @@ impl Applet {
                 Step::Failed(why) => {
                     complain(&world, &format!("Lua applet {mode} '<lua.{}>': {why}.", self.name));
                     if self.answer != Answer::None {
-                        // Who gets half of an answer must see that.
+                        // The client must see that the response is truncated.
                         return Ok(());
                     }
                     break;
@@ -192,7 +192,7 @@ impl Applet {
                     "send" => self.send(&values).await?,
                     "receive" => {
                         let size = values.first().and_then(Datum::int);
-                        // -1 is all, too.
+                        // -1 also means everything.
                         self.receive(size.and_then(|size| usize::try_from(size).ok())).await?
                     }
                     "line" => self.line().await?,
@@ -214,7 +214,7 @@ impl Applet {
         Ok(())
     }
 
-    /// Reads past the head of the request, and tells what the class has of it.
+    /// Consumes the head of the request, and returns the fields of the `AppletHTTP` object.
     async fn begin(&mut self) -> io::Result<Datum> {
         let mut head = Head::default();
         let limits = h1::Limits { head: usize::MAX, fields: usize::MAX };
@@ -235,7 +235,7 @@ impl Applet {
         let request = &self.txn.request;
         let length = match framing {
             Framing::Length(length) => length as i64,
-            // As in HAProxy, what has come so far: scripts read no body whose length is 0.
+            // As in HAProxy, the length received so far: scripts do not read a body whose length is 0.
             _ => framing::payload(self.side.input.bytes(), framing).len() as i64,
         };
         let version = request.version().name();
@@ -260,7 +260,7 @@ impl Applet {
         }
         let bodiless = crate::txn::headers::is_bodiless(head.status());
         let old = self.txn.request.version() == Version::Http10;
-        // Chunks are ours to make: a script that copies the fields of another answer may name them, too.
+        // The proxy decides on chunking: a script that copies another response's headers may include this one.
         head.remove(b"transfer-encoding");
         self.answer = match head.has(b"content-length") || bodiless || old {
             true => Answer::Plain,
@@ -289,10 +289,10 @@ impl Applet {
         Ok(vec![Datum::Int(text.len() as i64)])
     }
 
-    /// Takes more of the request. `false`: that was all.
+    /// Reads more of the request. `false`: it is complete.
     ///
     /// # Errors
-    /// The script would take a part of a body for the whole: it ends here.
+    /// The body is truncated or too large. The script is stopped, or it would mistake a part for the whole.
     async fn more(&mut self) -> io::Result<bool> {
         if self.body.is_done() {
             return Ok(false);
@@ -317,7 +317,7 @@ impl Applet {
         Ok(true)
     }
 
-    /// So many bytes, or all that is to come.
+    /// Reads `size` bytes, or all the rest.
     async fn receive(&mut self, size: Option<usize>) -> io::Result<Vec<Datum>> {
         let size = size.unwrap_or(usize::MAX);
         while self.ready.len() < size && self.more().await? {}
@@ -325,7 +325,7 @@ impl Applet {
         Ok(vec![self.ready.drain(..taken).collect::<Vec<_>>().into()])
     }
 
-    /// A line with its end, or what is left.
+    /// Reads a line with its terminator, or what is left.
     async fn line(&mut self) -> io::Result<Vec<Datum>> {
         let mut seen = 0;
         loop {

@@ -1,5 +1,5 @@
-//! The class `Socket`. A connection belongs to its value in the script, which may keep it for other requests, on any
-//! thread. One that is neither closed nor kept ends when garbage is collected.
+//! The `Socket` class. A connection is owned by its Lua value, which the script may keep for other requests, on any
+//! thread. A connection that is neither closed nor kept is closed by garbage collection.
 
 use std::future::poll_fn;
 use std::io;
@@ -19,19 +19,20 @@ use tokio::sync::{Mutex as Turns, Notify, watch};
 
 use super::wait::{FOREVER, LARGEST, within};
 
-/// The pause before garbage is collected is ten times what that took the last time: no script runs during it. It is at
-/// least the first of these, and at most the second once [`MANY`] descriptors may be waiting for it.
+/// The bounds of the pause before a garbage collection. The pause is ten times as long as the last collection, during
+/// which no script runs. The upper bound applies only once [`MANY_LEFT_OPEN`] descriptors may be waiting to be
+/// collected.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(100));
 const MANY: u64 = 64;
-/// [`see_off`] gives up on a server that takes nothing for so long.
+/// [`lingering_close`] gives up on a server that accepts no data for this long.
 const LAST_PAUSE: Millis = 5000;
-/// The system does not tell when all has arrived: it is asked at this interval.
+/// The kernel does not signal when all data is acknowledged, so it is polled at this interval.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
 /// How many connections scripts have left open at their end.
 static LEFT_OPEN: LazyLock<watch::Sender<u64>> = LazyLock::new(|| watch::Sender::new(0));
 
-/// Does something with the connection in the first argument. `None`: it has ended.
+/// Performs an operation on the connection in the first argument. `None`: the connection has ended.
 pub(super) async fn answer(what: &str, args: &[Datum], used: &mut Used) -> Option<Datum> {
     let Datum::Handle(Handle(handle)) = args.first()? else { return None };
     let connection: Arc<Connection> = Arc::clone(handle).downcast().ok()?;
@@ -50,12 +51,12 @@ pub(super) async fn answer(what: &str, args: &[Datum], used: &mut Used) -> Optio
             let read = connection.or_end(connection.read(args.get(1)?, time, &mut text)).await;
             used.add(&connection, false);
             connection.is_answered.store(true, Relaxed);
-            // What came before the end or the time-out is an answer too.
+            // Data received before EOF or the timeout is a result too.
             (read.is_ok() || !text.is_empty()).then(|| text.into())
         }
         _ => {
             let mut side = connection.end()?;
-            // The server sees the end first. Without the reset behind it, our port would be kept for a minute.
+            // The server sees the FIN first. Without a reset after it, our port would be held for a minute.
             if connection.is_answered.load(Relaxed) && side.backlog().is_none() {
                 side.stream.reset_on_drop();
             }
@@ -66,8 +67,8 @@ pub(super) async fn answer(what: &str, args: &[Datum], used: &mut Used) -> Optio
     }
 }
 
-/// Keeps a connection open while the server takes what was sent. With an unread answer the system would reset it, and
-/// drop the rest.
+/// Keeps a connection open while the server receives what was sent. Closing with unread input would make the kernel
+/// reset it, and drop the rest.
 fn see_off(mut side: Side) {
     fn is_sending(side: &Side) -> bool {
         side.backlog().is_some_and(|it| it.has_data && it.pause < LAST_PAUSE)
@@ -90,14 +91,14 @@ fn see_off(mut side: Side) {
     });
 }
 
-/// Collects garbage whenever scripts may have forgotten connections, for ever.
+/// Collects garbage whenever scripts may have leaked connections. Runs forever.
 pub(super) async fn end_forgotten(scripts: &Scripts) {
     let mut left_open = LEFT_OPEN.subscribe();
     let (mut seen, mut pause) = (0, Duration::ZERO);
     while left_open.wait_for(|&all| all > seen).await.is_ok() {
         let many = left_open.wait_for(|&all| all >= seen + MANY);
         let _ = tokio::time::timeout(pause.saturating_sub(PAUSE.1), many).await;
-        // Those that come later may belong to a run that has not let go of its values yet.
+        // Connections counted later may belong to a run that has not released its values yet.
         seen = *left_open.borrow();
         tokio::time::sleep(pause.clamp(PAUSE.0, PAUSE.1)).await;
         let began = Instant::now();
@@ -111,7 +112,7 @@ pub(super) async fn end_forgotten(scripts: &Scripts) {
 pub(super) struct Opened(Vec<Weak<Connection>>);
 
 impl Opened {
-    /// One more; returns what the script holds it by.
+    /// Adds a connection, and returns the script's handle to it.
     pub(super) fn add(&mut self, stream: Stream) -> Datum {
         let connection = Arc::new(Connection::default());
         *lock(&connection.side) = Some(Side::new(stream));
@@ -135,8 +136,8 @@ impl Drop for Opened {
     }
 }
 
-/// The connections that one run of a script was the last to use. If it is broken off or fails, the answers that it has
-/// not read must not go to another one.
+/// The connections that one run of a script was the last to use. If the run is aborted or fails, the responses that it
+/// has not read must not go to another run.
 #[derive(Debug, Default)]
 pub(super) struct Used(Vec<Use>);
 
@@ -149,7 +150,7 @@ struct Use {
 }
 
 impl Used {
-    /// The script has come to its end: what it leaves to others, it means to.
+    /// The script has ended normally, so any unread data is left to other runs on purpose.
     pub(super) fn release(&mut self) {
         self.0.clear();
     }
@@ -166,7 +167,7 @@ impl Drop for Used {
         for used in &self.0 {
             let Some(connection) = used.if_last() else { continue };
             let has_rest = lock(&connection.side).as_ref().is_some_and(|it| !it.input.is_empty());
-            // A script that reads already is there for the answers to others.
+            // A script that is already reading handles the responses to other scripts' requests.
             if (used.has_asked || has_rest) && connection.reading.try_lock().is_ok() {
                 connection.is_out_of_step.store(true, Relaxed);
             }
@@ -175,7 +176,7 @@ impl Drop for Used {
 }
 
 impl Use {
-    /// The connection, if it is open and nobody has used it since.
+    /// The connection, if it is open and no other run has used it since.
     fn if_last(&self) -> Option<Arc<Connection>> {
         let connection = self.connection.upgrade();
         connection.filter(|it| it.uses.load(Relaxed) == self.number && lock(&it.side).is_some())
@@ -184,17 +185,18 @@ impl Use {
 
 #[derive(Debug, Default)]
 struct Connection {
-    /// `None`: it has ended.
+    /// `None`: the connection has ended.
     side: Mutex<Option<Side>>,
-    /// Scripts that share it read one after the other, and write so. `true`: one has read.
+    /// Serializes the reads of scripts that share the connection, as `writing` does their writes. `true`: a script has
+    /// read.
     reading: Turns<bool>,
     writing: Turns<()>,
     ended: Notify,
     /// How often scripts have read or written.
     uses: AtomicU64,
-    /// The last of these was a read.
+    /// The last use was a read.
     is_answered: AtomicBool,
-    /// What comes next was meant for a script that is gone. That is no harm to those that only write.
+    /// The next input was meant for a script that is gone. Harmless to scripts that only write.
     is_out_of_step: AtomicBool,
 }
 
@@ -206,8 +208,9 @@ impl Connection {
         Some(address.ok()?.as_socket()?.to_string())
     }
 
-    /// Whether it is out of step, or closed since the last answer. The system would take one more question, but scripts
-    /// connect again only when `send` fails. A server that is never read may have closed just its own half.
+    /// Whether the connection is out of sync, or was closed since the last response. The kernel would accept one more
+    /// request, but scripts reconnect only when `send` fails. A server that is never read from may have only
+    /// half-closed.
     fn answers_no_more(&self) -> bool {
         let Ok(has_read) = self.reading.try_lock() else { return false };
         if *has_read && self.is_out_of_step.load(Relaxed) {
@@ -231,8 +234,8 @@ impl Connection {
         self.wait(|side, context| side.stream.poll_flush(context)).await
     }
 
-    /// Reads a line (`*l`), all (`*a`) or so many bytes into `text`, which keeps what came if not all does. Fails when
-    /// the connection ends, or is silent for `time` milliseconds.
+    /// Reads a line (`*l`), everything (`*a`) or a number of bytes into `text`, which keeps partial data. Fails when
+    /// the connection ends, or is inactive for `time` milliseconds.
     async fn read(&self, pattern: &Datum, time: Option<i64>, text: &mut Vec<u8>) -> Result<(), ()> {
         let mut has_read = self.reading.lock().await;
         *has_read = true;
@@ -270,12 +273,12 @@ impl Connection {
         }
     }
 
-    /// Ends the connection if `work` fails or is given up: an answer that comes late must not be taken for the next one.
+    /// Closes the connection if `work` fails or is cancelled: a late response must not be mistaken for the next one.
     async fn or_end<E>(&self, work: impl Future<Output = Result<(), E>>) -> Result<(), E> {
         struct Ending<'c>(&'c Connection);
         impl Drop for Ending<'_> {
             fn drop(&mut self) {
-                // Nor must the system deliver the question later.
+                // Nor may the kernel deliver the request later.
                 if let Some(side) = self.0.end() {
                     side.stream.reset_on_drop();
                 }
@@ -302,7 +305,7 @@ impl Drop for Connection {
     }
 }
 
-/// Moves to `text` what has come of `pattern`; half a line waits for its end in the buffer. `true`: that was all.
+/// Moves the input that matches `pattern` to `text`; a partial line stays in the buffer. `true`: the match is complete.
 fn take(side: &mut Side, pattern: &Datum, text: &mut Vec<u8>) -> bool {
     let size = pattern.int().map(|size| size.max(0) as usize);
     let all = matches!(pattern, Datum::Text(text) if text.starts_with(b"*a"));

@@ -6,7 +6,7 @@ use sample::Value;
 
 use crate::state::{World, time};
 
-/// Conditions of `dump`, at most.
+/// The most conditions that `dump` accepts.
 const CONDITIONS: usize = 4;
 
 /// `info`, `lookup` and `dump` of a proxy's table.
@@ -64,7 +64,7 @@ fn info(table: &Table) -> Datum {
     Datum::Table(all.into_iter().map(|(key, value)| (key.into(), value)).collect())
 }
 
-/// What `dump` has an entry under.
+/// The key of an entry in the result of `dump`.
 fn index(key: &Key) -> Datum {
     match key {
         Key::Integer(number) => Datum::Int((*number).into()),

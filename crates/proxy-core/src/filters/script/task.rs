@@ -1,5 +1,5 @@
-//! `core.register_task`: scripts that belong to no connection. They have a thread of their own, which ends
-//! with their configuration, and begins again for a task of a request that still goes by that.
+//! `core.register_task`: scripts that belong to no connection. They run on their own thread, which ends with their
+//! configuration, and restarts if a request that still uses that configuration registers a task.
 
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex, Weak};
@@ -22,27 +22,28 @@ use crate::txn::Transaction;
 /// How long tasks that were registered while the proxy ran may outlive their configuration. Most of them finish the
 /// work of a request, but some never end.
 const GRACE: Duration = Duration::from_secs(10);
-/// How long a configuration waits for its tasks to begin. One may run a command, or give an order that waits for its turn
-/// to change the configuration.
+/// How long a new configuration waits for its tasks to start. A task may run a program, or send a runtime API command
+/// that waits for its turn to change the configuration.
 pub const HEAD_START: Duration = Duration::from_millis(250);
-/// So long after a reload a kept connection that cannot go over may bring its last request.
+/// For this long after a reload, a draining keep-alive connection may still send its last request.
 const LAST_REQUESTS: Duration = Duration::from_millis(REMINDER + RESPITE);
 
-/// Keeps the tasks of a request's configuration running: it may yet come to a script that waits for one of them.
+/// Keeps the tasks of a request's configuration running: the request may still reach a script that waits for one of
+/// them.
 #[derive(Debug)]
 pub(crate) struct Claim {
     _call: Arc<()>,
 }
 
 impl Claim {
-    /// For a request or a stream whose rules begin.
+    /// The guard for a request or a stream whose rules are about to run.
     #[inline]
     pub(crate) fn of(txn: &Transaction) -> Option<Self> {
         let scripts = txn.world.config.global.scripts.as_ref()?;
         may_wait(scripts).then(|| Self { _call: scripts.expect_call() })
     }
 
-    /// Whether it is still needed when the rules of the request have run: an answer may take hours.
+    /// Whether the guard is still needed after the request rules have run. A response may take hours.
     pub(crate) fn is_needed(txn: &Transaction, back: &ProxyState) -> bool {
         let (front, back) = (&txn.front.config, &back.config);
         let mut rules =
@@ -52,12 +53,12 @@ impl Claim {
     }
 }
 
-/// Whether requests can come to a function that may wait.
+/// Whether requests can reach a Lua function that may wait.
 fn may_wait(scripts: &Scripts) -> bool {
     scripts.functions().iter().any(|it| matches!(it.kind, Kind::Action | Kind::Service))
 }
 
-/// Is closed when requests go by the configuration of the tasks.
+/// A channel that is closed when the tasks' configuration becomes active.
 type Held = watch::Receiver<()>;
 
 /// What the threads of tasks share. An extension of the process.
@@ -76,7 +77,7 @@ impl Tasks {
         all.push(Arc::downgrade(scripts));
     }
 
-    /// Whether they were among them.
+    /// Unmarks the scripts, and returns whether they were marked as ended.
     fn take_ended(&self, scripts: &Arc<Scripts>) -> bool {
         let mut all = lock(&self.ended);
         let place = all.iter().position(|it| it.as_ptr() == Arc::as_ptr(scripts));
@@ -84,11 +85,11 @@ impl Tasks {
     }
 }
 
-/// Begins the tasks of a configuration, and returns when each has come to its first wait. Requests count on what they
-/// set until then, and on the orders of `core.register_init`, which are tasks too.
+/// Starts the tasks of a configuration, and returns when each has reached its first wait. Requests rely on what they
+/// set until then, and on the commands of `core.register_init`, which run as tasks too.
 ///
-/// They connect nowhere until the result is dropped: one that calls a frontend of ours must not meet the former
-/// configuration.
+/// The tasks open no connection until the result is dropped: a task that calls one of our frontends must not reach the
+/// previous configuration.
 pub fn begin(world: &Arc<World>) -> watch::Sender<()> {
     let (hold, held) = watch::channel(());
     let (waiter, begun) = channel();
@@ -97,18 +98,19 @@ pub fn begin(world: &Arc<World>) -> watch::Sender<()> {
     hold
 }
 
-/// A request has registered a task. If it is from before a reload, nobody may be there to run that.
+/// Called when a request has registered a task. If the request predates a reload, the task thread may need a restart.
 pub(super) fn resume(world: &World) {
     let scripts = world.config.global.scripts.as_ref();
     if scripts.is_some_and(|scripts| world.process.extension::<Tasks>().take_ended(scripts)) {
-        // The request's own: a later one with these scripts, made by an order, may be gone.
+        // Use the request's generation: a later one with these scripts, created by a command, may be gone.
         let (hold, held) = watch::channel(());
         drop(hold);
         start(&Arc::new(world.clone()), None, held);
     }
 }
 
-/// With a `waiter` the tasks that wait are those of the files. It is dropped when they have begun.
+/// Starts the task thread. With a `waiter`, the pending tasks are those registered at load time, and it is dropped when
+/// they have started.
 fn start(world: &Arc<World>, waiter: Option<Sender<()>>, held: Held) {
     let Some(scripts) = world.config.global.scripts.clone() else { return };
     let world = Arc::clone(world);
@@ -121,7 +123,7 @@ fn start(world: &Arc<World>, waiter: Option<Sender<()>>, held: Held) {
                     () = socket::end_forgotten(&scripts) => {}
                 }
             });
-            // The tasks end with it, and then their sockets.
+            // Dropping the runtime ends the tasks; the collection then closes their sockets.
             drop(runtime);
             scripts.collect();
         }
@@ -132,7 +134,7 @@ fn start(world: &Arc<World>, waiter: Option<Sender<()>>, held: Held) {
     }
 }
 
-/// Runs tasks until other scripts are in force, and no request can be waiting for these.
+/// Runs tasks until other scripts are active, and no request can be waiting for these.
 async fn tasks(
     mut world: Arc<World>,
     scripts: &Arc<Scripts>,
@@ -143,7 +145,7 @@ async fn tasks(
     let (mut of_files, mut later) = (JoinSet::new(), JoinSet::new());
     if let Some(waiter) = waiter {
         spawn(&world, scripts, &held, &mut of_files);
-        // They run in this order.
+        // Tasks run in the order in which they were spawned, so this one runs last.
         of_files.spawn_local(async move { drop(waiter) });
     }
     let mut replaced: Option<Instant> = None;
@@ -171,7 +173,7 @@ async fn tasks(
     let _ = timeout(GRACE, later.join_all()).await;
 }
 
-/// Adds the tasks that wait to those that run.
+/// Spawns the pending tasks.
 fn spawn(world: &Arc<World>, scripts: &Scripts, held: &Held, running: &mut JoinSet<()>) {
     while running.try_join_next().is_some() {}
     for run in scripts.tasks() {

@@ -1,4 +1,4 @@
-//! What scripts wait for: time, sockets, answers of other servers.
+//! What scripts wait for: timers, sockets and HTTP responses.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -17,11 +17,11 @@ use tokio::time::{Instant, sleep_until};
 use super::client;
 use super::socket::{self, Opened, Used};
 
-/// How long a connection may take to be made, unless the script says so.
+/// The connect timeout, unless the script sets one.
 pub(super) const CONNECT: Duration = Duration::from_secs(5);
-/// The longest pause before another try to connect.
+/// The longest pause before a connection is retried.
 pub(super) const PAUSE: Duration = Duration::from_secs(1);
-/// The most that a script reads at once.
+/// The most bytes that a script reads at once.
 pub(super) const LARGEST: usize = 64 << 20;
 
 /// What one run of a script waits for.
@@ -32,7 +32,7 @@ pub(super) struct Waits {
 }
 
 impl Waits {
-    /// Hears of each step of the run, to tell an end that the script has chosen from any other.
+    /// Observes each step of the run, to distinguish a normal end from an abort or a failure.
     pub(super) fn follow(&mut self, step: Step) -> Step {
         let is_end = match &step {
             Step::Done(_) => true,
@@ -45,7 +45,7 @@ impl Waits {
         step
     }
 
-    /// Waits, and says what came of it.
+    /// Performs the operation that the script waits for, and returns its results.
     pub(super) async fn answer(&mut self, what: &str, args: &[Datum]) -> Vec<Datum> {
         let int = |at: usize| args.get(at).and_then(Datum::int);
         match what {
@@ -62,7 +62,7 @@ impl Waits {
                 let secured = args.get(2).is_some_and(Datum::is_true);
                 let address = args.first().and_then(Datum::text).unwrap_or_default();
                 let address = String::from_utf8_lossy(&address).into_owned();
-                // 0 means that the address is complete. What is no port leads nowhere.
+                // 0 means that the address is complete. An invalid port makes the connection fail.
                 let port = args
                     .get(1)
                     .filter(|it| **it != Datum::Nil && it.int() != Some(0))
@@ -91,10 +91,10 @@ impl Waits {
     }
 }
 
-/// As long as a script may wait that has set no time-out: a day.
+/// The timeout for a script that has set none: one day.
 pub(super) const FOREVER: Duration = Duration::from_secs(86_400);
 
-/// Does something within so many milliseconds; what went wrong is said in HAProxy's words.
+/// Awaits `what` for `time` milliseconds at most. Errors have HAProxy's texts.
 pub(super) async fn within<T>(
     time: Option<i64>,
     usual: Duration,
@@ -108,7 +108,8 @@ pub(super) async fn within<T>(
     }
 }
 
-/// Connects the socket of a script; each try has this time. As in HAProxy, nobody waits for a unix socket or a route.
+/// Connects a script's socket; `limit` is the timeout per attempt. As in HAProxy, there is no retry for a unix socket
+/// or an unreachable network.
 async fn reach(
     address: &str,
     port: Option<u16>,
@@ -135,15 +136,15 @@ async fn reach(
     }
 }
 
-/// Connects to an address in HAProxy's words: `192.0.2.1`, `192.0.2.1:80`, `unix@/path`, `/path`. `tls`: how it is
-/// spoken, and the name of the server.
+/// Connects to an address in HAProxy's syntax: `192.0.2.1`, `192.0.2.1:80`, `unix@/path`, `/path`. `tls` has the TLS
+/// settings and the server name.
 pub(super) async fn connect(
     address: &str,
     port: Option<u16>,
     tls: Option<(&Arc<tls::Connector>, Option<&str>)>,
 ) -> io::Result<Stream> {
     let socket = match unix_path(address) {
-        // A script that names a port means a host, which its client may have chosen.
+        // With a port the script expects a host name, which the client may have chosen.
         Some(_) if port.is_some() => return Err(io::ErrorKind::InvalidInput.into()),
         Some(path) => Socket::connect_unix(path).await?,
         None => {
@@ -191,8 +192,8 @@ fn host_and_port(address: &str, port: Option<u16>) -> Option<(&str, u16)> {
     Some((plain_host(host)?, port.parse().ok()?))
 }
 
-/// A name, or an address without its brackets. `None` for `0x7f.1`, `2130706433` and `::1%1`: the system would make an
-/// address of them that rules and scripts have not seen.
+/// A name, or an address without its brackets. `None` for `0x7f.1`, `2130706433` and `::1%1`: the system resolver would
+/// turn them into addresses that rules and scripts have not seen.
 pub(super) fn plain_host(host: &str) -> Option<&str> {
     let bare = host.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(host);
     if bare.parse::<IpAddr>().is_ok() {
@@ -205,7 +206,7 @@ pub(super) fn plain_host(host: &str) -> Option<&str> {
     (!host.contains(['[', ']', ':']) && !host.split('.').all(is_number)).then_some(host)
 }
 
-/// As HAProxy: who opens a socket does not ask who the other side is.
+/// The TLS connector for sockets. As in HAProxy, it does not verify the server.
 fn client_tls() -> io::Result<&'static Arc<tls::Connector>> {
     static TLS: OnceLock<Result<Arc<tls::Connector>, String>> = OnceLock::new();
     let made = TLS.get_or_init(|| {

@@ -17,14 +17,14 @@ use sample::{Value, put_number};
 
 use crate::pool::connection::Agreed;
 
-/// The flag of a payload's last part.
+/// The flag of a payload's last fragment.
 const FINAL: u32 = 1;
-/// What stands before a payload at most, the length aside.
+/// The most bytes before a payload, not counting the length.
 pub(super) const HEAD: usize = 1 + 4 + 10 + 10;
-/// No agent may take less.
+/// The smallest `max-frame-size` that an agent may announce.
 pub(super) const SMALLEST: usize = 256;
 
-/// Why a conversation ends, as the protocol numbers it.
+/// A status code of a DISCONNECT frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Status(pub u32);
 
@@ -33,11 +33,11 @@ impl Status {
     pub(super) const NORMAL: Self = Self(0);
     /// The connection broke.
     pub(super) const IO: Self = Self(1);
-    /// Nothing came in time.
+    /// A timeout has expired.
     pub(super) const TIMEOUT: Self = Self(2);
     /// A frame is larger than agreed.
     pub(super) const TOO_BIG: Self = Self(3);
-    /// It is no frame.
+    /// A frame is invalid.
     pub(super) const INVALID: Self = Self(4);
     const NO_VERSION: Self = Self(5);
     const NO_SIZE: Self = Self(6);
@@ -46,32 +46,32 @@ impl Status {
     const FRAGMENTED: Self = Self(10);
 }
 
-/// What an agent wants to have done.
+/// An agent's action: sets or unsets a variable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Action {
     /// The variable's scope.
     pub scope: Scope,
     /// Its name, without a prefix.
     pub name: String,
-    /// Its new value; `None`: it has none any more.
+    /// The new value. `None` unsets the variable.
     pub value: Option<Value<'static>>,
 }
 
 /// A frame of an agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Frame {
-    /// The answer to our hello.
+    /// The response to our HELLO.
     Hello(Agreed),
-    /// It ends the conversation.
+    /// The agent closes the connection.
     Disconnect(Status),
-    /// The answer to a notification.
+    /// The response to a NOTIFY.
     Ack {
-        /// The numbers of the notification.
+        /// The stream and frame IDs of the NOTIFY.
         of: (u64, u64),
-        /// What is to be done.
+        /// The actions to apply.
         actions: Vec<Action>,
     },
-    /// One that nobody knows: it is passed over.
+    /// An unknown frame type, which is ignored.
     Other,
 }
 
@@ -107,7 +107,7 @@ fn put_value(value: Option<&Value<'_>>, out: &mut Vec<u8>) {
     }
 }
 
-/// Writes a frame that is whole, or a part of one.
+/// Writes a complete frame or a fragment.
 fn put_frame(kind: u8, flags: u32, of: (u64, u64), payload: &[u8], out: &mut Vec<u8>) {
     let start = out.len();
     out.extend_from_slice(&[0; 4]);
@@ -120,7 +120,7 @@ fn put_frame(kind: u8, flags: u32, of: (u64, u64), payload: &[u8], out: &mut Vec
     out[start..start + 4].copy_from_slice(&length.to_be_bytes());
 }
 
-/// Our first frame. `engine`: a name that no other engine has. `pipelines`: we may send more before we have the answer.
+/// Builds our HELLO frame. `engine` is the unique engine ID; `pipelines` offers pipelining.
 pub(super) fn hello(largest: usize, engine: &str, pipelines: bool) -> Vec<u8> {
     let size = Value::Int(largest as i64);
     let text = |text: &'static str| Value::Text(text.as_bytes().into());
@@ -135,7 +135,7 @@ pub(super) fn hello(largest: usize, engine: &str, pipelines: bool) -> Vec<u8> {
         let at = payload.len();
         put_value(Some(&value), &mut payload);
         if let Value::Int(_) = value {
-            // Agents look for 32 bits without a sign.
+            // Agents expect the type UINT32.
             payload[at] = 3;
         }
     }
@@ -144,7 +144,7 @@ pub(super) fn hello(largest: usize, engine: &str, pipelines: bool) -> Vec<u8> {
     out
 }
 
-/// Our last frame.
+/// Builds our DISCONNECT frame.
 pub(super) fn disconnect(status: Status) -> Vec<u8> {
     let mut payload = Vec::new();
     put_text(b"status-code", &mut payload);
@@ -171,17 +171,18 @@ pub(super) fn message<'v>(
     }
 }
 
-/// The ids of stream and frame, from the number of a request and that of a question on its connection. They wrap around:
-/// agents keep them in 32 bits, perhaps with a sign, and would answer larger ones under other ids. Stream 0 is for hellos.
+/// The stream and frame IDs, from the number of a request and the sequence number of a query on its connection. They
+/// wrap around: agents store them in 32 bits, perhaps signed, and would acknowledge larger ones under other IDs. Stream
+/// 0 is for HELLO.
 pub(super) fn ids(request: u64, question: u64) -> (u64, u64) {
     const LARGEST: u64 = 0x7fff_ffff;
     (request % LARGEST + 1, question % LARGEST)
 }
 
-/// A notification, in parts if the agent takes them.
+/// Builds a NOTIFY, in fragments if necessary and if the agent supports them.
 ///
 /// # Errors
-/// It is too large for this agent.
+/// The payload is too large for this agent.
 pub(super) fn notify(of: (u64, u64), payload: &[u8], agreed: Agreed) -> Result<Vec<u8>, Status> {
     let room = agreed.largest.saturating_sub(HEAD).max(1);
     if payload.len() > room && !agreed.fragments {
@@ -197,10 +198,10 @@ pub(super) fn notify(of: (u64, u64), payload: &[u8], agreed: Agreed) -> Result<V
     Ok(out)
 }
 
-/// Reads the first frame of the input, and says how long it is. `None`: it has not come yet.
+/// Parses the first frame of the input, and returns it with its length. `None`: it is incomplete.
 ///
 /// # Errors
-/// It cannot be read, or is larger than `largest`.
+/// The frame is invalid, or larger than `largest`.
 pub(super) fn read(input: &[u8], largest: usize) -> Result<Option<(Frame, usize)>, Status> {
     let Some((length, rest)) = input.split_first_chunk::<4>() else { return Ok(None) };
     let length = u32::from_be_bytes(*length) as usize;
@@ -212,7 +213,7 @@ pub(super) fn read(input: &[u8], largest: usize) -> Result<Option<(Frame, usize)
     Ok(Some((frame, 4 + length)))
 }
 
-/// The frames that an agent has sent, in words. What is wrong with the next one comes last.
+/// Describes the frames that an agent has sent. The error of the first invalid frame comes last.
 pub fn frames(mut input: &[u8]) -> Vec<String> {
     let mut all = Vec::new();
     loop {
@@ -264,12 +265,12 @@ impl<'a> Reader<'a> {
         self.take(length)
     }
 
-    /// A value; `Some(None)` is none.
+    /// Reads a value. `Some(None)` is NULL.
     fn value(&mut self) -> Option<Option<Value<'a>>> {
         let head = self.byte()?;
         Some(Some(match head & 0x0f {
             1 => Value::Bool(head & 0x10 != 0),
-            // Whatever width and sign they are said to have.
+            // Ignore the declared width and signedness.
             2..=5 => Value::Int(self.number()? as i64),
             6 => Value::Address(Ipv4Addr::from(*self.take(4)?.first_chunk()?).into()),
             7 => Value::Address(Ipv6Addr::from(*self.take(16)?.first_chunk()?).into()),
@@ -280,7 +281,7 @@ impl<'a> Reader<'a> {
         }))
     }
 
-    /// `None`: it ends too early.
+    /// Parses the frame. `None`: it is truncated.
     fn frame(mut self) -> Option<Result<Frame, Status>> {
         let kind = self.byte()?;
         if !matches!(kind, 101..=103) {
@@ -422,7 +423,7 @@ mod tests {
         }
     }
 
-    /// A frame of an agent.
+    /// Encodes a frame as an agent would, and parses it.
     fn told(kind: u8, payload: &[u8]) -> Result<Option<(Frame, usize)>, Status> {
         let mut out = Vec::new();
         put_frame(kind, FINAL, (300, 2), payload, &mut out);

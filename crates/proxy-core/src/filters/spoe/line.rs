@@ -1,7 +1,8 @@
-//! Connections to agents that take several questions at a time (`option pipelining`). Each belongs to a thread, whose
-//! sessions share it; answers may come in any order.
+//! Connections to agents that accept several queries at a time (`option pipelining`). Each belongs to a thread, whose
+//! sessions share it; ACKs may arrive in any order.
 //!
-//! As in HAProxy another connection is made only when more questions wait than were answered in the last second.
+//! As in HAProxy, another connection is opened only when more queries are waiting than were acknowledged in the last
+//! second.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -23,18 +24,19 @@ use crate::state::sessions::Timer;
 use crate::state::slot::Slot;
 
 thread_local! {
-    /// Those of this thread that take more questions.
+    /// This thread's pipelined connections.
     static LINES: RefCell<Vec<Rc<Line>>> = const { RefCell::new(Vec::new()) };
 }
 
 type Answer = Result<Vec<Action>, Status>;
 
-/// A connection to an agent.
+/// A pipelined connection to an agent.
 #[derive(Debug)]
 pub(super) struct Line {
     engine: Arc<EngineState>,
     agreed: Agreed,
-    /// What it takes at the agent's server, and what was said to that until it began.
+    /// The connection's slot at the agent's server. `emptied` is how often that server's idle pool had been emptied at
+    /// the start.
     slot: Slot,
     emptied: u32,
     began: Millis,
@@ -46,22 +48,22 @@ pub(super) struct Line {
 struct State {
     /// What is to be sent.
     out: Vec<u8>,
-    /// The number of the next question.
+    /// The sequence number of the next query.
     next: u64,
-    /// Who waits for which answer. Who has given up is here until the answer comes, or the agent would get ever
-    /// more of what it does not answer.
+    /// The waiter for each ACK. A cancelled query stays here until its ACK arrives, or a stalled agent would get ever
+    /// more queries.
     waiting: HashMap<(u64, u64), oneshot::Sender<Answer>>,
-    /// When the agent said something last.
+    /// When data was last received from the agent.
     heard: Millis,
-    /// It takes no more questions.
+    /// The connection accepts no more queries.
     over: bool,
-    /// See [`Line::make_way`].
+    /// See [`Pipeline::yield_slot`].
     makes_way: bool,
-    /// Whom to wake when there is something to send.
+    /// Wakes the connection's task when there is something to send.
     waker: Option<Waker>,
 }
 
-/// A question that is asked: nobody waits for its answer once this is dropped.
+/// A query in progress. Dropping it cancels the wait for its ACK.
 struct Asking<'a> {
     line: &'a Line,
     since: Millis,
@@ -73,7 +75,7 @@ impl Drop for Asking<'_> {
         if self.answered {
             return;
         }
-        // An agent that says nothing at all may never do so again.
+        // An agent that has sent nothing since the query may be hung.
         if self.line.state.borrow().heard <= self.since {
             self.line.end();
         } else {
@@ -82,8 +84,8 @@ impl Drop for Asking<'_> {
     }
 }
 
-/// Ends the connections of this thread whose engines the configuration in force does not have. They hold slots at their
-/// servers, which its own engines would wait for.
+/// Closes this thread's connections whose engines are not in the active generation. They hold server slots for which
+/// the active engines would wait.
 pub fn end_former(world: &World) {
     LINES.with_borrow(|lines| {
         let engines = || world.proxies.iter().flat_map(|proxy| super::engines(proxy));
@@ -93,7 +95,7 @@ pub fn end_former(world: &World) {
 }
 
 impl Line {
-    /// Takes a connection over.
+    /// Takes over a connection, and spawns its task.
     pub(super) fn begin(engine: &Arc<EngineState>, link: Held, slot: Slot) -> Rc<Self> {
         let emptied = slot.server().idle.emptied();
         let (engine, agreed) = (Arc::clone(engine), link.agreed);
@@ -106,7 +108,8 @@ impl Line {
         line
     }
 
-    /// The connection of this thread that has the fewest questions, if it takes one more. None that began before `since`.
+    /// This thread's connection with the fewest queries, if it has room for another. Ignores those that started before
+    /// `since`.
     pub(super) fn find(engine: &Arc<EngineState>, since: Option<Millis>) -> Option<Rc<Self>> {
         LINES.with_borrow(|lines| {
             let own =
@@ -121,15 +124,15 @@ impl Line {
         self.may_stay() && !state.over && state.waiting.len() < self.engine.config.most_waiting
     }
 
-    /// Its server has not been told to close its connections.
+    /// Whether the server's idle pool has not been emptied since the connection started.
     fn may_stay(&self) -> bool {
         self.slot.server().idle.emptied() == self.emptied
     }
 
-    /// Asks a question about the request with this number.
+    /// Sends a query for the request with this number, and waits for the ACK.
     ///
     /// # Errors
-    /// It is too large, or the connection has ended.
+    /// The payload is too large, or the connection has ended.
     pub(super) async fn ask(&self, request: u64, payload: &[u8]) -> Result<Vec<Action>, Code> {
         let (sender, answer) = oneshot::channel();
         {
@@ -147,10 +150,11 @@ impl Line {
         answer.map_err(Code::from)
     }
 
-    /// Gives up its slot if no other is free: another thread or engine may have no connection at all, such as that of the
-    /// other side of a reload. After the last answer its connection waits for whoever gets the slot.
+    /// Gives up the slot if no other is free: another thread or engine, such as one on the other side of a reload, may
+    /// have no connection at all. After the last ACK, the connection goes to the idle pool for the next holder of the
+    /// slot.
     ///
-    /// New questions have to wait for that answer. So a busy connection goes on until somebody needs its slot.
+    /// New queries have to wait for that ACK, so a busy connection continues until its slot is needed.
     pub(super) fn make_way(&self) {
         let is_idle = || self.state.borrow().waiting.values().all(oneshot::Sender::is_closed);
         if self.slot.is_last() && (is_idle() || self.claim.has_rival()) {
@@ -159,21 +163,21 @@ impl Line {
         }
     }
 
-    /// Takes no more questions, and closes the connection when nobody waits any more.
+    /// Stops accepting queries, and closes the connection when no query is waiting.
     fn end(&self) {
         let mut state = self.state.borrow_mut();
         state.over = true;
         state.waker.take().inspect(Waker::wake_by_ref);
     }
 
-    /// Moves questions and answers, until the connection is over.
+    /// Sends queries and receives ACKs until the connection ends.
     async fn carry(self: Rc<Self>, mut link: Held) {
         let (mut timer, mut sent) = (Timer::default(), 0);
         let usual = self.slot.server().config.pool_purge.as_millis() as Millis;
         let patience = link.patience.unwrap_or(usual);
         let mut used = clock::now();
         let status = loop {
-            // It is looked at each second: nobody may need it any more.
+            // Check every second whether the connection is still needed.
             let look = clock::now() + 1000;
             let moved = poll_fn(|context| {
                 if let Poll::Ready(status) = self.poll(context, &mut link.side, &mut sent) {
@@ -210,7 +214,7 @@ impl Line {
         for waiter in waiting.into_values() {
             let _ = waiter.send(Err(status));
         }
-        // It may have gone already.
+        // The agent may have closed already.
         let farewell = frame::disconnect(status);
         let parting = link.side.stream.send(&farewell);
         let _ = timer.within(clock::now() + 1000, parting).await;
@@ -241,7 +245,7 @@ impl Line {
                     match frame {
                         Frame::Ack { of, actions } => {
                             if let Some(waiter) = state.waiting.remove(&of) {
-                                // Who has given up does not need it.
+                                // The query may have been cancelled.
                                 let _ = waiter.send(Ok(actions));
                             }
                         }

@@ -1,5 +1,5 @@
-//! Which connection a question gets. Where none is free a new one is made, but the question takes any other that becomes
-//! free before: an agent may hang, or say no hello while each of its few workers has a connection.
+//! Gets a connection for a query. If none is free, a new one is opened, but the query takes any other that becomes free
+//! first: an agent may hang, or withhold its HELLO while each of its few workers has a connection.
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -26,19 +26,19 @@ use crate::txn::Transaction;
 use crate::upstream::connect;
 use crate::upstream::spec::header_without_client;
 
-/// A question without a connection looks again after the first time, then ever more rarely up to the second.
+/// The first and the longest pause between a query's checks for a connection.
 const PAUSES: [Millis; 2] = [2, 128];
-/// When one question has reached no agent, all that wait take its word for so long.
+/// When one query has reached no agent, all waiting queries pause for this long.
 const BETWEEN_TRIES: Millis = 20;
-/// So many connections that no question waits for are made at a time.
+/// The most connection attempts that continue at a time without a waiting query.
 pub(super) const SPARES: usize = 16;
-/// Each is given up after this time, also without `timeout hello`.
+/// The timeout of such an attempt, even without `timeout hello`.
 const SPARE_PATIENCE: Duration = Duration::from_secs(5);
 
-/// Those of all threads. Questions and lines keep them alive.
+/// The claims of all threads. Queries and pipelines keep them alive.
 static CLAIMS: Mutex<Vec<Weak<Claim>>> = Mutex::new(Vec::new());
 
-/// What an engine wants or has of its agents in one thread.
+/// Records that an engine, in one thread, waits for or holds a connection to its agents.
 #[derive(Debug)]
 pub(super) struct Claim {
     engine: Arc<EngineState>,
@@ -46,17 +46,17 @@ pub(super) struct Claim {
     stage: Stage,
 }
 
-/// See [`Claim`]. An engine can be at both.
+/// The state of a [`Claim`]. An engine can have a claim in each state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// A question waits for a connection.
+    /// A query waits for a connection.
     Seeks,
-    /// A [`Line`] has a slot.
+    /// A [`Pipeline`] holds a slot.
     Holds,
 }
 
 impl Claim {
-    /// That of this thread.
+    /// This thread's claim for the engine and state, created if necessary.
     pub(super) fn of(engine: &Arc<EngineState>, stage: Stage) -> Arc<Self> {
         let new = Self { engine: Arc::clone(engine), thread: here(), stage };
         let mut all = lock(&CLAIMS);
@@ -68,15 +68,15 @@ impl Claim {
         })
     }
 
-    /// The one of the same engine and thread at this stage.
+    /// The claim of the same engine and thread in this state.
     fn find(&self, all: &[Weak<Self>], stage: Stage) -> Option<Arc<Self>> {
         all.iter().filter_map(Weak::upgrade).find(|it| {
             Arc::ptr_eq(&it.engine, &self.engine) && it.thread == self.thread && it.stage == stage
         })
     }
 
-    /// Whether a thread or an engine waits for the same agents and has no line. One that is making way still counts
-    /// as a line, or two threads would end each other's for ever.
+    /// Whether a thread or an engine waits for the same agents and has no pipeline. A pipeline that is yielding its
+    /// slot still counts, or two threads would close each other's forever.
     pub(super) fn has_rival(&self) -> bool {
         let all = lock(&CLAIMS);
         all.iter().filter_map(Weak::upgrade).any(|it| {
@@ -87,26 +87,26 @@ impl Claim {
     }
 }
 
-/// A connection to an agent that has said hello.
+/// A connection to an agent that has completed the HELLO handshake.
 pub(super) enum Way {
-    /// One that other questions have had, or still have.
+    /// A pipelined connection, shared with other queries.
     Shared(Rc<Line>),
-    /// One that nobody else has now.
+    /// A connection that no other query uses now.
     Own(Held, Slot),
 }
 
-/// A question that needs a connection.
+/// A query's search for a connection.
 pub(super) struct Search<'a> {
     pub(super) txn: &'a Transaction,
     pub(super) engine: &'a Arc<EngineState>,
     /// The backend of the agents.
     pub(super) back: &'a Arc<ProxyState>,
-    /// It takes only a new connection, or shares one that began since then: those may hold all slots.
+    /// If set, only a new connection is used, or a pipeline that started since then: such pipelines may hold all slots.
     pub(super) since: Option<Millis>,
 }
 
 impl Search<'_> {
-    /// The first connection that can be had.
+    /// Returns the first connection that becomes available.
     ///
     /// # Errors
     /// All agents are down and no connection is left, or none can be reached in time.
@@ -127,7 +127,7 @@ impl Search<'_> {
         }
     }
 
-    /// One more for an agent that takes several questions at a time. Nobody waits until it is made.
+    /// Gets an additional connection to a pipelining agent. A new one is opened in the background.
     async fn another(&self) -> Option<Way> {
         let call = self.call(&SelectionCriteria::default(), AT_ONCE).await?;
         if let Some(link) = call.waiting() {
@@ -139,8 +139,8 @@ impl Search<'_> {
         None
     }
 
-    /// One to the agent that the backend chooses, or to the next one if that cannot be reached. If none can, they are
-    /// tried again: they may be restarting.
+    /// Connects to the agent that the backend selects, or to another if that is unreachable. If all are, they are
+    /// retried: they may be restarting.
     async fn chosen(&self) -> Result<Way, Code> {
         let (mut wish, mut missed, mut pause) =
             (SelectionCriteria::default(), Vec::new(), PAUSES[0]);
@@ -151,7 +151,7 @@ impl Search<'_> {
                 if gives_up {
                     return Err(broken);
                 }
-                // All are down, but this engine may have connections left. One that has a question now is free soon.
+                // All agents are down, but this engine may have connections left. A busy one will be free soon.
                 let is_busy = || self.engine.alone.load(Ordering::Relaxed) > 0;
                 let was_busy = is_busy();
                 if let Some(way) = self.unused().await {
@@ -173,7 +173,7 @@ impl Search<'_> {
                     missed.push(place);
                     wish.server = fastrand::choice(self.agents(|it| !missed.contains(&it)));
                 }
-                // When the same one is missed again, there is no other.
+                // If the same agent fails again, there is no other.
                 Err(code)
                     if gives_up && (is_unix || code == broken || clock::now() >= deadline) =>
                 {
@@ -192,8 +192,8 @@ impl Search<'_> {
         }
     }
 
-    /// Until when agents that cannot be reached are tried. `timeout processing` ends the whole question; without
-    /// it they get a second for each of `retries`. An engine that gives up always counts those, as for other servers.
+    /// Until when unreachable agents are retried. `timeout processing` ends the whole query; without it, they get one
+    /// second for each of `retries`. An engine with `gives_up` always counts retries, as for other servers.
     fn deadline(&self) -> Millis {
         let (engine, back) = (&self.engine.config, &self.back.config);
         if engine.timeouts[2].is_some() && !engine.gives_up {
@@ -203,11 +203,11 @@ impl Search<'_> {
         clock::now() + pause * Millis::from(back.retries)
     }
 
-    /// Waits until one to any agent is free.
+    /// Waits until a connection to any agent is free.
     async fn freed(&self) -> Way {
         let _claim = Claim::of(self.engine, Stage::Seeks);
         let (mut timer, mut pause) = (Timer::default(), PAUSES[0]);
-        // Most new connections are made by then.
+        // Most new connections are established by then.
         timer.until(clock::now() + pause).await;
         loop {
             if let Some(line) = Line::find(self.engine, self.since) {
@@ -221,8 +221,8 @@ impl Search<'_> {
         }
     }
 
-    /// One that waits at any agent that gets questions. If all are down, at any of those: checks also fail because each
-    /// worker of an agent has a connection.
+    /// Takes an idle connection to any agent that is in use. If all are down, any agent will do: health checks also
+    /// fail when each worker of an agent has a connection.
     async fn unused(&self) -> Option<Way> {
         if self.since.is_some() {
             return None;
@@ -247,7 +247,7 @@ impl Search<'_> {
         None
     }
 
-    /// The places of the wanted ones among the agents that get questions now.
+    /// The indexes of the agents that are in use and match `is_wanted`.
     fn agents(&self, is_wanted: impl Fn(usize) -> bool) -> Vec<usize> {
         lock(&self.back.pool).in_use().iter().copied().filter(|place| is_wanted(*place)).collect()
     }
@@ -259,15 +259,15 @@ impl Search<'_> {
             .await
             .ok()?;
         let mut spec = ConnectSpec::new(txn, back, Some(slot.server())).ok()?;
-        // Rules set it for the server of the request.
+        // A timeout set by rules is for the request's server.
         spec.timeout = None;
-        // The request is one of HTTP, but the question is not, whatever `alpn` says.
+        // The request is HTTP, but the query is not, whatever `alpn` says.
         spec.protocol = Protocol::Plain;
         if let Some(protocol) = &slot.server().config.send_proxy {
             spec.header = header_without_client(protocol);
         }
         let largest = largest_frame(&txn.world, &engine.config);
-        // Said at the beginning of each connection: so nobody gets one that belongs to another engine.
+        // The HELLO is part of the spec, so that an engine never reuses another engine's connection.
         spec.hello = Some(frame::hello(largest, &engine.id, engine.config.pipelines));
         let (world, back, engine) = (Arc::clone(&txn.world), Arc::clone(back), Arc::clone(engine));
         Some(Call { world, back, engine, slot, spec })
@@ -280,13 +280,13 @@ async fn back_off(pause: &mut Millis) {
     *pause = PAUSES[1].min(2 * *pause);
 }
 
-/// The largest frame that we take.
+/// The largest frame that we accept.
 fn largest_frame(world: &World, engine: &Engine) -> usize {
     let most = world.config.global.tune.buffer.saturating_sub(4).max(frame::SMALLEST);
     engine.largest_frame.unwrap_or(most).min(most)
 }
 
-/// What it takes to make a connection to an agent.
+/// A slot at an agent, and all that is needed to connect to it.
 struct Call {
     world: Arc<World>,
     back: Arc<ProxyState>,
@@ -296,7 +296,8 @@ struct Call {
 }
 
 impl Call {
-    /// A connection that waits, or a new one. One that may not be used is closed: that frees a worker of the agent.
+    /// Returns an idle connection or a new one. An idle one that may not be reused is closed, which frees a worker of
+    /// the agent.
     async fn reach(self, may_reuse: bool) -> Result<Way, Code> {
         match self.waiting().filter(|_| may_reuse) {
             Some(link) => Ok(Way::Own(link, self.slot)),
@@ -305,15 +306,16 @@ impl Call {
         }
     }
 
-    /// Also one of another thread: it holds no slot, so a new one beside it might be beyond the agent's `maxconn`.
+    /// Takes an idle connection, even another thread's: that holds no slot, so a new one beside it might exceed the
+    /// agent's `maxconn`.
     fn waiting(&self) -> Option<Held> {
         let mut link = self.slot.server().idle.take(&self.spec, 0, Some(0))?;
         link.reused = true;
         Some(link)
     }
 
-    /// Makes a connection. If nobody waits for it any more, it is for a later question: `timeout processing` may be
-    /// enough for an answer, but not for connection, hello and answer.
+    /// Connects in a separate task. If the query is cancelled, the connection is kept for a later one:
+    /// `timeout processing` may be enough for an ACK, but not for connect, HELLO and ACK.
     fn begin(self) -> oneshot::Receiver<Result<Way, Code>> {
         let (mut question, way) = oneshot::channel();
         tokio::task::spawn_local(async move {

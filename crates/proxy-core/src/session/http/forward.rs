@@ -1,4 +1,4 @@
-//! A request on its way to a server and the response on its way back, both at the same time.
+//! Forwards a request to a server and its response to the client, both at the same time.
 
 use std::sync::Arc;
 
@@ -30,21 +30,21 @@ fn is_grpc(response: &Head) -> bool {
     response.get(b"content-type").is_some_and(|kind| kind.starts_with(b"application/grpc"))
 }
 
-/// A rule has taken `Transfer-Encoding` out of an answer in chunks, for clients that cannot read them.
+/// Whether a rule has removed `Transfer-Encoding` from a chunked response, for clients that cannot read chunks.
 fn refuses_chunks(txn: &Transaction) -> bool {
     !txn.response.has(b"transfer-encoding")
         && !filter::are_active(txn)
         && txn.world.config.global.written_for.is_at_least(3, 0)
 }
 
-/// Whether `timeout tunnel` counts for an answer that ends only with its connection, as streams of events may.
+/// Whether `timeout tunnel` applies to a response that ends only with its connection, as an event stream may.
 fn is_timed_as_tunnel(txn: &Transaction, back: &ProxyState) -> bool {
     !txn.world.config.global.written_for.is_at_least(3, 0)
         || txn.front.config.compresses_or_caches()
         || back.config.compresses_or_caches()
 }
 
-/// What is known of a response as the server sent it, before rules change it.
+/// Properties of a response as the server sent it, before rules change it.
 struct Original {
     /// The compression that the client accepts, if this response may get it.
     coding: Option<Algorithm>,
@@ -52,7 +52,7 @@ struct Original {
     size: u64,
     /// It has `Transfer-Encoding: chunked`.
     declares_chunks: bool,
-    /// Its connection can take another request, as far as the configuration and both heads say.
+    /// The configuration and both heads allow reusing the server connection.
     keeps_server: bool,
 }
 
@@ -71,11 +71,11 @@ struct Plan {
 }
 
 impl Session {
-    /// Gets the response to a routed request, from a server or from the proxy itself, and forwards both bodies. The backend's
-    /// `session` ends with the response, and the `claim` on Lua tasks with the response's rules.
+    /// Gets the response to a routed request, from a server or from the proxy itself, and forwards both bodies. The
+    /// backend's `session` ends with the response, and the `claim` on Lua tasks with the response's rules.
     ///
     /// # Errors
-    /// The client gets a response of our own, or none.
+    /// The client gets a local response, or none.
     pub(super) async fn forward(
         &mut self,
         back: &Arc<ProxyState>,
@@ -133,14 +133,14 @@ impl Session {
             let timeout = self.txn.client_timeout();
             rest.keep_alive = Box::pin(up.skip(&mut self.client, &mut self.timer, timeout)).await;
             rest.unread = !rest.keep_alive;
-            // The upload has had its time.
+            // The upload has already had its timeout.
             rest.is_upload = false;
         }
         Ok(())
     }
 
-    /// Whether the server's connection may stay open, as far as the request and the configuration say. The frontend's
-    /// connection mode applies to both sides, the backend's only to servers.
+    /// Whether the request and the configuration allow the server connection to stay open. The frontend's connection
+    /// mode applies to both sides, the backend's only to servers.
     fn may_keep_server(&self, back: &ProxyState, rest: &Rest, is_bodiless: bool) -> bool {
         let request = &self.txn.request;
         let mode = self.txn.front.config.options.connection.max(back.config.options.connection);
@@ -149,7 +149,7 @@ impl Session {
             && may_be_followed(request, rest, is_bodiless)
     }
 
-    /// Counts a response, and records what rules may change of it.
+    /// Counts a response, and records the properties that rules may change.
     fn note_response(
         &mut self,
         back: &ProxyState,
@@ -161,7 +161,7 @@ impl Session {
         txn.record.server_status = txn.response.status();
         txn.judge_answer();
         service::learn(txn);
-        // The chunks of a response to HEAD only stand for a stream that has not ended yet.
+        // In a response to HEAD, chunked framing only means that the stream has not ended yet.
         let coding = coding.filter(|_| {
             txn.request.method() != b"HEAD"
                 && compress::may_be(&txn.front.config, &back.config, &txn.response, parsed.framing)
@@ -183,7 +183,7 @@ impl Session {
         }
     }
 
-    /// Shows the response to rules and Lua filters.
+    /// Runs rules and Lua filters on the response.
     async fn check_response(
         &mut self,
         back: &Arc<ProxyState>,
@@ -215,7 +215,7 @@ impl Session {
         !parsed.upgrade && (rest.head_only || headers::is_bodiless(self.txn.response.status()))
     }
 
-    /// Drops a response that the client does not get, and keeps its connection if nothing of it is still to come.
+    /// Drops a response that the client does not get. Keeps the server connection if all of the response has arrived.
     fn discard_response(
         &mut self,
         back: &ProxyState,
@@ -277,9 +277,9 @@ impl Session {
             && !matches!(link.side.stream, Stream::Http2(_));
         let is_tunnel = parsed.upgrade || (is_open_ended && is_timed_as_tunnel(&self.txn, back));
         let mut limits = self.silence_limits(back, is_tunnel);
-        // A browser that has left must not hold its server until `timeout tunnel`.
+        // A browser that has disconnected must not hold its server until `timeout tunnel`.
         limits.may_leave |= is_open_ended && self.is_multiplexed();
-        // A client that leaves with the head that it asked for aborts nothing: a script runs to its end.
+        // A client that disconnects after the response to its HEAD aborts nothing: a script runs to its end.
         limits.may_leave &= !(down.mute && self.txn.request.method() == b"HEAD");
 
         // A last response that has arrived completely shares its packet with the FIN.
@@ -292,8 +292,8 @@ impl Session {
         {
             self.client.stream.cork();
         }
-        // Only the way in which the connection ends tells the client whether such a body is complete. The reset is set up now,
-        // so that it also follows if this task or the process is killed.
+        // Only the way the connection closes shows the client whether such a body is complete. The reset is armed now,
+        // so that it is also sent if this task or the process is killed.
         let ends_with_close =
             (framing == Framing::UntilClose || down.unchunks) && !(parsed.upgrade || down.mute);
         if ends_with_close {
@@ -302,7 +302,8 @@ impl Session {
         (down, Plan { limits, is_upgrade: parsed.upgrade, is_last, is_open_ended, ends_with_close })
     }
 
-    /// Decides whether the client's connection stays open, and how the body is framed for it. Sets the headers that say so.
+    /// Decides whether the client's connection stays open and how the body is framed for it, and sets the matching
+    /// headers.
     fn frame_response(
         &mut self,
         back: &Arc<ProxyState>,
@@ -330,7 +331,7 @@ impl Session {
             _ if unchunks => headers::frame(response, Framing::UntilClose),
             _ if status == 204 => headers::frame(response, Framing::None),
             Framing::None if mute => {}
-            // This framing only stands for a stream that has not ended yet: the server has not declared it.
+            // This framing only means that the stream has not ended yet. The server did not declare it.
             Framing::Chunked | Framing::UntilClose if mute && from_stream => {}
             // The stream has ended. A trailers-only response (gRPC) gets no header that its server did not send.
             Framing::None if is_multiplexed && !response.has(b"content-length") => {}
@@ -399,8 +400,8 @@ impl Session {
             || (parsed.framing == Framing::Chunked && response.version() == http::Version::Http10)
     }
 
-    /// Returns the server's connection to its pool or closes it, and frees its slot. Returns the request's flow, and what was
-    /// read ahead of the response if the client has yet to take that.
+    /// Returns the server connection to its pool or closes it, and frees its slot. Returns the request's flow, and any
+    /// response bytes that were read ahead and still have to reach the client.
     fn release_server(
         &mut self,
         back: &ProxyState,
@@ -434,7 +435,7 @@ impl Session {
         } else {
             drop((link, slot));
         }
-        // The session does not end with those of the server that it has left.
+        // Shutting down the server's sessions no longer affects this one.
         if let Some(served) = self.txn.served.as_ref().filter(|_| remainder.is_some()) {
             served.goes_to(back, None);
         }
@@ -464,8 +465,8 @@ impl Session {
         if let Err(halt) = ended {
             self.txn.halted(halt, b'D');
             rest.keep_alive = false;
-            // gRPC clients take the usual CANCEL for their own cancellation, and do not retry. A client that seems to have left
-            // may still be reading, and must not take a part for the whole.
+            // gRPC clients take the usual CANCEL for their own cancellation, and do not retry. A client that seems to
+            // have disconnected may still be reading, and must not take a truncated body for a complete one.
             if let Stream::Http2(stream) = &self.client.stream
                 && (is_grpc(&self.txn.response)
                     || is_truncated
@@ -479,7 +480,7 @@ impl Session {
         let skips_body = rest.keep_alive && up.is_cut() && !rest.expects;
         rest.keep_alive &= up.is_whole();
         rest.unread = up.is_cut() || !plan.is_upgrade && !up.is_whole();
-        // A pipelined request that is never read must not cost the end of this response.
+        // An unread pipelined request must not cause a reset that destroys the end of this response.
         if !rest.keep_alive && !self.is_multiplexed() && ended.is_ok() {
             rest.unread |= self.client.has_said_more();
         }
@@ -514,16 +515,16 @@ impl Session {
         matches!(self.client.stream, Stream::Http2(_))
     }
 
-    /// Keeps a connection whose request is over for the next one.
+    /// Keeps a server connection for a later request: in the server's pool, or privately for this client.
     pub(crate) fn put_back(&mut self, mut link: Held, slot: Option<&Slot>, back: &ProxyState) {
         link.uses += 1;
         match slot {
             Some(slot) if !link.private && back.config.reuse != Reuse::Never => {
                 connect::keep(link, slot.server());
             }
-            // It could not give way to the connection of another client.
+            // A private idle connection could not be closed to make room for another client's.
             Some(slot) if !link.private && slot.server().config.strict_maxconn => drop(link),
-            // An application has few processes: one that waits for this client would serve nobody else.
+            // A FastCGI application has few processes. One that waits for this client could serve no other.
             _ if matches!(link.spec.protocol, Protocol::FastCgi(_)) => drop(link),
             _ => {
                 link.pool = slot.map(|slot| std::sync::Arc::downgrade(&slot.server().idle));
@@ -533,14 +534,14 @@ impl Session {
     }
 }
 
-/// Whether the connection to a server is fit for another request after this one.
+/// Whether the server connection is safe for another request after this one.
 fn may_be_followed(request: &Head, rest: &Rest, bodiless: bool) -> bool {
     // A server that overlooks a body after `Upgrade` takes it for the beginning of the next request.
     if rest.upgrade && !bodiless {
         return false;
     }
-    // No `keep-alive` goes behind `Connection: upgrade`: some servers (uvicorn) read only the last such field.
+    // `keep-alive` is not added after `Connection: upgrade`: some servers (uvicorn) read only the last such header.
     let may_ask = !rest.upgrade || request.method() == b"CONNECT";
-    // A server of HTTP/1.0 closes unless it is asked. It may know no chunks, and take them for requests.
+    // An HTTP/1.0 server closes unless asked for keep-alive. It may not know chunks, and take them for requests.
     request.version() != http::Version::Http10 || (may_ask && rest.body != Framing::Chunked)
 }

@@ -13,12 +13,13 @@ use crate::txn::termination::End;
 use crate::txn::{headers, size};
 
 impl Session {
-    /// Sends an answer of our own.
+    /// Sends the local response of an aborted request, if it has one, and logs the request.
     pub(crate) async fn answer(&mut self, end: End, rest: &mut Rest) {
         self.txn.count_unsent(&self.client.input, rest.body);
         let before = self.txn.response.status();
         let End::Answer(Some(body)) = self.own_rules(end) else {
-            // A stream that just closes counts as refused, and its client sends again what a server has carried out.
+            // A stream that just closes counts as refused, and its client would resend a request that a server has
+            // executed.
             if let Stream::Http2(stream) = &self.client.stream
                 && rest.is_delivered
             {
@@ -31,7 +32,7 @@ impl Session {
             return;
         };
         let front = Arc::clone(&self.txn.front);
-        // The client may go on only where the next request begins in what came already.
+        // Keep-alive is possible only if the whole request body has already arrived.
         let read = framing::consume(&mut self.client.input, rest.body);
         rest.unread |= !read;
         let status = self.txn.response.status();
@@ -42,7 +43,7 @@ impl Session {
             _ => headers::frame(&mut self.txn.response, Framing::Length(body.len() as u64)),
         }
         rest.keep_alive &= read
-            // Who is shut down gives up its place.
+            // A session that was shut down frees its slot.
             && self.txn.cut() != Some(b'K')
             && !headers::closes(&self.txn.response)
             && (front.config.options.connection < ConnectionMode::Close || headers::keeps_alive(&self.txn.response));
@@ -65,7 +66,7 @@ impl Session {
         self.txn.responded();
         self.txn.record.active = self.since_request();
         self.mark();
-        // A last one ends as that of a server does: bytes that the client has sent since must not cost its end.
+        // A last response closes like a server's: unread client bytes must not cause a reset that destroys its end.
         let is_corked = !rest.keep_alive && self.client.stream.cork();
         if !self.give(&out).await {
             rest.keep_alive = false;
@@ -76,7 +77,7 @@ impl Session {
         self.conclude(0, counted);
     }
 
-    /// `http-after-response` for an answer of our own. Returns it, or the one that has taken its place.
+    /// Runs `http-after-response` on a local response. Returns that response or its replacement.
     pub(crate) fn own_rules(&mut self, end: End) -> End {
         let End::Answer(Some(body)) = &end else { return end };
         self.txn.turn_to_response();

@@ -25,28 +25,28 @@ use crate::state::sessions::Served;
 use crate::txn::termination::{End, Halt};
 use crate::txn::{Rewriting, headers, local_response, pages, size};
 
-/// What is left to do for a request. The default is for one without a body that nobody else waits for.
+/// The progress of one request. The default describes a request without a body that no client waits for.
 #[derive(Debug, Default)]
 pub(crate) struct Rest {
-    /// Of the request's body: not read yet.
+    /// The framing of the part of the body that has not been read yet.
     pub body: Framing,
     /// Another request may follow on the client's connection.
     pub keep_alive: bool,
     /// The client waits for `100 Continue`.
     pub expects: bool,
-    /// It asks for another protocol.
+    /// The request asks for a protocol upgrade.
     pub upgrade: bool,
-    /// As it was before the rules.
+    /// The WebSocket key as the client sent it, before rules ran.
     pub websocket_key: Option<websocket::Key>,
-    /// The client may still be sending what nobody wants to read.
+    /// The client may still be sending bytes that will not be read.
     pub unread: bool,
-    /// It has a body, whose end is waited for if the answer comes early.
+    /// The request has a body, whose end is waited for after an early response.
     pub is_upload: bool,
     /// The client closed its connection before the body was complete.
     pub gone: bool,
-    /// It wants only the head of the answer, whatever the server is asked.
+    /// The client sent HEAD and expects no body, whatever method the server gets.
     pub head_only: bool,
-    /// A server may have carried it out: the client must not be told to send it again.
+    /// A server may have executed the request, so the client must not be told to resend it.
     pub is_delivered: bool,
 }
 
@@ -57,18 +57,18 @@ impl Session {
         if matches!(self.speaks, ClientProtocol::Any | ClientProtocol::Http1)
             && let Some(rest) = self.next().await
         {
-            // `mode tcp` told of the connection when it came.
+            // In `mode tcp` the connection was logged when it arrived.
             if self.txn.front.config.mode == Mode::Http {
                 self.txn.log_arrival();
             }
-            // On the heap, and only now: a client that says nothing holds no room for it.
+            // Boxed, and only now, so that a silent client holds no memory for this future.
             let goes_on = Box::into_pin(boxed(|| self.one(rest))).await;
             return self.after_request(goes_on);
         }
         if self.speaks != ClientProtocol::Http2 {
             return Task::Ended;
         }
-        // What rules of `mode tcp` have tracked and set is not for the streams: each runs them anew.
+        // Streams do not inherit what `mode tcp` rules have tracked and set: each runs them again.
         self.txn.end_request();
         if let Some(served) = &self.txn.served {
             served.goes_nowhere();
@@ -79,7 +79,7 @@ impl Session {
         })
     }
 
-    /// Serves a request of which the first bytes have come.
+    /// Serves a later request of the connection, whose first bytes have arrived.
     pub(crate) async fn later_request(mut self: Box<Self>) -> Task {
         if let Some(served) = &self.txn.served {
             served.goes_on();
@@ -94,12 +94,12 @@ impl Session {
         if goes_on {
             return Task::Waiting(self.into());
         }
-        // What the thread lent for the request goes back.
+        // Return the request's buffers to the thread.
         self.txn.leave();
         Task::Ended
     }
 
-    /// Serves the only request of a stream of HTTP/2, whose head came already.
+    /// Serves the single request of an HTTP/2 or HTTP/3 stream, whose head has already arrived.
     pub(crate) async fn only(&mut self, parsed: Parsed) {
         self.txn.record.http = true;
         let now = clock::now();
@@ -116,7 +116,7 @@ impl Session {
         }
     }
 
-    /// Serves one request. `true`: another one may follow.
+    /// Serves one request. Returns whether another may follow on the connection.
     async fn one(&mut self, mut rest: Rest) -> bool {
         let mut was_served = true;
         if let Err(end) = self.handle_request(&mut rest).await {
@@ -133,7 +133,7 @@ impl Session {
         true
     }
 
-    /// One request, from its head to the end of its response.
+    /// Routes a request whose head has been read, and forwards it and its response.
     async fn handle_request(&mut self, rest: &mut Rest) -> Result<(), End> {
         let claim = Claim::of(&self.txn);
         let (back, session) = self.route_request(rest).await?;
@@ -148,19 +148,19 @@ impl Session {
         self.forward(&back, session, claim, rest).await
     }
 
-    /// The next request. `None`: the connection ends.
+    /// Reads the next request up to the end of its head. `None`: the connection ends.
     pub(crate) async fn next(&mut self) -> Option<Rest> {
         let parsed = self.head().await?;
         if parsed.framing != Framing::None
             && !framing::is_complete(self.client.input.bytes(), parsed.framing)
         {
-            // The client may hold the body back until the head is acknowledged (Nagle), which our system puts off.
+            // The client may hold the body back until the head is acknowledged (Nagle), and the kernel delays that ACK.
             let _ = self.client.stream.options().map(|socket| socket.set_tcp_quickack(true));
         }
         Some(self.begin(&parsed))
     }
 
-    /// The head of a request is there.
+    /// Starts a request whose head has been parsed, in the newest generation if possible.
     fn begin(&mut self, parsed: &Parsed) -> Rest {
         let in_force = self.txn.renew();
         let version = self.txn.world.config.global.written_for;
@@ -245,7 +245,7 @@ impl Session {
             let until = since.saturating_add(whole).min(heard.saturating_add(silence));
             match self.timer.within(until, more).await {
                 Ok(Some(Ok(length))) if length > 0 => heard = clock::now(),
-                // Clients that never end a head may hold all of `maxconn`, and be the reason for the reload.
+                // Clients that never finish a head may hold all of `maxconn`, and be the reason for the reload.
                 Ok(None) => {
                     if let Some((client, request)) = self.newer_timeouts() {
                         (silence, whole) = (silence.min(client), whole.min(request));
@@ -266,7 +266,7 @@ impl Session {
         Some((clock::span(times.client), clock::span(times.request)))
     }
 
-    /// What came is no request, but how a client of HTTP/2 begins.
+    /// Whether the unparsable input is the HTTP/2 preface. If so, switches the session's protocol.
     fn goes_over(&mut self) -> bool {
         let begins = self.speaks == ClientProtocol::Any
             && self.txn.first
@@ -277,8 +277,8 @@ impl Session {
         begins
     }
 
-    /// Old servers look for no body after these requests of HTTP/1.0: they would take it for the next
-    /// request.
+    /// Whether this is an HTTP/1.0 GET, HEAD or DELETE with a body. Old servers expect none, and would take it for the
+    /// next request.
     fn has_odd_payload(&self, parsed: &Parsed) -> bool {
         let request = &self.txn.request;
         request.version() == http::Version::Http10
@@ -287,15 +287,15 @@ impl Session {
             && !self.txn.world.config.global.any_payload
     }
 
-    /// What came of the body together with the head cannot be one.
+    /// Whether the body bytes that arrived with the head have invalid framing.
     fn has_broken_payload(&self, parsed: &Parsed) -> bool {
         framing::is_broken(&self.client.input.bytes()[parsed.length..], parsed.framing)
     }
 
-    /// Keeps what logs tell of the request as it came.
+    /// Records the request for the log as the client sent it.
     fn note_request(&mut self) {
         let txn = &mut self.txn;
-        // One that began in `mode tcp` has its number.
+        // A session that started in `mode tcp` already has its number.
         if !txn.inspected {
             txn.take_number();
         }
@@ -318,12 +318,12 @@ impl Session {
         headers::capture(&front.config.captured_request, request, &mut txn.captured_request);
     }
 
-    /// Nothing came that could be answered.
+    /// Whether the client has sent nothing to respond to.
     fn said_nothing(&self) -> bool {
         self.client.input.is_empty() && self.speaks != ClientProtocol::Http2
     }
 
-    /// Counts and logs what was no request, or none in time.
+    /// Counts and logs a request that was malformed, incomplete or late.
     pub(crate) fn note_malformed(&mut self, letters: &[u8; 2], status: u16) {
         let config = Arc::clone(&self.txn.front.config);
         let silent = self.said_nothing();
@@ -340,7 +340,7 @@ impl Session {
             self.txn.take_number();
             self.txn.count_front(|counters| &counters.request_errors);
             self.txn.count(Data::RequestCount, 1);
-            // Who is slow makes no error: browsers open connections that they may need.
+            // A timeout is not a client error: browsers open connections in advance.
             if letters != b"cR" {
                 self.txn.count(Data::ErrorCount, 1);
             }
@@ -352,7 +352,7 @@ impl Session {
         self.conclude(0, 0);
     }
 
-    /// Answers somebody who does not speak HTTP, or too slowly.
+    /// Logs a malformed or late request, responds with `status` and closes. Always returns `None`.
     pub(crate) async fn refuse(&mut self, letters: &[u8; 2], status: u16) -> Option<Parsed> {
         let config = Arc::clone(&self.txn.front.config);
         let silent = self.said_nothing();
@@ -379,18 +379,18 @@ impl Session {
         None
     }
 
-    /// Waits for the body of the request: until it is complete, has `least` bytes, fills the buffer, or
-    /// time is up.
+    /// Sends `100 Continue` if needed, and waits until the request body is complete, has `min_bytes` or fills the
+    /// buffer.
     ///
     /// # Errors
-    /// It took too long.
+    /// The body timed out, or its framing is invalid.
     pub(crate) async fn body(
         &mut self,
         time: Millis,
         least: Option<u64>,
         rest: &mut Rest,
     ) -> Result<(), End> {
-        // A rule may have taken the field away, for clients that ask for a 100 and cannot read one.
+        // A rule may have removed the header, for clients that ask for a 100 but cannot read one.
         if rest.body != Framing::None
             && self.txn.request.has(b"expect")
             && std::mem::take(&mut rest.expects)
@@ -409,11 +409,10 @@ impl Session {
         Err(self.txn.error(408))
     }
 
-    /// Waits for the body, or as much of it as is wanted. `false`: it did not come in time, or the client
-    /// was silent for too long.
+    /// Reads the body, or `min_bytes` of it, into the input buffer. `false`: `timeout` or `timeout client` expired.
     ///
     /// # Errors
-    /// It cannot be one.
+    /// The body's framing is invalid.
     pub(crate) async fn gather(
         &mut self,
         time: Millis,
@@ -426,7 +425,7 @@ impl Session {
         let deadline = clock::now().saturating_add(time);
         let silence = self.txn.client_timeout();
         let came = |input: &[u8]| framing::payload(input, rest.body).len() as u64;
-        // As much as a buffer holds beside the head is enough: nobody waits for the rest of a slow upload.
+        // Wait only for what fits in a buffer beside the head, not for the rest of a slow upload.
         let room = self.limits().head.saturating_sub(self.txn.request.size());
         let wanted = least.unwrap_or(u64::MAX).min(room as u64);
         let mut in_time = true;

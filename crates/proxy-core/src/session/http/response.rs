@@ -21,7 +21,7 @@ use crate::txn::{Transaction, checkcache, headers};
 use crate::upstream::cookie;
 
 impl Session {
-    /// Runs the phases of the backend and the frontend on a response. `has_slot`: a server has sent it.
+    /// Runs the backend's and the frontend's phases on a response. `has_slot`: a server sent it.
     ///
     /// # Errors
     /// The client gets another response, or none.
@@ -122,10 +122,10 @@ impl Session {
         Err(self.txn.error(502))
     }
 
-    /// `http-after-response`, which also sees the proxy's own responses. `data` is what has arrived of the body.
+    /// Runs `http-after-response`, which also sees local responses. `data` is the part of the body that has arrived.
     ///
     /// # Errors
-    /// Another response takes the place of this one, as when a header has no room.
+    /// Another response replaces this one, for example because a header does not fit.
     pub(super) fn after_rules(
         &mut self,
         proxies: &[&Arc<ProxyState>],

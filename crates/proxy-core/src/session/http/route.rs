@@ -28,7 +28,7 @@ use crate::upstream::affinity::{Affinity, PersistRule};
 use crate::upstream::cookie;
 
 impl Session {
-    /// Decides everything that comes before server selection. Returns the backend, and the session that it counts.
+    /// Runs everything before server selection. Returns the backend, and the guard that counts the session in it.
     ///
     /// # Errors
     /// The request gets a response, or ends, without a server.
@@ -73,7 +73,7 @@ impl Session {
         Ok((back, session))
     }
 
-    /// Ends a request that has passed a proxy's phases although it was cancelled, or although an expression has failed.
+    /// Aborts a request that passed a proxy's phases although it was cancelled or an expression failed.
     fn end_rules(&mut self, outcome: Outcome) -> Result<(), End> {
         if outcome == Outcome::Service {
             return Ok(());
@@ -93,7 +93,7 @@ impl Session {
         let Transaction { world, request, response, trace, .. } = &mut self.txn;
         if request.path().starts_with(ACME_PATH)
             && let Some(control) = world.process.control
-            // A dry run asks no other node.
+            // A dry run queries no other node.
             && let Some(body) = control.acme_challenge(&world.config, request, response, trace.is_none()).await
         {
             self.txn.answer_here();
@@ -102,10 +102,10 @@ impl Session {
         Ok(())
     }
 
-    /// `monitor-uri`: answered at once, and never logged.
+    /// `monitor-uri`: responds at once, and never logs.
     pub(in crate::session) fn monitor(&mut self, front: &ProxyState) -> Result<(), End> {
         let Some((uri, fails)) = &front.config.monitor else { return Ok(()) };
-        // A path is found in requests of either form, a whole URI only in those to a proxy.
+        // A path matches both origin-form and absolute-form targets; a full URI matches only the absolute form.
         let request = &self.txn.request;
         let asked = if uri.starts_with('/') { request.path_and_query() } else { request.target() };
         if asked != uri.as_bytes() {
@@ -199,7 +199,7 @@ impl Session {
         Ok(())
     }
 
-    /// What we add to a request before it goes to a server, and what only concerns us.
+    /// Handles the persistence cookie, and adds the unique id and forwarding headers for the server.
     fn prepare(&mut self, front: &ProxyState, back: &ProxyState, persist: Option<PersistRule>) {
         self.txn.capture_cookie();
         let mut affinity = Affinity::by_rule(&self.txn, back, persist);
@@ -222,7 +222,7 @@ impl Session {
         headers::forwarded(&front.config, &back.config, &mut self.txn);
     }
 
-    /// `balance url_param`: what the URL does not say may stand in the body.
+    /// `balance url_param`: reads the body of a POST whose URL lacks the parameter.
     pub(super) async fn look_for_parameter(
         &mut self,
         back: &ProxyState,

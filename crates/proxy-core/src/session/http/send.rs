@@ -1,4 +1,4 @@
-//! Asks servers until one has answered: a request that failed may be repeated, as `retry-on` says.
+//! Sends a request to a server and reads the response head. Retries a failed request as `retry-on` allows.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,52 +28,52 @@ use crate::upstream::connect::{self, visitor};
 use crate::upstream::select::Attempts;
 use crate::upstream::{fcgi, private, stick};
 
-/// So much of a body most servers of HTTP/2 let come before they have looked at its request: the first window of a stream.
+/// The initial window of an HTTP/2 stream: how much of a body most servers accept before they examine the request.
 const UNASKED: usize = 65536;
 
-/// A request that a server has answered: the answer's head stands in [`Transaction::response`].
+/// A response whose head has arrived. The head is in [`Transaction::response`].
 #[derive(Debug)]
 pub(crate) struct Asked {
     /// The connection to the server.
     pub link: Held,
-    /// What it takes there.
+    /// The request's slot on the server.
     pub slot: Option<Slot>,
-    /// The request, which may still be on its way.
+    /// The request's flow, which may still be sending.
     pub up: Flow,
-    /// What the answer's head says of its body.
+    /// The framing and connection properties from the response head.
     pub parsed: Parsed,
-    /// Bytes of answers before the final one.
+    /// The size of the interim (1xx) responses.
     pub interim: u64,
 }
 
-/// What a server is told beside the fields of a request.
+/// How a request is sent to a server, apart from its headers.
 #[derive(Clone, Copy, Debug)]
 struct Form {
-    /// Its connection may stay open.
+    /// The server connection may stay open.
     keep_server: bool,
-    /// Another protocol is asked for.
+    /// The request asks for a protocol upgrade.
     upgrade: bool,
-    /// Of the body.
+    /// The framing of the body.
     framing: Framing,
-    /// How long the body is, for applications of FastCGI; `None`: nobody knows.
+    /// The length of the body, for FastCGI. `None`: unknown.
     length: Option<u64>,
 }
 
 /// What decides whether a request that has failed is sent again.
 struct Replay {
     form: Form,
-    /// Its method allows sending it twice, and the configuration does not forbid that.
+    /// The method allows sending the request twice, and the configuration does not forbid that.
     is_idempotent: bool,
     is_bodiless: bool,
     /// `retry-on` names a failure after the request was sent, and `retries` allows another attempt.
     may_retry: bool,
     /// All of the request had arrived before any of it was sent.
     came_whole: bool,
-    /// It was sent again already, because its connection had closed.
+    /// The request was already resent once because its connection had closed.
     was_resent: bool,
 }
 
-/// Why an attempt has brought no response for the client.
+/// Why an attempt produced no response for the client.
 struct Failed {
     halt: Halt,
     /// `retry-on` asks for another attempt, and one is possible.
@@ -105,7 +105,7 @@ impl Failed {
     }
 }
 
-/// It is a stream of HTTP/2, and none of FastCGI.
+/// Whether the connection is an HTTP/2 stream, as opposed to FastCGI or HTTP/1.
 fn is_http2(link: &Link) -> bool {
     matches!(&link.side.stream, Stream::Http2(it) if !it.is_script())
 }
@@ -124,7 +124,7 @@ impl Session {
     ) -> Result<Asked, End> {
         let mut attempts = Attempts::new(&self.txn, back);
         let (mut link, mut slot) = self.acquire_connection(back, &mut attempts, rest.body).await?;
-        // Now, and not only in the response's rules, when the server has executed the request.
+        // Check now: by the time of the response rules, the server has executed the request.
         unless_rule_failed(&mut self.txn)?;
         let (mut up, mut replay) =
             self.start_request(back, &mut link, keep_server, &attempts, rest)?;
@@ -230,7 +230,7 @@ impl Session {
             up.sieve = filter::for_body(&self.txn, false, sent);
         }
         if rest.upgrade && up.sieve.is_some() {
-            // The body that was found harmless is not what the filter will make of it.
+            // The upgrade was judged safe for the original body, which the filter may change.
             self.txn.request.remove(b"upgrade");
             rest.upgrade = false;
         }
@@ -419,19 +419,20 @@ impl Session {
         })
     }
 
-    /// No server is asked: the head of the answer stands in [`Transaction::response`], and `side` has its body.
+    /// Wraps a response that the proxy produces itself. Its head is in [`Transaction::response`], and `side` has its
+    /// body.
     pub(crate) fn answered_inside(
         &mut self,
         side: Side,
         framing: Framing,
         rest: &mut Rest,
     ) -> Asked {
-        // Nobody reads the request's body.
+        // The request body is not read.
         self.txn.count_unsent(&self.client.input, rest.body);
         let mut up = Flow::message(Framing::None);
         if !framing::consume(&mut self.client.input, std::mem::take(&mut rest.body)) {
             up.abandon();
-            // Nobody knows any more where it ends.
+            // The end of the body can no longer be found.
             rest.keep_alive = false;
         }
         let parsed = Parsed {
@@ -444,8 +445,9 @@ impl Session {
         Asked { link: Link::inside(side), slot: None, up, parsed, interim: 0 }
     }
 
-    /// A new connection to the same server. `alone`: not one that others wait for, which the server may again find
-    /// too many. Only who comes after others on it is repeated once more.
+    /// Gets a new connection to the same server. `is_dedicated`: do not share it with other waiting requests, which
+    /// could exceed the server's stream limit again. Only a request that follows others on a connection is resent once
+    /// more.
     async fn fresh_link(&mut self, back: &Arc<ProxyState>, alone: bool) -> Option<Held> {
         let (txn, timer) = (&self.txn, &mut self.timer);
         let server = txn.server.as_deref();
@@ -466,11 +468,11 @@ impl Session {
         Some(fresh)
     }
 
-    /// The head of the request for the server that gets it. It has gone already where heads have a way of
-    /// their own.
+    /// Builds the request head for this server. Returns no bytes on a multiplexed transport, which has already taken
+    /// the head.
     ///
     /// # Errors
-    /// The server cannot be asked this.
+    /// The request cannot be expressed in the server's protocol.
     fn head_for(&mut self, link: &mut Held, back: &ProxyState, form: Form) -> Result<Text, End> {
         let (Some(name), Some(server)) = (&back.config.name_header, &self.txn.server) else {
             return self.begin_request(link, back, form);
@@ -487,7 +489,7 @@ impl Session {
         head
     }
 
-    /// The same without `http-send-name-header`.
+    /// Like [`Self::build_request_head`], without `http-send-name-header`.
     fn begin_request(
         &mut self,
         link: &mut Held,
@@ -495,7 +497,7 @@ impl Session {
         Form { keep_server, mut upgrade, framing, length }: Form,
     ) -> Result<Text, End> {
         if upgrade && is_http2(link) && !matches!(self.txn.request.method(), b"GET" | b"POST") {
-            // The next proxy makes a `GET` of an extended `CONNECT`: an `OPTIONS` that rules let pass without a login
+            // The next proxy turns an extended `CONNECT` into a `GET`, so an `OPTIONS` that rules allow without a login
             // would fetch the page. `kubectl exec` needs its `POST`.
             self.txn.request.remove(b"upgrade");
             upgrade = self.txn.request.method() == b"CONNECT";
@@ -516,12 +518,13 @@ impl Session {
                     let head_only = self.txn.request.method() == b"HEAD";
                     stream.begin_script(&parameters, head_only, framing);
                 }
-                // A `CONNECT` has no room for a body.
+                // A `CONNECT` cannot have a body.
                 None if upgrade && matches!(framing, Framing::None | Framing::Length(0)) => {
                     stream.begin(&self.txn.request, Framing::UntilClose);
                 }
                 None => {
-                    // Only a client can ask for a tunnel. Fields that rules have added must not make a `CONNECT` of it.
+                    // Only a client can ask for a tunnel. Headers that rules added must not turn the request into a
+                    // `CONNECT`.
                     self.txn.request.remove(b"upgrade");
                     stream.begin(&self.txn.request, framing);
                 }
@@ -531,7 +534,7 @@ impl Session {
                 mux::websocket::add_key(&mut self.txn.request);
             }
             if framing == Framing::Chunked {
-                // The head may still have a length, if a server of HTTP/2 was asked before this one.
+                // The head may still have a length if an earlier attempt went to an HTTP/2 server.
                 headers::frame(&mut self.txn.request, framing);
             }
             self.write(back.config.options.adjust_case_server, &self.txn.request, &mut head);
@@ -539,7 +542,7 @@ impl Session {
         Ok(head)
     }
 
-    /// Waits for the final head of an answer; others go on to the client.
+    /// Waits for the final response head, and forwards interim responses to the client.
     async fn read_response_head(
         &mut self,
         back: &ProxyState,
@@ -580,11 +583,11 @@ impl Session {
                     return Err(Halt::BadServer);
                 }
             };
-            // Nothing of it has gone yet: the client can still be told.
+            // Nothing has been forwarded yet, so the client can still get an error page.
             if framing::is_broken(&input[parsed.length..], parsed.framing) {
                 return Err(Halt::BadServer);
             }
-            // Nobody has asked for another protocol, or the server does not speak it.
+            // The upgrade was not requested, or the server does not implement the protocol.
             if response.status() == 101 && !upgrade || headers::lacks_key(request, response) {
                 return Err(Halt::BadServer);
             }
@@ -601,13 +604,14 @@ impl Session {
         }
     }
 
-    /// It is the server's fault. The time of a session that is cut is over, however fast its server is.
+    /// Whether a failure is the server's fault. A cancelled session times out at once, however fast its server is.
     fn blames_server(&self, failed: Halt) -> bool {
         matches!(failed, Halt::Server | Halt::BadServer | Halt::ServerTimeout)
             && self.txn.cut().is_none()
     }
 
-    /// What the client gets when nobody has answered; `whole`: the server has the whole request.
+    /// Records a failure that left the request without a response, and chooses the error page. `silent`: close without
+    /// one.
     fn failed(&mut self, failed: Halt, silent: bool, whole: bool) -> End {
         if failed == Halt::Client && !whole {
             self.txn.halted(failed, b'D');

@@ -1,4 +1,4 @@
-//! `http-request auth-request`: a request of our own to another backend, in a session of its own.
+//! `http-request auth-request`: sends a subrequest to another backend, in a separate session.
 
 use std::sync::Arc;
 
@@ -20,14 +20,14 @@ use crate::txn::termination::{End, Halt};
 use crate::upstream::private::OwnLinks;
 use crate::upstream::{connect, fetch};
 
-/// More than this of an answer is not passed on.
+/// The most bytes of the service's response body that are passed on.
 const LARGEST: usize = 1 << 20;
 
 impl Session {
     /// Asks an authorization service whether the request may continue.
     ///
     /// # Errors
-    /// It may not, or the client has left.
+    /// The request is denied, or the client has disconnected.
     pub(crate) async fn authorize(&mut self, service: &AuthRequest) -> Result<(), End> {
         let Some(back) = &auth::begin(&mut self.txn, service)? else { return Ok(()) };
         let proxy = self.txn.back.as_ref().unwrap_or(&self.txn.front);
@@ -51,11 +51,11 @@ impl Session {
     }
 }
 
-/// A request of our own, with all that the backend says about time-outs, retries and TLS. `links`: the client's,
-/// which may log in with its connection to the service.
+/// Sends the subrequest with the backend's timeouts, retries and TLS settings. `private_connections` are the client's,
+/// because a login may be bound to its connection to the service.
 ///
 /// # Errors
-/// There is no answer; the log's letters tell why.
+/// There is no response. The error is the termination state.
 async fn judge(
     asking: &Transaction,
 
@@ -66,7 +66,7 @@ async fn judge(
     let mut txn = asking.of_question();
     txn.request = auth::question(asking, service);
     txn.back = Some(Arc::clone(back));
-    // It ends with the sessions of the service's server.
+    // Shutting down the sessions of the service's server also ends the subrequest.
     txn.served.clone_from(&asking.served);
     let timer = Timer::for_session(txn.served.clone());
     let nobody = Side::new(Stream::silent());
@@ -74,7 +74,7 @@ async fn judge(
     own.own = links;
     let _session = Counted::begin(&back.back);
     let mut rest = Rest::default();
-    // Their body may be empty, but its length is told (RFC 9110, section 8.6).
+    // These methods declare a length even for an empty body (RFC 9110, section 8.6).
     if matches!(&*service.method, "POST" | "PUT" | "PATCH") {
         rest.body = Framing::Length(0);
     }

@@ -1,5 +1,5 @@
-//! Tasks that serve streams, one after the other. To begin a task costs as much as a good part of a small request,
-//! so a thread keeps some that have nothing to do, with their timers.
+//! Reusable tasks that serve one stream after another. Spawning a task is a large part of the cost of a small request,
+//! so each thread keeps some idle ones, with their timers.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::future::poll_fn;
@@ -13,28 +13,28 @@ use tokio::task::AbortHandle;
 use crate::session::Session;
 use crate::state::sessions::Timer;
 
-/// So many of a thread's workers wait for streams: more than that end.
+/// The most idle workers that a thread keeps. Further ones exit.
 const SPARE: usize = 256;
 
 thread_local! {
     static IDLE: RefCell<Vec<Rc<Worker>>> = const { RefCell::new(Vec::new()) };
 }
 
-/// The streams of a connection that are served now. When this is dropped they end without a word.
+/// The streams of a connection that are being served. Dropping this aborts them without a response.
 #[derive(Default)]
 pub(super) struct Streams(Rc<Running>);
 
 #[derive(Default)]
 struct Running {
     workers: RefCell<Vec<Rc<Worker>>>,
-    /// One has ended, and the connection has not heard of it yet.
+    /// A stream has ended, and the connection has not polled that yet.
     has_ended: Cell<bool>,
-    /// Who wants to know when one is over.
+    /// Wakes the connection when a stream ends.
     waker: Cell<Option<Waker>>,
 }
 
 impl Streams {
-    /// Serves one more.
+    /// Serves a stream on an idle worker, or on a new one.
     pub(super) fn begin(&self, session: Box<Session>, parsed: Parsed) {
         let idle = IDLE.with_borrow_mut(Vec::pop);
         let worker = idle.clone().unwrap_or_default();
@@ -51,17 +51,17 @@ impl Streams {
         }
     }
 
-    /// None is served.
+    /// Whether no stream is being served.
     pub(super) fn is_empty(&self) -> bool {
         self.0.workers.borrow().is_empty()
     }
 
-    /// One has begun under a configuration before the one with this number.
+    /// Whether a stream started in a generation before this one.
     pub(super) fn has_older(&self, than: u64) -> bool {
         self.0.workers.borrow().iter().any(|worker| worker.generation.get() < than)
     }
 
-    /// Until one is over. `false`: none is served.
+    /// Waits until a stream ends. `false`: no stream is being served.
     pub(super) fn poll_ended(&self, context: &Context<'_>) -> Poll<bool> {
         let has_ended = self.0.has_ended.take();
         if has_ended || self.is_empty() {
@@ -90,7 +90,7 @@ struct Job {
     place: Place,
 }
 
-/// Of a stream among those of its connection, until it is over or has failed.
+/// Keeps a stream in its connection's list until it ends or fails.
 struct Place {
     running: Rc<Running>,
     worker: Rc<Worker>,
@@ -112,22 +112,22 @@ impl Drop for Place {
 #[derive(Default)]
 struct Worker {
     job: Cell<Option<Job>>,
-    /// The number of the configuration under which its stream began.
+    /// The generation in which the current stream started.
     generation: Cell<u64>,
-    /// It stands in [`IDLE`].
+    /// The worker is in [`IDLE`].
     waits: Cell<bool>,
     task: OnceCell<AbortHandle>,
     waker: OnceCell<Waker>,
 }
 
 impl Worker {
-    /// Until there is a stream. `None`: enough others wait for one.
+    /// Waits for a stream. `None`: there are enough idle workers, so this one exits.
     fn poll_job(self: &Rc<Self>, context: &Context<'_>) -> Poll<Option<Job>> {
         if let Some(job) = self.job.take() {
             return Poll::Ready(Some(job));
         }
         self.waker.get_or_init(|| context.waker().clone());
-        // The timer may have rung.
+        // The timer may have woken a worker that is already in the list.
         if !self.waits.get() {
             let waits = IDLE.with_borrow_mut(|idle| {
                 let waits = idle.len() < SPARE;
@@ -142,14 +142,14 @@ impl Worker {
     }
 }
 
-/// A worker as long as its task lives.
+/// Removes a worker from the idle list when its task ends.
 struct Member(Rc<Worker>);
 
 impl Drop for Member {
     fn drop(&mut self) {
         drop(self.0.job.take());
         if self.0.waits.get() {
-            // A thread that ends has no list any more.
+            // An exiting thread may have destroyed the list already.
             let _ = IDLE.try_with(|idle| {
                 idle.borrow_mut().retain(|worker| !Rc::ptr_eq(worker, &self.0));
             });
@@ -158,7 +158,7 @@ impl Drop for Member {
 }
 
 async fn work(member: Member) {
-    // It rings for this task: a deadline of the stream before makes up for a new one.
+    // The timer wakes this task. A deadline that is still armed from the previous stream saves arming a new one.
     let mut timer = Timer::default();
     while let Some(job) = poll_fn(|context| member.0.poll_job(context)).await {
         let Job { mut session, parsed, place } = job;

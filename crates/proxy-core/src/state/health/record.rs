@@ -1,4 +1,4 @@
-//! What checks leave for the statistics: the last verdicts, failures, and how long something was down.
+//! Check results for the statistics: the last verdicts, failure counts and downtime.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -10,51 +10,51 @@ use proxy_io::lock::lock;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// Of one server.
+/// The check results of one server.
 #[derive(Debug, Default)]
 pub struct Record {
-    /// The generation since which the server has this address and check; 0: from the start. Its results say nothing of
-    /// earlier sessions, so `on-marked-down` and `on-marked-up` spare these.
+    /// The generation since which the server has this address and check; 0: from the start. The results do not apply to
+    /// earlier sessions, so `on-marked-down` and `on-marked-up` spare those.
     pub(super) since: u64,
     /// The last check (`check_status`, `check_code`, `check_duration`, `last_chk`, `check_desc`);
     /// `None`: `INI`, there was none yet.
     pub check: Mutex<Option<Verdict>>,
-    /// The last answer of the agent (`agent_status` and so on).
+    /// The agent's last response (`agent_status` and so on).
     pub agent: Mutex<Option<Verdict>>,
-    /// A check is under way: `check_status` begins with `* `.
+    /// A check is running: `check_status` starts with `* `.
     pub checking: AtomicBool,
-    /// Likewise, the agent is being asked.
+    /// An agent check is running.
     pub asking: AtomicBool,
-    /// Checks that failed while it was up (`chkfail`).
+    /// Checks that failed while the server was up (`chkfail`).
     pub failures: AtomicU32,
-    /// Errors in traffic took it down or made a check fail (`hanafail`).
+    /// How often traffic errors took the server down or failed a check (`hanafail`).
     pub traffic_failures: AtomicU32,
-    /// Connections that `observe` saw fail since the last one was made, whatever checks have said meanwhile.
+    /// Consecutive connection failures that `observe` has seen, regardless of check results meanwhile.
     pub(super) failed_connections: AtomicU32,
-    /// A handshake for traffic may have failed since the last check began, here or at a server that tracks this one.
+    /// A handshake for traffic may have failed since the last check started, with this server or one that tracks it.
     pub doubts_sessions: AtomicBool,
-    /// When it was down.
+    /// The server's downtime.
     pub outages: Arc<Outages>,
-    /// Its SRV record had the weight 0 in the last answer.
+    /// The server's SRV record had weight 0 in the last DNS response.
     pub is_emptied_by_record: AtomicBool,
-    /// `World::loaded` of the latest scripts that have read the server's state, plus one; else 0.
+    /// `Generation::loaded_id` of the latest scripts that have read the server's state, plus one; otherwise 0.
     pub read_by_scripts: AtomicU64,
-    /// The last check could not be made, and that has been told.
+    /// The last check could not be run, and that has been logged.
     pub put_off: AtomicBool,
-    /// The next check is to come early: there were errors in traffic.
+    /// Notified to bring the next check forward, as after traffic errors.
     pub soon: Notify,
-    /// Checks that were begun since the last one came to its end.
+    /// Checks started since the last one completed.
     pub attempts: AtomicU32,
     /// The inner lock is held while its `external-check` runs.
     pub command: Mutex<Arc<tokio::sync::Mutex<()>>>,
-    /// When the next check is due, so that frequent reloads cannot put it off.
+    /// When the next check is due, so that frequent reloads cannot postpone it.
     pub next_check: Mutex<Option<Instant>>,
-    /// Likewise, the next question to the agent.
+    /// When the next agent check is due, for the same reason.
     pub next_question: Mutex<Option<Instant>>,
 }
 
 impl Record {
-    /// For a server that has another address or check from this generation on: only the counters are kept.
+    /// The record for a server whose address or check changes in generation `since`. Only the counters are kept.
     pub(crate) fn for_other_check(&self, since: u64) -> Self {
         Self {
             since,
@@ -66,8 +66,8 @@ impl Record {
         }
     }
 
-    /// A reload breaks off the check that is under way, to check again at once. The third attempt
-    /// outlasts reloads: they may follow each other faster than a server answers, or than its time runs out.
+    /// Whether the running check survives a reload. A reload normally aborts it and checks again at once, but not the
+    /// third attempt: reloads may come faster than a server responds or times out.
     pub fn outlasts_reloads(&self) -> bool {
         self.attempts.load(Ordering::Relaxed) >= 3
     }
@@ -78,19 +78,19 @@ impl Record {
 pub struct Outages {
     /// How often it went down (`chkdown`).
     pub count: AtomicU32,
-    /// Milliseconds of all that are over.
+    /// The milliseconds of all finished outages.
     total: AtomicU64,
-    /// When the present one began, plus one; 0: there is none.
+    /// When the current outage started, plus one; 0: there is none.
     since: AtomicU64,
-    /// When the last one began or ended.
+    /// When the last outage started or ended.
     changed: AtomicU64,
-    /// The present one is counted.
+    /// The current outage is included in `count`.
     is_counted: AtomicBool,
 }
 
 impl Outages {
-    /// It is now down or not. Returns whether that is new. So is the end of one that was not counted: the process
-    /// before this one may have told of its beginning.
+    /// Sets whether the server or backend is down, and returns whether that is a change. The end of an uncounted outage
+    /// is one too: the previous process may have reported its start.
     pub fn set(&self, down: bool, now: Time) -> bool {
         let is_news = self.is_counted.swap(down, Ordering::Relaxed) != down;
         if down {
@@ -106,7 +106,8 @@ impl Outages {
         is_news
     }
 
-    /// It is down, perhaps from the start: the time runs, and no failure is counted. Returns whether it was up.
+    /// Starts the downtime without counting a failure, as for a server that is down from the start. Returns whether it
+    /// was up.
     pub(super) fn begin(&self, now: Time) -> bool {
         let now = now.as_millis();
         let was_up =
@@ -117,7 +118,7 @@ impl Outages {
         was_up
     }
 
-    /// All of them together (`downtime`).
+    /// The total downtime (`downtime`).
     pub fn total(&self, now: Time) -> Duration {
         let present = match self.since.load(Ordering::Relaxed) {
             0 => 0,
@@ -126,7 +127,7 @@ impl Outages {
         Duration::from_millis(self.total.load(Ordering::Relaxed) + present)
     }
 
-    /// When the last one began or ended (`lastchg` of a backend).
+    /// When the last outage started or ended (`lastchg` of a backend).
     pub fn changed(&self) -> Time {
         Time::from_millis(self.changed.load(Ordering::Relaxed))
     }

@@ -18,21 +18,22 @@ use crate::state::{Entrances, ProxyState, ServerState, Servers, World, time};
 pub(super) struct Backend {
     proxy: Arc<ProxyState>,
     turns: Mutex<Turns>,
-    /// Servers that are tunnels of our own. A kept connection to one would go by the old file after a reload.
+    /// Servers that are internal tunnels. A connection to one that was kept across a reload would use the old
+    /// configuration.
     tunnels: Vec<Arc<str>>,
 }
 
 #[derive(Debug, Default)]
 struct Turns {
-    /// Who got the last line.
+    /// The server that got the last line.
     last: Option<Arc<ServerState>>,
-    /// Where each server was when it last got one.
+    /// Each server's address when it last got a line.
     places: HashMap<Arc<str>, Sink>,
 }
 
 impl Logger {
-    /// Takes over the backends of a configuration that comes into force. Those that have left the file stay, for the
-    /// sessions from before: a new one cannot name them.
+    /// Registers the log backends of a generation that becomes active. Removed backends stay for earlier sessions; new
+    /// sessions cannot name them.
     pub fn use_backends(&self, world: &World) {
         let mut all = self.0.backends.write().unwrap_or_else(PoisonError::into_inner);
         for proxy in world.proxies.iter().filter(|proxy| proxy.config.takes_logs) {
@@ -46,7 +47,8 @@ impl Logger {
         }
     }
 
-    /// The open outlets of the servers that stay in `config`. That of one which has moved ends with its next line.
+    /// The open outlets of the servers that remain in `config`. The outlet of a server that has moved is closed at its
+    /// next line.
     pub(super) fn outlets_of_backends(&self, config: &Config) -> Vec<Arc<Outlet>> {
         let backends = self.0.backends.read().unwrap_or_else(PoisonError::into_inner);
         let mut found = Vec::new();
@@ -63,12 +65,12 @@ impl Logger {
         found
     }
 
-    /// Queues a line for the server whose turn it is. `None`: there is none, or no room.
+    /// Queues a line for the next server. `None`: there is no server, or its queue is full.
     pub(super) fn send_to_backend(&self, name: &str, line: &[u8]) -> Option<()> {
         let backends = self.0.backends.read().unwrap_or_else(PoisonError::into_inner);
         let Backend { proxy, turns, .. } = backends.get(name)?;
         let mut turns = lock(turns);
-        // Who logs what happened to this very backend may hold its lock. The last choice stands then.
+        // A caller that logs an event of this same backend may hold its lock. The last selection is used then.
         if let Ok(mut pool) = proxy.pool.try_lock() {
             let stays = turns.last.take().filter(|_| proxy.config.balance.name == "sticky");
             turns.last = choose(&mut pool, stays.as_deref());
@@ -94,7 +96,7 @@ impl Logger {
     }
 }
 
-/// A choice that waits for no lock.
+/// Selects a server without waiting for any lock.
 fn first_usable(proxy: &ProxyState) -> Option<Arc<ServerState>> {
     let usable = proxy.servers.iter().filter(|server| {
         let health = server.health.try_lock();
@@ -103,7 +105,7 @@ fn first_usable(proxy: &ProxyState) -> Option<Arc<ServerState>> {
     usable.min_by_key(|server| server.config.backup).cloned()
 }
 
-/// The next server by `balance`; `stays` as long as it can be used.
+/// The next server by `balance`, or `sticky` as long as it is usable.
 fn choose(pool: &mut Servers, stays: Option<&ServerState>) -> Option<Arc<ServerState>> {
     let server = stays.and_then(|stays| pool.find(0, |it| it.is(stays)));
     let server = server.filter(|place| pool.in_use().contains(place));
@@ -149,7 +151,7 @@ mod tests {
         assert!(server.recv(&mut [0; 100]).is_ok());
     }
 
-    /// How many outlets stay at a reload from a server that has got a line to another.
+    /// The number of outlets left after server `before` got a line and a reload replaced it with `after`.
     fn kept_outlets(before: &str, after: &str) -> usize {
         let load = |server: &str| {
             let text = format!("backend x\n mode log\n server {server}\n");

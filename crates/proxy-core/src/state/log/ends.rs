@@ -1,16 +1,16 @@
-//! Lists of connections that carry log lines, by the address of their client. A process may send lines to its own
-//! `log-forward`: such a connection stands in two lists.
+//! Lists of connections that carry log lines, by client address. A process may send lines to its own `log-forward`;
+//! such a connection appears in two lists.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
 use proxy_io::lock::lock;
 
-/// One list. Clones are the same list.
+/// A list of connections. Clones share the same list.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Ends(Arc<Mutex<Vec<SocketAddr>>>);
 
-/// An address that stands in a list until this is dropped.
+/// Keeps an address in a list until this is dropped.
 pub(super) struct Entry(Ends, SocketAddr);
 
 impl Ends {
@@ -20,7 +20,7 @@ impl Ends {
         Entry(self.clone(), client)
     }
 
-    /// Whether the other list has each of these too.
+    /// Whether all of these connections are in the other list too.
     pub(super) fn are_among(&self, others: &Self) -> bool {
         let (all, others) = (lock(&self.0), lock(&others.0));
         all.iter().all(|it| others.contains(it))

@@ -1,4 +1,4 @@
-//! What stands before the message in each `format`, and the messages that have no format of their own.
+//! The header of a log line in each `format`, and the messages that have no configurable format.
 
 use std::fmt::Write as _;
 use std::time::{Duration, SystemTime};
@@ -9,10 +9,10 @@ use sample::inputs::Connection;
 use sample::record::Record;
 use sys::logging::Local;
 
-/// What the process calls itself in logs.
+/// How the process identifies itself in logs.
 #[derive(Debug)]
 pub(super) struct Identity {
-    /// The number of the process: asking for it is a system call.
+    /// The process id, cached to save a system call.
     process: u32,
     /// `log-tag`
     tag: Option<String>,
@@ -31,7 +31,7 @@ impl Identity {
         Self { process: std::process::id(), tag, host }
     }
 
-    /// Writes what stands before the message.
+    /// Writes the header that precedes the message.
     pub(super) fn begin(
         &self,
         line: &mut Vec<u8>,

@@ -1,4 +1,4 @@
-//! Log lines of others: their headers in both forms of syslog, and the same line in another format.
+//! Forwarded log lines: parses both forms of syslog header, and rewrites a line in another format.
 
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
@@ -15,10 +15,9 @@ const MONTHS: [&str; 12] =
 /// A number with more digits is not the length of a message.
 const LENGTH_DIGITS: usize = 7;
 
-/// The first message of a stream and what follows it: `LENGTH MESSAGE`, or up to an end of line
-/// (RFC 6587). `None`: it is not complete.
+/// Splits the first message off a stream: `LENGTH MESSAGE`, or up to a newline (RFC 6587). `None`: it is incomplete.
 pub fn first(input: &[u8]) -> Option<(&[u8], &[u8])> {
-    // A line may begin with digits too, as those of a date.
+    // A line may start with digits too, such as those of a date.
     let space = input.iter().take(LENGTH_DIGITS).take_while(|byte| byte.is_ascii_digit()).count();
     if space > 0 && input.get(space) == Some(&b' ') {
         let length: usize = std::str::from_utf8(&input[..space]).ok()?.parse().ok()?;
@@ -27,27 +26,27 @@ pub fn first(input: &[u8]) -> Option<(&[u8], &[u8])> {
     first_line(input)
 }
 
-/// The same for a stream that has no lengths.
+/// Splits the first line off a stream that has no length prefixes.
 pub fn first_line(input: &[u8]) -> Option<(&[u8], &[u8])> {
     let end = input.iter().position(|&byte| byte == b'\n')?;
     Some((&input[..end], &input[end + 1..]))
 }
 
-/// A line of somebody else.
+/// A log line from another sender.
 #[derive(Debug)]
 pub struct Message<'a> {
-    /// Facility and level, if it tells them.
+    /// Facility and level, if the line has them.
     pub priority: Option<u8>,
     /// All that follows the priority.
     rest: &'a [u8],
     header: Header<'a>,
-    /// What follows the header. What is not understood as one belongs to this.
+    /// The text after the header. An unrecognized header counts as text.
     text: &'a [u8],
-    /// What stands in the place of the header's host.
+    /// Replaces the host in the header.
     other_host: Option<String>,
 }
 
-/// What it does not say is empty.
+/// A syslog header. Absent fields are empty.
 #[derive(Debug, Default)]
 struct Header<'a> {
     time: Time<'a>,
@@ -71,7 +70,7 @@ enum Time<'a> {
 }
 
 impl<'a> Message<'a> {
-    /// A message that is all text, whatever it begins with.
+    /// Treats a whole line as text, without parsing a header.
     pub fn unparsed(mut line: &'a [u8]) -> Self {
         while let [rest @ .., b'\n' | b'\r' | 0] = line {
             line = rest;
@@ -79,7 +78,7 @@ impl<'a> Message<'a> {
         Self { priority: None, rest: line, header: Header::default(), text: line, other_host: None }
     }
 
-    /// Any bytes are a message.
+    /// Parses a line. Any bytes are a valid message.
     pub fn read(line: &'a [u8]) -> Self {
         let whole = Self::unparsed(line);
         let line = whole.text;
@@ -106,11 +105,11 @@ impl<'a> Message<'a> {
         };
     }
 
-    /// The line in this format. `now` is for one that tells no time.
+    /// The line in this format. `now` is used if it has no timestamp.
     pub fn write(&self, format: LineFormat, priority: u8, now: Duration) -> Vec<u8> {
         let Header { time, host, tag, process, kind, data } = self.header;
         let host = self.other_host.as_deref().unwrap_or(host);
-        // A line with another host cannot go on as it came, but it keeps its form.
+        // A line whose host was replaced cannot be forwarded verbatim, but it keeps its form.
         let is_rewritten = self.other_host.is_some() && self.priority.is_some();
         let has_header = self.text.len() < self.rest.len();
         let format = match (format, time) {
@@ -187,7 +186,7 @@ impl<'a> Header<'a> {
     }
 }
 
-/// How long structured data is: `-`, or elements in brackets, in which `\` hides the next character.
+/// The length of the structured data: `-`, or elements in brackets, in which `\` escapes the next character.
 fn end_of_data(text: &str) -> Option<usize> {
     if !text.starts_with('[') {
         return text.starts_with('-').then_some(1);
@@ -230,7 +229,7 @@ impl Time<'_> {
 }
 
 impl Logger {
-    /// Sends a line of somebody else on: as it came, or in the format that a target wants.
+    /// Forwards a received line, verbatim or in each target's format.
     pub fn forward(&self, section: &LogForward, sender: Option<IpAddr>, line: &[u8]) {
         crate::state::count(self.received());
         let mut message =

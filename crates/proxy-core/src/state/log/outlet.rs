@@ -1,4 +1,4 @@
-//! One target of log lines: a queue in memory and a thread that empties it.
+//! An outlet is one open log target: a queue in memory and a thread that sends from it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -22,23 +22,23 @@ use tokio::sync::Notify;
 
 use super::stream::{Renewable, Stream, To};
 
-/// Bytes that may wait for a target, unless it is the server of a larger ring.
+/// The bytes that may be queued for a target, unless it is the server of a larger ring.
 const ROOM: usize = 4 << 20;
-/// Before it takes lines the thread waits this long for more, so that they leave together.
+/// How long the thread waits for more lines, to send them as one batch.
 const GATHER: Duration = Duration::from_millis(5);
-/// A connection without lines is looked at so often: a server that stops may wait until we close it too.
+/// How often an idle connection is checked: a server that stops may wait until we close our side too.
 const LOOK: Duration = Duration::from_secs(1);
-/// So many datagrams go with one system call.
+/// The maximum number of datagrams per system call.
 const TOGETHER: usize = 128;
-/// A receiver that takes nothing for so long loses the rest of the batch.
+/// A receiver that accepts nothing for this long loses the rest of the batch.
 const PATIENCE: Duration = Duration::from_millis(200);
-/// A pipe takes so many bytes in one piece (`PIPE_BUF`). In a longer write, what other processes write to it
-/// may land in the middle of a line.
+/// The largest atomic write to a pipe. In a longer write, the output of other processes may land in the middle of a
+/// line.
 const ATOMIC: usize = 4096;
-/// Size of a ring that no `ring` section gives one.
+/// The size of a ring for which no `ring` section sets one.
 const RING: usize = 1 << 20;
 
-/// Lines one after the other, and where each ends.
+/// Concatenated lines, and the end offset of each.
 #[derive(Debug, Default)]
 struct Batch {
     bytes: Vec<u8>,
@@ -55,7 +55,7 @@ impl Batch {
         })
     }
 
-    /// Whole lines, as many together as fit in `most` bytes; a longer line goes alone.
+    /// Groups whole lines into chunks of at most `limit` bytes; a longer line is a chunk of its own.
     fn pieces(&self, most: usize) -> impl Iterator<Item = &[u8]> {
         let (mut start, mut ends) = (0, &self.ends[..]);
         std::iter::from_fn(move || {
@@ -78,21 +78,21 @@ struct Queue {
     batch: Batch,
     /// The `size` of its ring.
     room: usize,
-    /// The thread sleeps, and wants to be woken.
+    /// The thread is asleep and must be woken.
     idle: bool,
     /// Lines that the thread has taken are not sent yet.
     busy: bool,
-    /// Nobody writes there any more: the thread ends when everything is sent.
+    /// The outlet is no longer used: the thread exits when everything is sent.
     over: bool,
-    /// There was no thread to be had: the next line tries again.
+    /// The thread could not be started; the next line tries again.
     lacks_thread: bool,
 }
 
-/// A target.
+/// An open log target.
 #[derive(Debug)]
 pub(super) struct Outlet {
     sink: Sink,
-    /// A server of a ring may speak TLS.
+    /// The TLS settings, which a ring's server may have.
     tls: Option<Renewable>,
     /// The thread holds this lock as long as it runs.
     way: Mutex<Way>,
@@ -139,12 +139,12 @@ impl Outlet {
         started.map(drop)
     }
 
-    /// Whether it leads there, and in that way.
+    /// Whether the outlet has this sink and these TLS settings.
     pub(super) fn is(&self, sink: &Sink, tls: Option<&ClientTls>) -> bool {
         self.sink == *sink && self.tls.as_deref().map(lock).as_deref().map(Arc::as_ref) == tls
     }
 
-    /// If it leads there by TLS, it does so with these settings from now on, also for the lines that wait.
+    /// Replaces the TLS settings, also for queued lines, if the outlet uses TLS to this sink.
     pub(super) fn renew(&self, sink: &Sink, tls: &ClientTls) {
         if let Some(own) = self.tls.as_ref().filter(|_| self.sink == *sink) {
             *lock(own) = Arc::new(tls.clone());
@@ -155,7 +155,7 @@ impl Outlet {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// So many bytes may wait at least.
+    /// Raises the queue's capacity to at least this many bytes.
     pub(super) fn make_room(&self, size: usize) {
         let mut queue = self.lock();
         queue.room = queue.room.max(size);
@@ -166,7 +166,7 @@ impl Outlet {
         let mut queue = self.lock();
         if std::mem::take(&mut queue.lacks_thread) {
             drop(queue);
-            // The first failure was told.
+            // The first failure was already logged.
             let _ = self.start();
             queue = self.lock();
         }
@@ -184,16 +184,16 @@ impl Outlet {
         true
     }
 
-    /// No configuration names it any more.
+    /// Closes the outlet once its queue is empty: no configuration names it any more.
     pub(super) fn end(&self) {
         self.lock().over = true;
         self.filled.notify_one();
     }
 
-    /// Waits until everything is sent, at most so long.
+    /// Waits up to `timeout` until everything is sent.
     pub(super) fn flush(&self, patience: Duration) {
         let waiting = |queue: &mut Queue| queue.busy || !queue.batch.ends.is_empty();
-        // Whether it took too long makes no difference to who waits for the end.
+        // The caller is about to exit, so a timeout makes no difference.
         drop(self.emptied.wait_timeout_while(self.lock(), patience, waiting));
     }
 
@@ -242,7 +242,7 @@ impl Outlet {
         }
     }
 
-    /// Says on standard error why datagrams do not leave.
+    /// Logs to standard error why datagrams cannot be sent.
     fn tell_loss(&self, error: &io::Error) {
         let to = match &self.sink {
             Sink::Udp(to) => to.to_string(),
@@ -254,7 +254,7 @@ impl Outlet {
     }
 }
 
-/// How lines leave.
+/// The socket, file or ring that an outlet writes to.
 enum Way {
     Udp(Option<UdpSocket>, SocketAddr),
     Unix(Option<UnixDatagram>, UnixAddress),
@@ -275,7 +275,7 @@ impl Way {
             Sink::Udp(to) => Self::Udp(udp(*to).ok(), *to),
             Sink::Unix(path) => Self::local(UnixAddress::from_pathname(path)),
             Sink::Abstract(name) => Self::local(UnixAddress::from_abstract_name(name)),
-            // No copies of these: a daemon lets go of them, and who has started it may wait for that.
+            // Do not duplicate these: a daemon closes them, and its parent may be waiting for that.
             Sink::Descriptor(1) => Self::File(Some(Box::new(Unblocked::new(io::stdout())))),
             Sink::Descriptor(2) => Self::File(Some(Box::new(Unblocked::new(io::stderr())))),
             Sink::Descriptor(number) => {
@@ -287,14 +287,14 @@ impl Way {
                 }
                 Self::File(owned.ok().map(|it| Box::new(File::from(it)) as _))
             }
-            // Settings that cannot be used were refused with their file.
+            // Unusable settings were rejected when the configuration was loaded.
             Sink::Tcp(to, counted, source) => {
                 Stream::new(To::Ip(*to, source.clone()), *counted, tls)
                     .map_or(Self::File(None), Self::Stream)
             }
             Sink::UnixStream(path, counted) => Stream::new(To::Unix(path.clone()), *counted, tls)
                 .map_or(Self::File(None), Self::Stream),
-            // Each of its servers has an outlet.
+            // Each server of the backend has its own outlet.
             Sink::Backend(_) => Self::File(None),
             Sink::Ring(name) => {
                 rings.add(name);
@@ -303,13 +303,13 @@ impl Way {
         }
     }
 
-    /// To a unix socket. A name that is too long for one takes no line.
+    /// A writer to a Unix socket. If the name is too long, all lines are dropped.
     fn local(to: io::Result<UnixAddress>) -> Self {
         to.map_or(Self::File(None), |to| Self::Unix(unix(&to).ok(), to))
     }
 
-    /// Sends all; returns how many lines were lost. `over`: nobody writes there any more. `why`: is set if the
-    /// receiver of datagrams cannot be reached.
+    /// Sends a batch and returns the number of lost lines. `is_closed`: the outlet is no longer used. `send_error` is
+    /// set if the receiver of datagrams is unreachable.
     fn send(&mut self, batch: &Batch, over: &dyn Fn() -> bool, why: &mut Option<io::Error>) -> u64 {
         let all = batch.ends.len() as u64;
         match self {
@@ -336,16 +336,16 @@ impl Way {
                 lost
             }
             Self::Unix(socket, to) => {
-                // The path may lead to another daemon by now, although somebody keeps the last one's socket open.
+                // The path may belong to a new daemon by now, even if the old one's socket is still open.
                 *socket = unix(to).ok().or_else(|| socket.take());
                 let mut sent = 0;
                 for line in batch.lines() {
                     let outcome = socket.as_ref().map(|socket| socket.send(line));
                     match outcome {
                         Some(Ok(_)) => sent += 1,
-                        // It takes nothing: the rest of the batch would only wait as long again.
+                        // The receiver is not reading: the rest of the batch would only time out too.
                         Some(Err(error)) if error.kind() == io::ErrorKind::WouldBlock => break,
-                        // The receiver may have started anew since: its socket is another one.
+                        // The receiver may have restarted with a new socket.
                         _ => {
                             *socket = unix(to).map_err(|error| *why = Some(error)).ok();
                             let Some(socket) = socket else { break };
@@ -372,7 +372,7 @@ impl Way {
     }
 }
 
-/// Sends each as a datagram; returns how many have left.
+/// Sends each line as a datagram, and returns how many were sent.
 fn send_together(
     socket: &UdpSocket,
     lines: &[[IoSlice<'_>; 1]],
@@ -384,14 +384,14 @@ fn send_together(
     sendmmsg(socket.as_raw_fd(), &mut headers, lines, to, [], flags).map(Iterator::count)
 }
 
-/// It is not connected: that would fix its own address, which may go away or stop fitting the route.
+/// Opens an unconnected socket. Connecting would fix its source address, which may go away or stop matching the route.
 fn udp(to: SocketAddr) -> io::Result<UdpSocket> {
     let socket = match to {
         SocketAddr::V4(_) => UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)),
         SocketAddr::V6(_) => UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)),
     }?;
     socket.set_write_timeout(Some(PATIENCE))?;
-    // Nobody reads what comes back.
+    // Replies are never read.
     socket2::SockRef::from(&socket).set_recv_buffer_size(0)?;
     Ok(socket)
 }
@@ -403,11 +403,11 @@ fn unix(to: &UnixAddress) -> io::Result<UnixDatagram> {
     Ok(socket)
 }
 
-/// Messages that are kept in memory.
+/// The ring buffers, which keep messages in memory.
 #[derive(Debug, Default)]
 pub(super) struct Rings {
     all: Mutex<BTreeMap<String, Ring>>,
-    /// Rings when there are new ones.
+    /// Notified when there are new messages.
     pub(super) news: Notify,
 }
 
@@ -416,7 +416,7 @@ struct Ring {
     size: usize,
     used: usize,
     lines: VecDeque<Vec<u8>>,
-    /// Older ones that are forgotten.
+    /// The number of older lines that were evicted.
     gone: usize,
 }
 
@@ -461,7 +461,7 @@ impl Rings {
         self.lock().keys().cloned().collect()
     }
 
-    /// The lines of a ring from this one on, and the number of the next one.
+    /// The lines of a ring from number `from` on, and the number of the next line.
     pub(super) fn read(&self, name: &str, from: usize) -> Option<(Vec<u8>, usize)> {
         self.lock().get(name).map(|ring| {
             let known = from.saturating_sub(ring.gone);

@@ -1,4 +1,5 @@
-//! Log lines for a syslog server that takes them by TCP or a unix socket, with or without TLS. They wait until it takes them.
+//! Sends log lines to a syslog server over TCP or a Unix stream socket, with or without TLS. Lines wait until the
+//! server accepts them.
 
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::SocketAddr;
@@ -19,28 +20,28 @@ use socket2::{SockAddr, SockRef, Socket, Type};
 
 use super::ends::{Ends, Entry};
 
-/// So many bytes are written at once, and again if the connection breaks.
+/// This many bytes are written at once, and resent if the connection breaks.
 const PIECE: usize = 16 << 10;
-/// An attempt to connect or to write lasts so long.
+/// The timeout of an attempt to connect or write.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// A connection that takes nothing for so long is replaced: another one may reach a server that reads.
+/// A connection that accepts nothing for this long is replaced: a new one may reach a server that reads.
 const STALLED: Duration = Duration::from_secs(12);
-/// A connection takes nothing while the system has sent a packet again so many times in vain.
+/// Nothing is written while the kernel has retransmitted a packet this many times without an acknowledgement.
 const REPEATS: u8 = 2;
 /// Time between two attempts.
 const AGAIN: Duration = Duration::from_secs(1);
-/// A server that no configuration names any more gets so many further attempts.
+/// The attempts left for a server that no configuration names any more.
 const LAST_ATTEMPTS: u32 = 30;
-/// Reads before each write, at most: a server may talk without end.
+/// The maximum number of reads before each write: a server may send endlessly.
 const MOST_READS: usize = 64;
 
-/// Where the connections of this process to servers come from.
+/// The source addresses of this process's connections to log servers.
 pub(super) static OWN: LazyLock<Ends> = LazyLock::new(Ends::default);
 
-/// How TLS is spoken with a server. Certificates may be replaced while lines wait.
+/// The TLS settings for a server. Certificates may be replaced while lines are queued.
 pub(super) type Renewable = Arc<Mutex<Arc<ClientTls>>>;
 
-/// Where a server is.
+/// The address of a log server.
 pub(super) enum To {
     Ip(SocketAddr, Option<Box<Source>>),
     Unix(PathBuf),
@@ -58,20 +59,20 @@ impl std::fmt::Display for To {
     }
 }
 
-/// The way to one server.
+/// A reconnecting stream to one log server.
 pub(super) struct Stream {
     to: To,
-    /// The length of each line is told, instead of an end of line.
+    /// Each line has a length prefix instead of a newline.
     counted: bool,
     tls: Option<Secure>,
     open: Option<Connection>,
-    /// The log has told that handshakes fail, or that `source` cannot be used.
+    /// A failed handshake or an unusable `source` has been logged.
     has_complained: bool,
 }
 
 struct Secure {
     newest: Renewable,
-    /// What the other two were made of.
+    /// The settings from which `connector` and `name` were built.
     settings: Arc<ClientTls>,
     connector: Arc<tls::Connector>,
     name: ServerName<'static>,
@@ -80,7 +81,7 @@ struct Secure {
 struct Connection {
     socket: Socket,
     tls: Option<Box<ClientConnection>>,
-    /// `None`: it is a unix socket.
+    /// The entry in [`OWN_CONNECTIONS`]. `None`: this is a Unix socket.
     own: Option<Entry>,
 }
 
@@ -96,12 +97,12 @@ impl Stream {
         self.open.is_some()
     }
 
-    /// Closes a connection that the server has closed, or whose settings of TLS have been replaced.
+    /// Closes a connection that the server has closed, or whose TLS settings have been replaced.
     pub(super) fn close_if_stale(&mut self) {
         self.open.take_if(|open| open.has_ended() || self.tls.as_ref().is_some_and(Secure::is_old));
     }
 
-    /// Returns how many lines were sent. `over`: nobody writes there any more.
+    /// Returns how many lines were sent. `is_closed`: the outlet is no longer used.
     pub(super) fn send<'a>(
         &mut self,
         lines: impl Iterator<Item = &'a [u8]>,
@@ -124,7 +125,7 @@ impl Stream {
             }
             self.close_if_stale();
             let mut rest = &bytes[..];
-            // What was left when it last moved, and when that was.
+            // The unsent bytes at the last progress, and its time.
             let mut moved = (self.unsent(rest), Instant::now());
             while let Err(error) = self.write(&mut rest) {
                 left -= u32::from(over());
@@ -152,7 +153,7 @@ impl Stream {
         sent
     }
 
-    /// How many bytes the server has yet to take: the `rest` of a piece, and what the system holds.
+    /// The bytes that the server has yet to receive: the `rest` of a chunk, and what the kernel holds.
     fn unsent(&self, rest: &[u8]) -> usize {
         let held = self.open.as_ref().and_then(|it| sys::accept::unacknowledged(&it.socket).ok());
         rest.len() + held.unwrap_or(0) as usize
@@ -224,7 +225,7 @@ impl Secure {
 }
 
 impl Connection {
-    /// Writes all. After an error `bytes` are those that are left.
+    /// Writes all bytes. After an error, `bytes` holds the unwritten rest.
     fn write(&mut self, bytes: &mut &[u8]) -> io::Result<()> {
         if self.is_unheard() {
             std::thread::sleep(AGAIN);
@@ -242,9 +243,9 @@ impl Connection {
         }
     }
 
-    /// Waits until a third of the system's buffer is free, so that a piece is taken whole. A connection that is replaced
-    /// still delivers what it has taken: of half a piece the server would get lines twice, and one torn. A unix socket
-    /// takes a piece whole or not at all.
+    /// Waits until a third of the kernel's buffer is free, so that a chunk is accepted whole. A replaced connection
+    /// still delivers what it has accepted, so half a chunk would give the server duplicate lines and a torn one. A
+    /// Unix socket accepts a chunk whole or not at all.
     fn await_room(&self) -> io::Result<()> {
         if self.own.is_none() {
             return Ok(());
@@ -257,17 +258,17 @@ impl Connection {
         }
     }
 
-    /// The way to the server may be gone without a word. The system would take lines for a quarter of an hour, and lose
-    /// them all.
+    /// Whether the path to the server seems to have failed silently. The kernel would accept lines for a quarter of an
+    /// hour, and lose them all.
     fn is_unheard(&self) -> bool {
         let state = |cookie| sys::accept::tcp_state(self.socket.as_raw_fd(), cookie);
         let state = sys::accept::cookie(&self.socket).ok().and_then(state);
-        // Probes count what cannot even leave: our address is gone, or our own firewall drops it.
+        // Probes count packets that cannot even be sent: our address is gone, or our own firewall drops them.
         state.is_some_and(|it| it.tcpi_retransmits.max(it.tcpi_probes) >= REPEATS)
     }
 
-    /// The server has closed the connection: what is written now would be lost. What it has said is thrown away:
-    /// unread, it would hide that end, and turn our own into a reset that drops unsent lines.
+    /// Whether the server has closed the connection, so that further writes would be lost. Data from the server is
+    /// discarded: unread, it would hide the close, and turn our own close into a reset that drops unsent lines.
     fn has_ended(&mut self) -> bool {
         let _ = self.socket.set_nonblocking(true);
         let mut unwanted = [0; 512];
@@ -313,7 +314,7 @@ mod tests {
         let all = lines.concat();
         let (stalled, stall) = mpsc::channel();
         let sender = std::thread::spawn(move || {
-            // It asks this after each attempt that has failed.
+            // `send` calls this closure after each failed attempt.
             stream.send(lines.iter().map(String::as_bytes), &|| stalled.send(()).is_err())
         });
         stall.recv_timeout(Duration::from_secs(30)).unwrap();

@@ -1,8 +1,8 @@
-//! Requests that will share a connection of HTTP/2 wait for the same one while it is made. Or a server that has just
-//! closed its connection, or stands still, would get a connection and a handshake of TLS for each request.
+//! Requests that will share an HTTP/2 connection wait for the same connection attempt. Otherwise a server that has just
+//! closed its connection, or has stalled, would get a connection and a TLS handshake for each request.
 //!
-//! A task of its own makes it: the request that asked first may be given up sooner than a busy server answers.
-//! But a connection that no request waits for counts for no `maxconn`: a thread goes on with only one for each server.
+//! A separate task connects, because the first request may be cancelled before a busy server responds. But an attempt
+//! without waiting requests counts for no `maxconn`, so a thread continues only one such attempt per server.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,41 +24,43 @@ use crate::state::{ProxyState, ServerState, count};
 use crate::txn::Transaction;
 use crate::upstream::multiplexed::{self, Client};
 
-/// So long after its beginning a connection gets further requests to wait for it: then it may be stuck, and a new one not.
+/// Requests join an attempt for this long after its start. After that it may be stuck, while a new one would succeed.
 const OPEN_FOR: Millis = 1000;
 
-/// Who may wait for a connection (`None`: all), whether it stays that client's own, and its [`ConnectSpec::digest`].
+/// The client that may join an attempt (`None`: any), whether the connection stays private, and its
+/// [`ConnectSpec::digest`].
 type Key = (Option<Client>, bool, u64);
 
 thread_local! {
-    /// The newest of this thread for each key.
+    /// This thread's newest attempt for each key.
     static COMING: RefCell<BTreeMap<Key, Rc<Coming>>> = const { RefCell::new(BTreeMap::new()) };
-    /// The servers to which this thread makes one whose requests were all given up, by where their pools stand.
+    /// The servers, by the address of their idle pool, for which this thread continues an attempt whose requests were
+    /// all cancelled.
     static SPARES: RefCell<BTreeSet<usize>> = const { RefCell::new(BTreeSet::new()) };
 }
 
-/// A connection that is being made.
+/// A connection attempt in progress.
 struct Coming {
     spec: ConnectSpec,
     began: Millis,
-    /// Who asked first.
+    /// The client that started the attempt.
     client: Client,
-    /// Its first stream, until a request of that client takes it.
+    /// The connection's first stream, until a request of that client takes it.
     link: Cell<Option<Held>>,
     outcome: OnceCell<Result<Arc<Connection>, NoLink>>,
-    /// A request has heard that it failed.
+    /// The failure has been reported to a request.
     is_blamed: Cell<bool>,
-    /// Who waits for it; `None`: a place that is free again.
+    /// The waiting requests. `None`: a free entry.
     seats: RefCell<Vec<Option<Waker>>>,
-    /// A place has become free.
+    /// Notified when a request stops waiting.
     freed: Notify,
 }
 
-/// The place of a request that waits.
+/// A request's entry among the waiters of an attempt.
 struct Seat(Rc<Coming>, usize);
 
 impl Coming {
-    /// `None`: `most` requests wait already, or it takes too long.
+    /// Adds a waiter. `None`: `max` requests are waiting already, or the attempt is too old.
     fn seat(self: &Rc<Self>, most: usize) -> Option<Seat> {
         let mut seats = self.seats.borrow_mut();
         let place = seats.iter().position(Option::is_none).unwrap_or(seats.len());
@@ -72,7 +74,7 @@ impl Coming {
         Some(Seat(Rc::clone(self), place))
     }
 
-    /// Until no request waits for it.
+    /// Returns when no request waits for the attempt.
     async fn deserted(&self) {
         while self.seats.borrow().iter().any(Option::is_some) {
             self.freed.notified().await;
@@ -87,11 +89,11 @@ impl Drop for Seat {
     }
 }
 
-/// As [`connect`], for a request that has found no connection; but it may get a stream of one that others wait for too.
-/// It is as large, and belongs on the heap.
+/// Like [`connect`], but may return a stream of a connection that other requests wait for too. The future is just as
+/// large, and should be boxed.
 ///
 /// # Errors
-/// See [`NoLink`]. All who have waited get the same.
+/// See [`NoLink`]. All waiters get the same error.
 pub(crate) async fn connect_or_join(
     spec: ConnectSpec,
     txn: &Transaction,
@@ -108,7 +110,7 @@ pub(crate) async fn connect_or_join(
             coming.seats.borrow_mut()[*place] = Some(context.waker().clone());
             coming.outcome.get().cloned().map_or(Poll::Pending, Poll::Ready)
         });
-        // The task keeps to `timeout connect`.
+        // The task enforces `timeout connect`.
         let made = timer.within(NEVER, outcome).await.map_err(|_| NoLink::Timeout)?;
         let made =
             made.map_err(|why| Failure { why, is_shared: coming.is_blamed.replace(true) })?;
@@ -117,7 +119,8 @@ pub(crate) async fn connect_or_join(
         {
             return Ok(link);
         }
-        // No older one: who is repeated because such a one had been closed has no further try.
+        // Join no older connection: a request that is repeated because such a connection was closed has no further
+        // retry.
         if let Some(found) = multiplexed::join_if(&spec, &visitor, |it| Arc::ptr_eq(it, &made)) {
             let mut link = joined(&spec, found);
             link.reused = true;
@@ -129,7 +132,7 @@ pub(crate) async fn connect_or_join(
     Ok(make(spec, &txn.world, back, server.map(Arc::as_ref), Some(visitor), timer).await?)
 }
 
-/// A place at a connection that is being made, which is begun if need be. `None`: it would not be shared.
+/// Joins a connection attempt, starting one if necessary. `None`: the connection would not be shared.
 fn seat(
     spec: &ConnectSpec,
     txn: &Transaction,
@@ -174,7 +177,7 @@ fn seat(
         let (pool, mut is_spare) = (Arc::as_ptr(&server.idle).addr(), false);
         let unwanted = async {
             coming.deserted().await;
-            // One that stays a client's own would wait in vain if that client has gone.
+            // A private connection would be useless if its client has gone.
             is_spare =
                 visitor.reuse != Reuse::Never && SPARES.with_borrow_mut(|all| all.insert(pool));
             if is_spare {

@@ -10,7 +10,7 @@ use tokio::net::TcpSocket;
 
 use super::*;
 
-/// The way to a server with this name.
+/// The spec for a server with this name.
 fn spec(name: &str) -> ConnectSpec {
     let mut spec = ConnectSpec::default();
     spec.name = Some(name.to_owned());
@@ -39,13 +39,13 @@ fn connect(name: &str, client: Client, reuse: Reuse) -> (Stream, Socket) {
     (begin(side, codec, Some(waits), Ending::default()), server)
 }
 
-/// For a later request of this client.
+/// Finds a stream for a later request of this client.
 fn find(name: &str, client: Client, reuse: Reuse) -> Option<Stream> {
     let visitor = Visitor { client, reuse, first: false, most_own: 5 };
     join(&spec(name), &visitor).map(|(stream, _)| stream)
 }
 
-/// For whom connections are listed when their tasks have done what there is to do.
+/// The clients for which connections are listed, once the connections' tasks have run.
 async fn listed() -> Vec<Option<Client>> {
     for _ in 0..10 {
         tokio::task::yield_now().await;
@@ -138,7 +138,7 @@ fn a_connection_that_nobody_needs_ends_although_its_server_takes_nothing() {
         let codec = Codec::http2(Settings::default());
         let side = Side::new(proxy_transport::transport::Stream::Plain(ours));
         drop(begin(side, codec, None, Ending::default()));
-        // It is not read any more: only the end of the connection ends this.
+        // The connection is no longer read, so only its close ends this write.
         let writing = tokio::io::AsyncWriteExt::write_all(&mut server, &[0; 8]);
         tokio::time::timeout(std::time::Duration::from_secs(10), writing).await
     });

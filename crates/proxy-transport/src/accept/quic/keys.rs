@@ -1,5 +1,5 @@
-//! What is made of `cluster-secret`. Another process knows by it whose clients ask it, and tells all of them that their
-//! connection is gone.
+//! Keys derived from `cluster-secret`. They let another process recognise our connection IDs and send valid stateless
+//! resets to those clients.
 
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use quinn_proto::{ConnectionId, ConnectionIdGenerator, HashedConnectionIdGenerat
 
 use crate::accept::Frontend;
 
-/// Keys for what we tell clients to show again, if there is no `cluster-secret`.
+/// The secret for tokens and connection IDs if there is no `cluster-secret`.
 static SECRET: LazyLock<[u8; 32]> = LazyLock::new(|| {
     let mut secret = [0; 32];
     // Without random numbers there would be no TLS either.
@@ -27,7 +27,7 @@ pub(super) fn key(context: &dyn Frontend) -> Prk {
     Salt::new(HKDF_SHA256, b"standfast quic").extract(secret)
 }
 
-/// The keys of a socket. The library takes them once, and a reload may bring another secret.
+/// The keys of a socket. They are shared, because quinn takes them once and a reload may change the secret.
 #[derive(Clone)]
 pub(super) struct Keys(Arc<Mutex<Current>>);
 
@@ -41,7 +41,7 @@ impl Keys {
         Self(Arc::new(Mutex::new(Current::of(context))))
     }
 
-    /// Connections that stand go on, with what they were told.
+    /// Derives the keys again. Established connections keep the IDs and tokens that they have.
     pub(super) fn renew(&self, context: &dyn Frontend) {
         *lock(&self.0) = Current::of(context);
     }
@@ -51,7 +51,7 @@ impl Current {
     fn of(context: &dyn Frontend) -> Self {
         let own = |what: &[u8]| {
             let mut own = [0; 32];
-            // The length is that of the algorithm.
+            // Cannot fail: the length is that of the hash.
             let _ = key(context).expand(&[what], HKDF_SHA256).and_then(|key| key.fill(&mut own));
             own
         };

@@ -1,13 +1,13 @@
-//! Our control stream (RFC 9114, section 6.2.1). It shares the windows of its connection with the responses, which
-//! may have used them up: what has no room waits here.
+//! Our control stream (RFC 9114, section 6.2.1). It shares the connection's windows with the responses, which may have
+//! used them up, so frames are queued here.
 
 use quinn_proto::{Connection, Dir, StreamId};
 
 #[derive(Debug)]
 pub(super) struct Control {
-    /// `None`: the client allows us no such stream, and hears nothing.
+    /// `None`: the client allows no such stream, and gets no control frames.
     id: Option<StreamId>,
-    /// Frames that are still to be sent: the settings, and two of GOAWAY at most.
+    /// Frames that are still to be sent: `SETTINGS`, and at most two `GOAWAY`.
     pub(super) out: Vec<u8>,
 }
 

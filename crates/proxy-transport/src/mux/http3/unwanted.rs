@@ -1,15 +1,15 @@
-//! The rest of requests that were answered before their end.
+//! Discards the remaining body of requests that already have their response.
 //!
-//! We may ask a client to stop sending (RFC 9114, section 4.1). But Chromium looks at a response only when its upload
-//! is through, and waits for that without end if it is stopped. So the rest is taken while it flows, and thrown away.
+//! We may ask a client to stop sending (RFC 9114, section 4.1). But Chromium reads a response only after its upload is
+//! complete, and waits forever if that is stopped. So the rest is read and discarded as long as it flows.
 
 use http::h3::Code;
 use proxy_io::clock::{self, Millis};
 use quinn_proto::{Connection, ReadError, StreamId, VarInt};
 
-/// A stream that has brought nothing for so long is stopped.
+/// A stream that has sent nothing for this long is stopped.
 const SILENCE: Millis = 10_000;
-/// So is any stream this long after its answer.
+/// Any stream is stopped this long after its response.
 const LONGEST: Millis = 600_000;
 
 #[derive(Debug)]
@@ -19,23 +19,23 @@ struct Rest {
     heard: Millis,
 }
 
-/// The streams.
+/// The streams whose data is being discarded.
 #[derive(Debug, Default)]
 pub(super) struct Unwanted {
     rests: Vec<Rest>,
-    /// When one of them last brought data.
+    /// When one of them last received data.
     pub(super) heard: Millis,
 }
 
 impl Unwanted {
-    /// Nobody needs the rest of this one.
+    /// Starts to discard the rest of this stream.
     pub(super) fn add(&mut self, connection: &mut Connection, id: StreamId) {
         let now = clock::now();
         self.rests.push(Rest { id, answered: now, heard: now });
         self.discard(connection, id);
     }
 
-    /// Throws away what came. `false`: the stream is none of these.
+    /// Discards the received data. `false`: the stream is not one of these.
     pub(super) fn discard(&mut self, connection: &mut Connection, id: StreamId) -> bool {
         let Some(at) = self.rests.iter().position(|rest| rest.id == id) else { return false };
         let goes_on = connection.recv_stream(id).read(true).is_ok_and(|mut chunks| {
@@ -57,7 +57,7 @@ impl Unwanted {
         true
     }
 
-    /// Asks those to stop that are silent, or take too long.
+    /// Stops the streams that are idle or take too long.
     pub(super) fn stop_old(&mut self, connection: &mut Connection) {
         let now = clock::now();
         let is_old = |it: &mut Rest| now > (it.heard + SILENCE).min(it.answered + LONGEST);

@@ -1,4 +1,4 @@
-//! `acme renew`, `acme status`, `acme challenge_ready`: certificates that authorities make.
+//! Commands on ACME certificates: `acme renew`, `acme status`, `acme challenge_ready`.
 
 use super::command::{Answer, Call};
 use crate::acme::ManagedCertificates;

@@ -15,7 +15,7 @@ pub(super) fn publish(call: &Call<'_>, on: bool) -> Answer {
     Ok(if on { "Backend published.\n" } else { "Backend unpublished.\n" }.to_owned())
 }
 
-/// Gives the backend that a call names other settings.
+/// Changes the settings of the backend that the call names.
 pub(super) fn change(call: &Call<'_>, change: impl FnOnce(&mut Proxy)) -> Answer {
     if call.word(0).is_empty() {
         return Err("A backend name is expected.\n".to_owned());

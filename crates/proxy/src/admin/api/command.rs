@@ -1,4 +1,4 @@
-//! The list of commands: who may say them, and what help says of them.
+//! The command table, with each command's privilege level and help text.
 
 use std::sync::Arc;
 
@@ -17,9 +17,9 @@ use super::{
 use crate::certificates;
 use crate::running::Running;
 
-/// A command that somebody has said.
+/// One invocation of a command.
 pub(super) struct Call<'a> {
-    /// What follows the command's own words.
+    /// The arguments after the command's keywords.
     pub(super) words: &'a [String],
     pub(super) payload: Option<&'a str>,
     pub(super) session: &'a mut Session,
@@ -28,12 +28,12 @@ pub(super) struct Call<'a> {
 }
 
 impl Call<'_> {
-    /// The word at a place, or an empty one.
+    /// The argument at index `at`, or an empty string.
     pub(super) fn word(&self, at: usize) -> &str {
         self.words.get(at).map_or("", String::as_str)
     }
 
-    /// Goes over to a configuration that was made from [`Self::world`].
+    /// Activates a configuration derived from [`Self::generation`].
     pub(super) fn change(&self, config: Config) -> Result<(), String> {
         match self.proxy.change(config, self.world.generation) {
             true => Ok(()),
@@ -42,24 +42,24 @@ impl Call<'_> {
     }
 }
 
-/// Another order or a reload was faster. No client hears this: its command is run again.
+/// Another command or a reload changed the configuration first. The client never sees this: its command is retried.
 const OVERTAKEN: &str = "The configuration has changed.\n";
 
-/// What a client is told; the error is what was wrong with the order.
+/// The response to a command, or an error message for the client.
 pub(super) type Answer = Result<String, String>;
 
-/// What a session of too low a level hears.
+/// The response when the session's privilege level is too low.
 pub(super) const DENIED: &str = "Permission denied\n";
-/// What a command does.
+/// A command's handler.
 type Run = fn(&mut Call<'_>) -> Answer;
 
 /// One command.
 struct Command {
     words: &'static str,
-    /// The least level that may say it.
+    /// The minimum privilege level.
     level: Level,
     run: Run,
-    /// As help shows it.
+    /// The arguments, as help shows them.
     usage: &'static str,
     about: &'static str,
 }
@@ -193,13 +193,13 @@ static COMMANDS: &[Command] = &[
     command("quit", User, quit, "", "close this connection"),
 ];
 
-/// Help does not speak of them.
+/// Commands that help does not list.
 static MODES: &[Command] = &[
     command("expert-mode", Admin, |call| mode(call, "expert"), "[on|off]", ""),
     command("experimental-mode", Admin, |call| mode(call, "experimental"), "[on|off]", ""),
 ];
 
-/// Commands that are told only to who asks for `experimental-mode`.
+/// Commands that require `experimental-mode`.
 static RESTRICTED: &[Command] = &[command(
     "set var",
     Admin,
@@ -208,10 +208,10 @@ static RESTRICTED: &[Command] = &[command(
     "set the value of a proc. variable",
 )];
 
-/// These end each list of help.
+/// Commands that end every help listing.
 const ALWAYS: [&str; 3] = ["help", "prompt", "quit"];
 
-/// Runs a command; returns its answer.
+/// Runs a command and returns its response.
 pub(super) fn run(
     words: &[String],
     payload: Option<&str>,
@@ -259,11 +259,11 @@ pub(super) fn run(
     }
 }
 
-/// Syslog's level of what a command says when all is well; `None`: that is data.
+/// The syslog severity of a command's response on success. `None`: the response is data.
 fn importance(words: &str) -> Option<u8> {
     match words {
         "add server" | "del server" | "show version" | "show cli level" => Some(6),
-        // The Data Plane API counts the colons before the number of the version.
+        // The Data Plane API counts the colons before the version number.
         "prepare acl" | "prepare map" => Some(6),
         "enable frontend" | "disable frontend" => Some(5),
         "abort ssl ca-file" | "abort ssl cert" | "abort ssl crl-file" | "add ssl ca-file" => {
@@ -277,7 +277,7 @@ fn importance(words: &str) -> Option<u8> {
     }
 }
 
-/// Commands that begin like this, or nearly.
+/// The commands that start with these words, or with similar ones.
 fn closest(words: &[String]) -> Vec<&'static Command> {
     let mut left: Vec<&Command> = COMMANDS.iter().collect();
     for (at, word) in words.iter().enumerate() {
@@ -299,7 +299,7 @@ fn closest(words: &[String]) -> Vec<&'static Command> {
     if left.len() == COMMANDS.len() { Vec::new() } else { left }
 }
 
-/// Commands as help lists them; without any, all.
+/// Formats the help for these commands, or for all if `chosen` is empty.
 fn list(chosen: &[&Command]) -> String {
     let all = COMMANDS.iter().filter(|it| {
         let always = ALWAYS.contains(&it.words);
@@ -336,8 +336,8 @@ fn quit(call: &mut Call<'_>) -> Answer {
     Ok(String::new())
 }
 
-/// `operator` and `user`: a session can only lose rights. `-`: a master says it for its client, who hears
-/// nothing of it.
+/// `operator` and `user`: a session can only lower its level. With `-`, a master sends the command on behalf of its
+/// client, so there is no output.
 fn lower(call: &mut Call<'_>, level: Level) -> Answer {
     call.session.bare = call.word(0) == "-";
     call.session.level = call.session.level.min(level);

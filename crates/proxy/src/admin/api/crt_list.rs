@@ -90,7 +90,7 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
     if pem.is_empty() {
         return fails(format!("certificate '{shown}' is empty!"));
     }
-    // The line is read as those of a file are, with the files that are known here.
+    // Parse the line like one from a file, with the files that are already loaded.
     let whole = PathBuf::from("runtime API");
     let text = bases(&config.global) + "frontend f\n    bind :1 ssl crt-list runtime-API-line\n";
     let library = library(config, &mut shelves);
@@ -119,7 +119,7 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
     let mut new = Certificate { pem, listed: Some(Arc::new(listed)), response, ..(**read).clone() };
     let kept = shelves.of(Kind::Certificate).ocsp_updates.get(&shown).copied();
     new.ocsp_update = new.ocsp_update.or(ocsp_update_of(config, &shown)).or(kept);
-    // Renewals find their lines by the file, which a name in a `crt-store` does not tell.
+    // Renewals find their lines by file, which a `crt-store` name does not identify.
     if let Some(managed) = config.managed.iter().find(|it| it.name == path) {
         new.file.clone_from(&managed.file);
         new.managed = Some(Arc::clone(managed));
@@ -132,7 +132,7 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
     Ok(format!("Inserting certificate '{shown}' in crt-list '{list}'.\nSuccess!\n"))
 }
 
-/// `ocsp-update` belongs to the certificate: a new line need not repeat what its `crt-store` says.
+/// `ocsp-update` belongs to the certificate: a new line need not repeat the setting of its `crt-store`.
 fn ocsp_update_of(config: &Config, path: &str) -> Option<bool> {
     ocsp::certificates(config).filter(|it| it.path == Path::new(path)).find_map(|it| it.ocsp_update)
 }

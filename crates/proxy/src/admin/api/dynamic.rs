@@ -1,4 +1,4 @@
-//! Servers that come and go while the proxy runs: `add server`, `del server`.
+//! Dynamic servers: `add server`, `del server`.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use super::command::{Answer, Call};
 use super::server::{Named, find};
 use crate::certificates::{self, Shelves};
 
-/// Options of a `server` line that need a file.
+/// `server` options that are only allowed in a configuration file.
 const REFUSED: [&str; 8] = [
     "fqdn",
     "init-addr",
@@ -29,7 +29,7 @@ const REFUSED: [&str; 8] = [
     "resolvers",
 ];
 
-/// `add server`: no `default-server` counts for it. It begins in maintenance, without checks.
+/// `add server`: `default-server` does not apply. The server starts in maintenance, with checks disabled.
 pub(super) fn add(call: &mut Call<'_>) -> Answer {
     let Some((backend, name)) = call.word(0).split_once('/') else {
         return Err("Require 'backend/server'.\n".to_owned());
@@ -49,13 +49,14 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
     }
     let mut server = {
         let mut shelves = Shelves::lock(&call.world.process);
-        // To collect the files of all lines takes time, and only these options name one.
+        // Collecting the files of all lines is slow, and only these options name a file.
         let names_file = |word: &String| word == "crt" || word.ends_with("-file");
         let mut library = match words.iter().any(names_file) {
             true => certificates::library(&call.world.config, &mut shelves),
             false => Memory::new(),
         };
-        // No line of the file need have named them. In a `chroot`, files of other lines are all that is left.
+        // The configuration may not reference the system CAs. In a `chroot`, only the files of other lines are
+        // available.
         if words.iter().any(|word| word == "@system-ca")
             && let Some(pem) = library
                 .read(Path::new("@system-ca"))
@@ -84,7 +85,7 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
     if proxy.config.mode == Mode::Tcp && server.protocol.as_deref().is_some_and(|it| it != "none") {
         return Err("MUX protocol is not usable for server.\n".to_owned());
     }
-    // One line that cannot be used would make each later change of a certificate fail.
+    // One unusable line would make every later certificate change fail.
     if let Some(settings) = server.tls_in_use() {
         proxy_transport::tls::connecting(settings).map_err(|error| error + "\n")?;
     }
@@ -110,7 +111,7 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
     Ok("New server registered.\n".to_owned())
 }
 
-/// Whether the server that this one tracks can be tracked.
+/// Checks that the target of the server's `track` option can be tracked.
 fn tracks(call: &Call<'_>, server: &Server) -> Result<(), String> {
     let Some((backend, name)) = &server.track else { return Ok(()) };
     if server.check.enabled {
@@ -133,7 +134,7 @@ fn tracks(call: &Call<'_>, server: &Server) -> Result<(), String> {
     Err(format!("unable to use {backend}/{name} for tracking as it {why}.\n"))
 }
 
-/// Lines that stand for what a backend has, as far as the meaning of a `server` line or the verdict on it depends on that.
+/// Configuration lines for the backend settings that affect the meaning or validity of a `server` line.
 fn surroundings(backend: &Proxy, words: &[String]) -> String {
     let is_fcgi = |option: &str| words.windows(2).any(|it| it[0] == option && it[1] == "fcgi");
     let checks_http = matches!(backend.checks.kind, CheckKind::Http(_));
@@ -147,7 +148,7 @@ fn surroundings(backend: &Proxy, words: &[String]) -> String {
     all.into_iter().filter_map(|(has, lines)| has.then_some(lines)).collect()
 }
 
-/// Reads a `server` line that has no file; the error is what was found wrong.
+/// Parses a `server` line from an API client. The error holds the parser's messages.
 fn read_line(
     backend: &Proxy,
     name: &str,
@@ -158,7 +159,7 @@ fn read_line(
     if words.is_empty() {
         return Err("'server' expects <name> and <addr>[:<port>] as arguments.\n".to_owned());
     }
-    // Whom it tracks is in the running configuration, and not in this line's.
+    // The tracked server is in the running configuration, not in the one parsed here.
     let at = words.iter().skip(1).position(|word| word == "track").map(|at| at + 1);
     let track = at.and_then(|at| words.get(at + 1));
     let skipped = |place: &usize| at.is_some_and(|at| (at..at + 2).contains(place));
@@ -201,7 +202,7 @@ fn read_line(
         tls.versions.settle(&global.server_versions);
         tls.no_tickets |= global.server_no_tickets && !has("tls-tickets");
     }
-    // What checks take from traffic elsewhere must be written here.
+    // Checks of a dynamic server do not inherit these settings from traffic: they must be explicit.
     server.check.send_proxy = has("check-send-proxy");
     server.check.tls = Some(has("check-ssl"));
     server.track = track.map(|track| {
@@ -211,12 +212,12 @@ fn read_line(
     Ok(server)
 }
 
-/// Whether requests keep a server from being deleted; the error is a reason that does not pass by itself.
+/// Whether requests still prevent the deletion of a server. An error is an obstacle that waiting does not remove.
 pub(super) fn is_busy(call: &Call<'_>, it: &Named) -> Result<bool, String> {
     let (backend, name) = (&it.proxy.config.name, &it.server.config.name);
     let is_tracked = call.world.proxies.iter().flat_map(|proxy| &proxy.servers).any(|other| {
         let track = other.config.track.as_ref();
-        // A dynamic server that tracks this one would lose whom it follows.
+        // A dynamic server that tracks this one would lose its target.
         track.is_some_and(|(proxy, server)| proxy == backend && server == name)
     });
     let is_named = call
@@ -231,7 +232,7 @@ pub(super) fn is_busy(call: &Call<'_>, it: &Named) -> Result<bool, String> {
         .use_server
         .iter()
         .any(|(choice, _)| matches!(choice, ServerChoice::Known(place) if *place == it.place));
-    // Scripts for HAProxy before 2.8 count on finding a server of the file again.
+    // Scripts for HAProxy before 2.8 rely on finding a server from the configuration file again.
     let is_known = !call.world.config.global.written_for.is_at_least(2, 8)
         && !it.server.config.added
         && it.server.checks.read_by_scripts.load(Ordering::Relaxed) > call.world.loaded;

@@ -1,6 +1,6 @@
-//! `_getsocks`: gives all listening sockets to the process that comes after us (`haproxy -x`), as HAProxy
-//! does: how many there are, then up to 252 with each message, each described by namespace, interface and
-//! four bytes of zeros; the other side acknowledges each full message.
+//! `_getsocks`: passes all listening sockets to the next process (`haproxy -x`), in HAProxy's format. The count comes
+//! first, then up to 252 sockets per message, each described by namespace, interface and four zero bytes. The receiver
+//! acknowledges each full message.
 
 use std::io;
 use std::os::fd::{AsFd as _, BorrowedFd};
@@ -11,10 +11,10 @@ use tokio::net::UnixStream;
 
 use crate::running::Running;
 
-/// Descriptors in one message.
+/// The maximum number of descriptors in one message.
 const MOST: usize = 252;
 
-/// Sends them all. The other side is waited for on a thread of its own.
+/// Sends all listening sockets. The blocking exchange runs on a separate thread.
 pub(super) async fn give(stream: UnixStream, proxy: &dyn Running) -> io::Result<()> {
     let listeners: Vec<Listener> = proxy.listeners().iter().cloned().collect();
     let stream = stream.into_std()?;

@@ -12,12 +12,12 @@ use super::command::{Answer, Call, DENIED};
 use crate::admin::watchers::Watchers;
 use crate::pause;
 
-/// Whether a word means the proxy or server with this number (`#3`) or name.
+/// Whether `word` refers to the proxy or server with this id (`#3`) or name.
 pub(super) fn is_named(word: &str, id: u32, name: &str) -> bool {
     word.strip_prefix('#').map_or(word == name, |number| number.parse() == Ok(id))
 }
 
-/// The frontend that a call names; the error is the answer.
+/// The frontend that a call names. The error is the response to the client.
 fn frontend(call: &Call<'_>) -> Result<Arc<ProxyState>, String> {
     match call.word(0) {
         "" => Err("A frontend name is expected.\n".to_owned()),
@@ -51,7 +51,7 @@ pub(super) fn pause(call: &Call<'_>, paused: bool) -> Answer {
     }
 }
 
-/// `shutdown frontend`: its sockets go, so that another process may have them.
+/// `shutdown frontend`: releases its sockets, so that another process can bind their addresses.
 pub(super) fn shutdown_frontend(call: &mut Call<'_>) -> Answer {
     match frontend(call) {
         Ok(frontend) if frontend.config.is_shut_down => {
@@ -92,7 +92,7 @@ pub(super) fn maxconn_frontend(call: &mut Call<'_>) -> Answer {
     }
 }
 
-/// `set maxconn global`: never above what the process began with.
+/// `set maxconn global`: cannot exceed the limit that the process started with.
 pub(super) fn maxconn_global(call: &mut Call<'_>) -> Answer {
     let hard = call.world.process.hard_maxconn.load(Relaxed);
     let hard = call.world.config.global.maxconn.unwrap_or(hard).min(hard);
@@ -150,7 +150,7 @@ pub(super) fn timeout(call: &mut Call<'_>) -> Answer {
     Ok(String::new())
 }
 
-/// Reads a time; a bare number has the unit `usual`.
+/// Parses a duration. A bare number is in `default_unit`.
 pub(super) fn time(text: &str, usual: &str) -> Result<Duration, String> {
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let Ok(number) = text[..digits].parse::<u64>() else {
@@ -195,7 +195,7 @@ pub(super) fn clear_counters(call: &mut Call<'_>) -> Answer {
     Ok(String::new())
 }
 
-/// Forgets the highest values, or everything but what is going on now.
+/// Resets the maximum values or, with `all`, everything except the current gauges.
 fn clear(counters: &Counters, all: bool) {
     counters.sessions_max.store(counters.sessions.load(Relaxed), Relaxed);
     counters.queued_max.store(0, Relaxed);

@@ -1,4 +1,4 @@
-//! OCSP responses, which clients get with a certificate when they ask.
+//! Commands on stapled OCSP responses.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -29,7 +29,7 @@ pub(super) fn set(call: &mut Call<'_>) -> Answer {
     };
     let shared = der.as_slice().into();
     let is_it = |it: &Certificate| means(&response, &it.pem);
-    // One that is in no line now takes its response along when it is added to a list.
+    // An unused certificate keeps its response for when it is added to a list.
     let mut shelves = Shelves::lock(&call.world.process);
     let shelf = shelves.of(Kind::Certificate);
     let unused = shelf.unused.iter().filter(|(_, pem)| means(&response, pem));
@@ -41,7 +41,7 @@ pub(super) fn set(call: &mut Call<'_>) -> Answer {
                 .to_owned(),
         );
     }
-    // Clients would not get it, and the one that they get now would be gone.
+    // Reject an invalid response: it would not be stapled, and the current one would be lost.
     let now = sys::clock::unix_now().as_secs().cast_signed();
     let flaw = match response.counts() {
         Some(counts) => (!counts.contains(&now)).then_some("no longer valid"),
@@ -57,7 +57,7 @@ pub(super) fn set(call: &mut Call<'_>) -> Answer {
     Ok("OCSP Response updated!\n".to_owned())
 }
 
-/// `update ssl ocsp-response <file>`. It does not wait for the answer.
+/// `update ssl ocsp-response <file>`. It does not wait for the responder.
 pub(super) fn update(call: &mut Call<'_>) -> Answer {
     let (name, config) = (call.word(0), &call.world.config);
     if name.is_empty() {
@@ -135,7 +135,7 @@ pub(super) fn show(call: &mut Call<'_>) -> Answer {
     Ok(out)
 }
 
-/// What a response says, without its signature.
+/// Formats a response as text, without its signature.
 pub(super) fn text(der: &[u8]) -> String {
     let Some(it) = Response::parse(der) else { return String::new() };
     let responder = match &it.responder {

@@ -1,5 +1,5 @@
-//! Commands on ACLs and maps: the lists behind them, by number or file, and versions of them that are
-//! prepared aside and come into force at once.
+//! Commands on ACLs and maps. Their pattern lists are named by id or file. A new version of a list can be prepared and
+//! then activated atomically.
 
 use std::fmt::Write as _;
 use std::sync::{Arc, Mutex, Weak};
@@ -18,21 +18,22 @@ type Pairs = Vec<(String, Option<String>)>;
 #[derive(Debug, Default)]
 pub struct Drafts(Mutex<Vec<Versions>>);
 
-/// Those of one list.
+/// The versions of one list.
 #[derive(Debug)]
 struct Versions {
     list: Weak<Reference>,
-    /// Its file or number, until a list of a later configuration has taken its place.
+    /// The list's file or id, until a list of a later configuration replaces it.
     name: Option<String>,
-    /// The version in force, and the last that was begun.
+    /// The active version. `next` is the most recently prepared one.
     current: u32,
     next: u32,
     drafts: Vec<(u32, Pairs)>,
 }
 
 impl Versions {
-    /// The last version that a client may have filled in part. A reload drops it. If another client got its number then,
-    /// the first would add its rest there, and commit half a list. Otherwise scripts may count on version 1 after a reload.
+    /// The last version that a client may have partly filled. A reload drops it. If another client then got the same
+    /// number, the first would add its remaining entries there and commit half a list. In all other cases scripts can
+    /// rely on version 1 after a reload.
     fn unfinished(&self) -> u32 {
         if self.current == 0 && self.drafts.is_empty() {
             // Nothing was prepared since the last reload.
@@ -43,10 +44,10 @@ impl Versions {
 }
 
 impl Drafts {
-    /// Looks at the versions of a list, or changes them.
+    /// Calls `act` with the versions of a list.
     fn with<T>(&self, list: &Arc<Reference>, act: impl FnOnce(&mut Versions) -> T) -> T {
         let mut all = lock(&self.0);
-        // Lists of configurations that are no more.
+        // Clean up the lists of configurations that were dropped.
         all.retain_mut(|it| {
             if it.list.strong_count() > 0 {
                 return true;
@@ -71,17 +72,17 @@ impl Drafts {
     }
 }
 
-/// A list that was named, perhaps a version of it, and the words after it.
+/// The list that a command names, its optional version, and the remaining arguments.
 struct Named<'a> {
     list: Arc<Reference>,
-    /// `None`: the version in force.
+    /// `None`: the active version.
     version: Option<u32>,
     words: &'a [String],
     drafts: &'a Drafts,
 }
 
 impl Named<'_> {
-    /// For commands that know no versions: what is meant for a prepared one must not reach the one in force.
+    /// Rejects a prepared version, for commands without version support: they must not act on the active list instead.
     fn in_force(self, map: bool) -> Result<Self, String> {
         if self.version.is_none() { Ok(self) } else { Err(unknown(map)) }
     }
@@ -98,7 +99,7 @@ fn find<'a>(call: &'a Call<'_>, map: bool) -> Result<Named<'a>, String> {
     if named.list.is_among(map) { Ok(named) } else { Err(unknown(map)) }
 }
 
-/// Likewise for `add`, `get` and `set`, which also take a list of the other kind, as in HAProxy.
+/// Like [`find`], for `add`, `get` and `set`, which also accept a list of the other kind, as in HAProxy.
 fn find_any<'a>(call: &'a Call<'_>, map: bool) -> Result<Named<'a>, String> {
     let (version, words) = match call.words {
         [first, rest @ ..] if first.starts_with('@') => match first[1..].parse::<u32>() {
@@ -125,7 +126,7 @@ fn find_any<'a>(call: &'a Call<'_>, map: bool) -> Result<Named<'a>, String> {
     }
 }
 
-/// The line that uses a list, as scripts look for it.
+/// The file and line that use a list, in the format that scripts expect.
 fn place(config: &Config, list: usize) -> String {
     let Some(&place) = config.list_places.get(list) else { return String::new() };
     let place = config.sources.outermost(place);
@@ -196,7 +197,7 @@ fn add(call: &Call<'_>, map: bool) -> Answer {
                       'add map' to add values.\n";
         return Err(answer.to_owned());
     }
-    // As in HAProxy, what stands before a key without a value is added.
+    // As in HAProxy, the entries before a key without a value are added.
     let mut incomplete = None;
     let pairs: Pairs = match (call.payload, named.words) {
         (Some(payload), []) => payload
@@ -224,7 +225,7 @@ fn add(call: &Call<'_>, map: bool) -> Answer {
         Some(version) => named.drafts.with(&named.list, |it| {
             let found = it.drafts.iter_mut().find(|(number, _)| *number == version);
             let (_, draft) = found.ok_or("Version number out of range.\n")?;
-            // One bad pattern in it would keep the whole version from being committed.
+            // One invalid pattern would prevent the commit of the whole version.
             let added = pairs.into_iter().map(|it| {
                 named.list.check(&it.0)?;
                 named.list.check_value(it.1.as_deref()).map(|()| draft.push(it))
@@ -237,7 +238,7 @@ fn add(call: &Call<'_>, map: bool) -> Answer {
     if wrong.is_empty() { Ok(wrong) } else { Err(wrong) }
 }
 
-/// Which entries a word means: those with this key, or the one with the number that `show` gives (`#0x…`).
+/// The entries that `word` selects: those with this key, or the one with the id that `show` prints (`#0x…`).
 fn meant(word: &str) -> Which<'_> {
     let number = word.strip_prefix("#0x").and_then(|number| u64::from_str_radix(number, 16).ok());
     number.map_or(Which::Key(word), Which::Id)
@@ -326,7 +327,7 @@ fn get(call: &Call<'_>, map: bool) -> Answer {
     let mut out = String::new();
     for (method, ignores_case, entry) in named.list.look(text) {
         let case = if ignores_case { "insensitive" } else { "sensitive" };
-        // What HAProxy finds in a tree, and what it compares one by one.
+        // HAProxy looks these up in a tree, and compares the others one by one.
         let is_tree = matches!(method, Method::Str | Method::Beg | Method::Ip) && !ignores_case;
         let index = if is_tree { "tree" } else { "list" };
         let method = Method::ALL.iter().find(|(_, it)| *it == method).map_or("", |(word, _)| word);

@@ -1,4 +1,4 @@
-//! `show peers`: with whom stick tables are shared, and how far that is.
+//! `show peers`: the peers that stick tables are shared with, and the replication progress.
 
 use std::fmt::Write as _;
 use std::sync::Arc;

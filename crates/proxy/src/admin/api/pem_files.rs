@@ -1,5 +1,5 @@
-//! Commands that replace certificates, authorities and revocation lists: what a client sends is kept until
-//! it says `commit`, and then the running configuration gets it as by a reload.
+//! Commands that replace certificates, CA files and CRLs. Uploaded content is staged until `commit`, which applies it
+//! to the running configuration as a reload would.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -34,8 +34,8 @@ pub(super) fn new(call: &mut Call<'_>, kind: Kind) -> Answer {
     Ok(said)
 }
 
-/// `set ssl cert` and its siblings. A part may come alone, by the name of its certificate with `.key`, `.ocsp` or
-/// `.issuer` behind it or in place of its ending.
+/// `set ssl cert` and its siblings. One part can be sent alone, under the certificate's name with `.key`, `.ocsp` or
+/// `.issuer` appended or replacing its extension.
 pub(super) fn set(call: &mut Call<'_>, kind: Kind) -> Answer {
     let name = call.word(0).to_owned();
     let Words { command, plain, transaction } = kind.words();
@@ -73,7 +73,7 @@ pub(super) fn set(call: &mut Call<'_>, kind: Kind) -> Answer {
         }
         before.to_vec()
     } else if part == "issuer" {
-        // It counts only for what it has signed, so it need not wait for `commit`.
+        // An issuer only applies to certificates that it signed, so it need not wait for `commit`.
         call.world.process.extension::<Stapling>().add_issuer(pem.into());
         before.to_vec()
     } else if part == "key" {
@@ -106,11 +106,11 @@ pub(super) fn set(call: &mut Call<'_>, kind: Kind) -> Answer {
     Ok(format!("{} {path}!\n", transaction.replace("%d", done)))
 }
 
-/// `add ssl ca-file`: as `set`, but the authorities of the draft stay, or without one those of the file.
+/// `add ssl ca-file`: like `set`, but appends to the draft, or to the file if there is no draft.
 pub(super) fn add_authorities(call: &mut Call<'_>) -> Answer {
     let (kind, name) = (Kind::Authorities, call.word(0));
     let Some(more) = call.payload.filter(|more| kind.reads(&tidy_pem(more.as_bytes()))) else {
-        // It says what is wrong.
+        // `set` reports the error.
         return set(call, kind);
     };
     let before = {
@@ -125,7 +125,7 @@ pub(super) fn add_authorities(call: &mut Call<'_>) -> Answer {
     set(&mut Call { words, payload: Some(&all), session: call.session, proxy, world }, kind)
 }
 
-/// The certificates of a file.
+/// The PEM text without its private keys.
 fn without_keys(pem: &[u8]) -> Vec<u8> {
     let text = String::from_utf8_lossy(pem);
     let mut kept = String::new();
@@ -173,7 +173,7 @@ pub(super) fn commit(call: &mut Call<'_>, kind: Kind) -> Answer {
         let changed = call.proxy.amend(&mut |config| {
             count = replace(config, kind, &name, pem);
             if kind == Kind::Certificate {
-                // A response that still fits the certificate gives way only to another one that does.
+                // A response that is still valid for the certificate is only replaced by another valid one.
                 let is_it = |it: &Certificate| {
                     let serves = |der: &[u8]| ocsp::serves(der, it);
                     it.path.to_string_lossy() == name

@@ -1,4 +1,4 @@
-//! `show ssl cert`, `show ssl ca-file`, `show ssl crl-file`: what is in the files that TLS uses.
+//! `show ssl cert`, `show ssl ca-file`, `show ssl crl-file`, `dump ssl cert`: display the loaded TLS files.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -45,7 +45,7 @@ pub(super) fn show(call: &mut Call<'_>, kind: Kind) -> Answer {
     {
         return Ok(super::ocsp::text(&der));
     }
-    // The numbers of parts, from 1.
+    // An optional `:<index>`, counted from 1.
     let (path, wanted) = match name.rsplit_once(':') {
         Some((path, number)) if kind != Kind::Certificate => match number.parse::<usize>() {
             Ok(number) => (path, Some(number)),
@@ -93,13 +93,13 @@ pub(super) fn show(call: &mut Call<'_>, kind: Kind) -> Answer {
             }
         }
     }
-    // A number that is not there has nothing to show.
+    // An index that is out of range gives an empty response.
     Ok(if wanted.is_some() && out.len() == before { String::new() } else { out })
 }
 
-/// `dump ssl cert`: the key, then the certificates. `*` before the name: of its transaction.
+/// `dump ssl cert`: the key, then the certificates. `*` before the name selects the staged version.
 pub(super) fn dump(call: &mut Call<'_>) -> Answer {
-    // Who has opened a socket of HAProxy 2.6 to others has not given them the keys.
+    // An operator who gave others access to a HAProxy 2.6 socket did not mean to expose the keys.
     if !call.world.config.global.written_for.is_at_least(3, 1) {
         let text = "This command shows private keys. It needs 'setenv STANDFAST_HAPROXY_VERSION 3.1', or later, in 'global'.\n";
         return Err(text.to_owned());
@@ -150,7 +150,7 @@ fn certificate(out: &mut String, der: &[u8]) {
     let names: Vec<_> = names.iter().map(|name| format!("DNS:{name}")).collect();
     let algorithm = match it.key {
         "rsaEncryption" => format!("RSA{}", it.modulus_bits().unwrap_or_default()),
-        // A point has two coordinates, and a byte before them.
+        // An EC point is one format byte and two coordinates.
         "id-ecPublicKey" => match it.key_bits.len() {
             133 => "EC521".to_owned(),
             length => format!("EC{}", length / 2 * 8),

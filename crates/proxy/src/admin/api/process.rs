@@ -1,5 +1,5 @@
-//! Commands that look at the process itself. HAProxy shows its own inside here, for its developers;
-//! ours are about the same things, in lines that a person can read.
+//! Commands that inspect the process itself. HAProxy dumps its internals here, for its developers. These cover the same
+//! topics in readable form.
 
 use std::fmt::Write as _;
 use std::os::fd::AsRawFd as _;
@@ -60,7 +60,7 @@ pub(super) fn threads(call: &mut Call<'_>) -> Answer {
         .collect())
 }
 
-/// `show tasks`: what is running while somebody asks.
+/// `show tasks`: only the header, since running tasks are not listed.
 pub(super) fn tasks(call: &mut Call<'_>) -> Answer {
     let threads = call.proxy.threads().len();
     Ok(format!(
@@ -68,7 +68,7 @@ pub(super) fn tasks(call: &mut Call<'_>) -> Answer {
     ))
 }
 
-/// `show libs`: the files whose code is in memory.
+/// `show libs`: the files that are mapped into memory.
 pub(super) fn libraries(_: &mut Call<'_>) -> Answer {
     let maps = std::fs::read_to_string("/proc/self/maps").unwrap_or_default();
     let mut all: Vec<(u64, u64, &str)> = Vec::new();
@@ -92,7 +92,7 @@ pub(super) fn providers(_: &mut Call<'_>) -> Answer {
     Ok("Loaded providers : \n\t- aws-lc\n".to_owned())
 }
 
-/// Nothing here can be traced from outside: `standfast try` shows what a request meets.
+/// There are no trace sources. A dry run (`standfast try`) shows how a request is processed.
 const NO_SOURCES: &str = "Supported trace sources and states (.=stopped, w=waiting, R=running) :\n";
 
 /// `show trace`
@@ -114,7 +114,7 @@ pub(super) fn trace(call: &mut Call<'_>) -> Answer {
     }
 }
 
-/// `show activity`: each line has the sum, and what each thread has.
+/// `show activity`: totals, and the connections of each thread.
 pub(super) fn activity(call: &mut Call<'_>) -> Answer {
     let seats = call.proxy.threads();
     let process = &call.world.process;
@@ -134,7 +134,7 @@ pub(super) fn memory(call: &mut Call<'_>) -> Answer {
     Ok(usage(&call.world))
 }
 
-/// What the process uses its memory for.
+/// A summary of the process's memory usage.
 pub fn usage(world: &World) -> String {
     let idle = world.proxies.iter().flat_map(|proxy| &proxy.servers);
     let idle: u32 = idle.map(|server| server.idle.count()).sum();
@@ -145,7 +145,7 @@ pub fn usage(world: &World) -> String {
     )
 }
 
-/// `show fd`: sockets that listen; those of connections are in `show sess`.
+/// `show fd`: the listening sockets. Connections are listed by `show sess`.
 pub(super) fn descriptors(call: &mut Call<'_>) -> Answer {
     let wanted = call.word(0).parse::<i32>().ok();
     let listeners = call.proxy.listeners();

@@ -12,12 +12,12 @@ use super::command::{Answer, Call};
 use super::limit::is_named;
 use crate::admin::server_command::{self, Order};
 
-/// A server that was named.
+/// The server that a command names.
 pub(super) struct Named {
-    /// The place of its proxy in the configuration.
+    /// The index of its proxy in the configuration.
     pub(super) at: usize,
     pub(super) proxy: Arc<ProxyState>,
-    /// Its place in the proxy.
+    /// Its index in the proxy's servers.
     pub(super) place: usize,
     pub(super) server: Arc<ServerState>,
 }
@@ -27,7 +27,7 @@ pub(super) fn find(call: &Call<'_>) -> Result<Named, String> {
     find_in(&call.world, call.word(0))
 }
 
-/// The same for any word.
+/// Like [`find`], for any argument.
 pub(super) fn find_in(world: &World, word: &str) -> Result<Named, String> {
     let Some((backend, name)) = word.split_once('/').filter(|(_, name)| !name.is_empty()) else {
         return Err("Require 'backend/server'.\n".to_owned());
@@ -54,7 +54,7 @@ impl Named {
         Ok(String::new())
     }
 
-    /// Looks at the server in the pool, or changes it there.
+    /// Calls `act` with the locked pool and the server's index in it.
     fn in_pool<T>(&self, act: impl FnOnce(&mut Servers, usize) -> T) -> Option<T> {
         let mut pool = lock(&self.proxy.pool);
         let place = pool.find(self.place, |it| it.is(&self.server))?;
@@ -90,7 +90,7 @@ impl Named {
         Ok(String::new())
     }
 
-    /// Gives the server other settings, which take the place of those in the file.
+    /// Changes the server's settings, overriding those from the file.
     fn change(&self, call: &Call<'_>, change: impl FnOnce(&mut Server)) -> Result<(), String> {
         let mut config = (*call.world.config).clone();
         let mut proxy = (*config.proxies[self.at]).clone();
@@ -126,7 +126,7 @@ pub(super) fn set_maxconn(call: &mut Call<'_>) -> Answer {
     Ok(String::new())
 }
 
-/// `disable server` and its like
+/// `disable server` and similar commands
 pub(super) fn obey(call: &Call<'_>, order: HealthOrder) -> Answer {
     find(call)?.obey(call, order)
 }
@@ -226,7 +226,7 @@ fn port(text: &str) -> Result<u16, String> {
     text.parse().map_err(|_| "provided port is not an integer\n".to_owned())
 }
 
-/// It may have brackets, as in a `server` line and in `show stat`.
+/// Parses an IP address. It may be in brackets, as in a `server` line and in `show stat`.
 fn address(text: &str) -> Result<IpAddr, String> {
     let bare = text.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(text);
     bare.parse().map_err(|_| format!("invalid addr '{text}'\n"))
@@ -286,7 +286,7 @@ fn secure(call: &Call<'_>, it: &Named, wanted: &str) -> Answer {
                 .to_owned(),
         );
     };
-    // Settings that cannot be used would make each later change of a certificate fail, and the start of the next worker.
+    // Unusable settings would break every later certificate change, and the start of the next worker.
     if on {
         proxy_transport::tls::connecting(settings).map_err(|error| error + "\n")?;
     }
@@ -295,7 +295,7 @@ fn secure(call: &Call<'_>, it: &Named, wanted: &str) -> Answer {
     Ok("server ssl setting updated.\n".to_owned())
 }
 
-/// `set server … addr`: only where the server is changes, at once.
+/// `set server … addr`: changes only the server's address, with immediate effect.
 fn move_to(call: &Call<'_>, it: &Named, wanted: &str, word: &str, port: &str) -> Answer {
     if wanted.is_empty() {
         let usage = "set server <b>/<s> addr requires an address and optionally a port.\n";
@@ -315,7 +315,7 @@ fn move_to(call: &Call<'_>, it: &Named, wanted: &str, word: &str, port: &str) ->
     };
     let mut new_port = old_port;
     if word == "port" {
-        // With a sign it is added to the port that the client asked, which is 0 here.
+        // A signed port is an offset from the client's destination port, and is stored as 0 here.
         let offset = port.parse().ok().filter(|_| port.starts_with(['+', '-'])).map(Port::Offset);
         match offset.map_or_else(|| port.parse::<u16>(), |_| Ok(0)) {
             _ if offset.is_some_and(|offset| offset != it.server.config.address.port) => {

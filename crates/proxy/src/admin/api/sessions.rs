@@ -1,4 +1,4 @@
-//! Commands on connections of clients.
+//! Commands on client connections.
 
 use std::fmt::Write as _;
 use std::net::IpAddr;
@@ -21,8 +21,8 @@ fn named(call: &Call<'_>) -> Option<Arc<Served>> {
     call.world.process.clients.get(number(call.word(0))?)
 }
 
-/// The connections that this client is shown. In HAProxy a prompt from before a reload stays with the old worker:
-/// haproxy-ingress keeps one for that reason, and ends all sessions that it finds there.
+/// The connections that this client may list. In HAProxy a prompt opened before a reload stays with the old worker.
+/// haproxy-ingress keeps one open for that reason, and terminates all sessions that it finds there.
 fn listed(call: &Call<'_>) -> Vec<Arc<Served>> {
     let mut all = call.world.process.clients.all();
     if let Some(&generation) = call.session.replaced.get()
@@ -37,7 +37,7 @@ fn number(word: &str) -> Option<u64> {
     u64::from_str_radix(word.trim_start_matches("0x"), 16).ok()
 }
 
-/// Its backend and its server.
+/// The backend and the server of a session.
 fn place<'a>(
     world: &'a World,
     served: &Served,
@@ -58,7 +58,7 @@ fn word(mode: Mode) -> &'static str {
     }
 }
 
-/// What a connection must be like to be shown.
+/// The conditions that a connection must meet to be listed.
 #[derive(Default)]
 struct Filter<'a> {
     older: Duration,
@@ -68,14 +68,14 @@ struct Filter<'a> {
 }
 
 impl<'a> Filter<'a> {
-    /// A word that is not understood is an error: a script may end all sessions that it is shown.
+    /// Parses the filters. An unknown word is an error, because a script may terminate every session listed.
     fn read(world: &'a World, words: &'a [String]) -> Result<Self, String> {
         let mut filter = Self::default();
         let proxies = || world.proxies.iter().map(|it| &*it.config);
         let named =
             |name: &'a str| proxies().filter(move |it| limit::is_named(name, it.id, &it.name));
         let mut words = words.iter().map(String::as_str);
-        // These two choose no sessions.
+        // These two words do not filter sessions.
         while let Some(word) = words.find(|word| !matches!(*word, "all" | "show-uri")) {
             match (word, words.next()) {
                 ("older", Some(age)) => {
@@ -115,7 +115,7 @@ impl<'a> Filter<'a> {
     }
 }
 
-/// `show sess`: a line for each connection, or some lines for one.
+/// `show sess`: one line per connection, or the details of one connection.
 pub(super) fn show(call: &mut Call<'_>) -> Answer {
     let whole = number(call.word(0)).is_some();
     let filter = if whole { Filter::default() } else { Filter::read(&call.world, call.words)? };
@@ -163,7 +163,7 @@ pub(super) fn show(call: &mut Call<'_>) -> Answer {
                 server.map_or_else(|| "?".to_owned(), address),
             )
         } else {
-            // In HAProxy's order. What it says of its scheduler is 0 here.
+            // The fields are in HAProxy's order. Those about its scheduler are 0 here.
             writeln!(
                 out,
                 "{number:#x}: proto={protocol} src={client} fe={} be={} srv={} ts=00 epoch=0 age={age}s calls=0 \

@@ -1,4 +1,4 @@
-//! Commands that only look.
+//! Read-only commands.
 
 use std::fmt::Write as _;
 use std::io;
@@ -26,7 +26,7 @@ use crate::admin::stats::view::PoolView;
 use crate::admin::stats::{VERSION, name_servers};
 use crate::running::Notices;
 
-/// The form that the words of `show info` and `show stat` ask for, and whether with explanations.
+/// The output format that the arguments of `show info` and `show stat` request, and whether to add descriptions.
 fn form(words: &[String]) -> (Form, bool) {
     let has = |wanted: &str| words.iter().any(|word| word == wanted);
     let form = match (has("json"), has("typed")) {
@@ -125,7 +125,7 @@ pub(super) fn errors(call: &mut Call<'_>) -> Answer {
     if matches!(name, "request" | "response") {
         (name, side) = ("", name);
     }
-    // −1 is all, as when none is named.
+    // −1 selects all proxies, as does no name.
     if name == "-1" {
         name = "";
     }
@@ -153,12 +153,12 @@ pub(super) fn environment(call: &mut Call<'_>) -> Answer {
     }
 }
 
-/// Whether a word of `show events` has this flag: they may stand together, as in `-nw`.
+/// Whether an argument of `show events` has this flag. Flags can be combined, as in `-nw`.
 pub(super) fn has_flag(word: &str, flag: char) -> bool {
     word.starts_with('-') && word.contains(flag)
 }
 
-/// `show events`: rings that logs go to.
+/// `show events`: lists the log rings, or shows one.
 pub(super) fn events(call: &mut Call<'_>) -> Answer {
     match call.word(0) {
         "" => {
@@ -168,10 +168,10 @@ pub(super) fn events(call: &mut Call<'_>) -> Answer {
                 .iter()
                 .fold(head, |out, name| out + &format!("    {name:<10} : type=buffer\n")))
         }
-        // Lines have addresses of clients, queries and captured fields.
+        // Log lines contain client addresses, query strings and captured headers.
         _ if call.session.level < Level::Operator => Err(DENIED.to_owned()),
         name => match call.world.logger().ring(name, 0) {
-            // `-n`: what is there already is not wanted.
+            // `-n`: skip the existing lines.
             Some(_) if call.words.iter().any(|word| has_flag(word, 'n')) => Ok(String::new()),
             Some((lines, _)) => Ok(String::from_utf8_lossy(&lines).into_owned()),
             None => Err("No such event sink\n".to_owned()),
@@ -179,7 +179,7 @@ pub(super) fn events(call: &mut Call<'_>) -> Answer {
     }
 }
 
-/// `show events <ring> -w`: writes what comes into a ring until the client says something or goes.
+/// `show events <ring> -w`: streams new lines of a ring until the client sends something or disconnects.
 pub(super) async fn follow<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     logger: &Logger,
@@ -210,12 +210,12 @@ pub(super) fn startup(call: &mut Call<'_>) -> Answer {
     Ok(format!("{}\n", lock(&call.world.process.extension::<Notices>().startup)))
 }
 
-/// `show schema json`: what `show info json` and `show stat json` give.
+/// `show schema json`: the schema of `show info json` and `show stat json`.
 pub(super) fn schema(_: &mut Call<'_>) -> Answer {
     Ok(format!("{}\n", output::schema()))
 }
 
-/// Backends of a command that may name one.
+/// The backend that the first argument names, or all backends without one.
 fn chosen<'a>(call: &'a Call<'_>) -> Result<Vec<&'a ProxyState>, String> {
     let wanted = call.word(0);
     let is_chosen = |proxy: &&ProxyState| {
@@ -250,7 +250,7 @@ pub(super) fn state(call: &mut Call<'_>) -> Answer {
     Ok(out)
 }
 
-/// What a process knows of its servers, for the next one: see [`proxy_core::build::restore`].
+/// Serializes the server states for the next process: see [`proxy_core::build::restore`].
 pub(crate) fn states(world: &World) -> String {
     let mut out = format!(
         "1\n{STATE_HEADER} configured own configured_port ordered_ssl backup checks host\n"
@@ -259,9 +259,9 @@ pub(crate) fn states(world: &World) -> String {
         out.extend(haproxy_cfg::publication_line(&proxy.config));
         for (place, server) in proxy.servers.iter().enumerate() {
             let seat = PoolView::of_server(proxy, place);
-            // An offset would look like a port that was ordered.
+            // An offset would be mistaken for a port set by a command.
             let at = (place_of(server).0, server.port().into());
-            // Without the time, which changes always.
+            // Omit the time, which always changes.
             state_line(&mut out, proxy, server, at, seat.user_weight, Time::default());
             out.pop();
             let own = lock(&server.health).own_bits();
@@ -278,7 +278,7 @@ pub(crate) fn states(world: &World) -> String {
     out
 }
 
-/// The address of a server, or a dash, and its port or offset. HAProxy writes a negative one without its sign too.
+/// The address of a server, or a dash, and its port or offset. A negative offset is written as unsigned, as in HAProxy.
 fn place_of(server: &ServerState) -> (String, u32) {
     let ip = server.own_address().map_or_else(|| "-".to_owned(), |at| at.ip().to_string());
     (ip, server.port_or_offset().cast_unsigned())
@@ -296,7 +296,7 @@ fn state_line(
     let health = lock(&server.health).clone();
     let (status, result) = lock(&server.checks.check).as_ref().map_or((1, 0), numbers);
     let (check, agent) = health.check_bits();
-    // A server that the file has taken out of service is paused, with checks or without.
+    // A server disabled in the configuration file is marked as paused, with or without checks.
     let check = check | if health.is_maintained() && health.admin() & 4 != 0 { 8 } else { 0 };
     // `_http._tcp.example.com` stands for the servers of an SRV record.
     let target = lock(&server.target).clone();
@@ -337,7 +337,7 @@ fn state_line(
     );
 }
 
-/// HAProxy's numbers of a verdict: `srv_check_status`, `srv_check_result`.
+/// HAProxy's codes for a check result: `srv_check_status`, `srv_check_result`.
 fn numbers(verdict: &Verdict) -> (u8, u8) {
     let result = match verdict.status.outcome() {
         None => 1,

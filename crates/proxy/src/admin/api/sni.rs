@@ -52,10 +52,10 @@ pub(super) fn show(call: &mut Call<'_>) -> Answer {
     Ok(out)
 }
 
-/// Those of a `bind` line; with `expired_at`, in seconds since 1970, only of certificates that have ended by then.
+/// Writes the rows of a `bind` line. With `expired_at` (Unix time), only for certificates that have expired by then.
 fn rows(out: &mut String, line: &str, settings: &ServerTls, expired_at: Option<i64>) {
     for (place, certificate) in settings.certificates.iter().enumerate() {
-        // An authority may not have made it yet.
+        // An ACME certificate may not have been issued yet.
         let chain = tls::certificates(&certificate.pem).unwrap_or_default();
         let Some(der) = chain.first() else { continue };
         let Some(own) = x509::Certificate::parse(der) else { continue };

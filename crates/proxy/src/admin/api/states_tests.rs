@@ -17,7 +17,7 @@ fn world(text: &str) -> World {
     World::new(Arc::new(config.expect("a configuration")), Arc::new(crate::new_process()), None, 1)
 }
 
-/// The C library finds any of a name's addresses first.
+/// The C library returns a name's addresses in any order.
 #[test]
 fn servers_that_share_a_name_keep_their_machines() {
     let text = "resolvers r\n nameserver n 192.0.2.9:53\nbackend x\n \
@@ -45,7 +45,7 @@ fn a_server_that_dns_has_lost_is_not_back_after_the_death_of_a_worker() {
     let old = &before.proxies[0].servers[0];
     *old.address.write().unwrap() = None;
     lock(&old.health).handle(health::Event::Resolved(false), proxy_core::state::time());
-    // An upgrade may bring another line.
+    // An upgrade may come with a different `server` line.
     for (now, is_back) in
         [("192.0.2.5 resolvers r", false), ("192.0.2.6 resolvers r", true), ("192.0.2.5", true)]
     {

@@ -10,11 +10,11 @@ use haproxy_cfg::model::bind::Level;
 
 use super::command::{Answer, Call, DENIED};
 
-/// Which entries are meant.
+/// Selects table entries.
 enum Filter {
     All,
     Key(Key),
-    /// Entries of which all of these hold.
+    /// Entries that meet all of these conditions.
     Data(Vec<(Data, u32, Compare, i64)>),
 }
 
@@ -54,7 +54,7 @@ impl Compare {
     }
 }
 
-/// `data.gpc0`, `data.gpc[3]` or `data.gpc(3)`, `data.http_req_rate`: what, and its number.
+/// Parses `data.gpc0`, `data.gpc[3]`, `data.gpc(3)` or `data.http_req_rate` into a data type and an index.
 fn data(word: &str) -> Option<(Data, u32)> {
     let word = word.strip_prefix("data.")?;
     let (name, index) =
@@ -103,7 +103,7 @@ impl Filter {
     fn key(table: &Table, text: &str) -> Result<Key, String> {
         let bytes = sample::raw::show(text.as_bytes());
         let key = match table.settings().kind {
-            // As in rules, what follows the address does not count: a mask, or a port from a log.
+            // As in rules, text after the address is ignored: a mask, or a port copied from a log.
             KeyType::Ip => sample::Value::Text(bytes).key(KeyType::Ip),
             // As `show table` prints it.
             KeyType::Binary(length) => sample::from_hex(&bytes)
@@ -148,7 +148,7 @@ pub(super) fn show(call: &mut Call<'_>) -> Answer {
     }
     let Some(table) = call.world.tables.get(name) else { return Err("No such table\n".to_owned()) };
     let filter = Filter::parse(table, &call.words[1..])?;
-    // Keys are addresses of clients, their cookies and their tokens.
+    // Keys can be client addresses, cookies and tokens.
     if call.session.level < Level::Operator {
         return match filter {
             Filter::Key(_) => Err(DENIED.to_owned()),
@@ -170,7 +170,7 @@ pub(super) fn show(call: &mut Call<'_>) -> Answer {
 }
 
 fn line(out: &mut String, row: &Row, has_shard: bool) {
-    // HAProxy begins with the entry's place in memory; ours is a number that stays with the key.
+    // HAProxy starts with the entry's memory address. We print a stable hash of the key.
     let place = digest(&row.key) >> 16;
     let expires = row.expires.map_or(0, |left| left.as_millis());
     // Writing to a string cannot fail.
@@ -180,7 +180,7 @@ fn line(out: &mut String, row: &Row, has_shard: bool) {
         out.push_str(" shard=0");
     }
     for Shown { data, index, period, value, name } in &row.values {
-        // Those of an array are called as if each stood alone: `gpc2`, `gpc2_rate(10000)`.
+        // Array elements are named like standalone counters: `gpc2`, `gpc2_rate(10000)`.
         let _ = match data {
             Data::GpcRate => write!(out, " gpc{index}_rate"),
             _ if data.is_array() => write!(out, " {}{index}", data.word()),
@@ -197,7 +197,7 @@ fn line(out: &mut String, row: &Row, has_shard: bool) {
     out.push('\n');
 }
 
-/// The table that a call names, with its words after the name.
+/// The table that a call names, and the remaining arguments.
 fn named<'a>(call: &'a Call<'_>, usage: &str) -> Result<(Arc<Table>, &'a [String]), String> {
     match call.words {
         [] => Err(format!("Required arguments: {usage}\n")),
@@ -243,7 +243,8 @@ pub(super) fn set(call: &mut Call<'_>) -> Answer {
         },
         _ => return Err(format!("Required arguments: {usage}\n")),
     };
-    // As in HAProxy, what stands before a wrong word counts: a script that bans may never have read the answer.
+    // As in HAProxy, values before an invalid argument are stored: a script that bans clients may never check the
+    // response.
     let no_room = || Err("Unable to allocate a new entry\n".to_owned());
     if !table.touch(&key, now) {
         return no_room();

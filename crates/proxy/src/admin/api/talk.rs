@@ -1,5 +1,5 @@
-//! How a client and the runtime API talk: a line for each connection, or many after `prompt`; commands
-//! separated by `;`; payloads after `<<`; an empty line after each answer.
+//! The line protocol of the runtime API: one line per connection, or many after `prompt`; commands separated by `;`;
+//! payloads after `<<`; an empty line after each response.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -17,12 +17,12 @@ use super::wait::Wait;
 use super::{command, handover, show};
 use crate::running::Running;
 
-/// The longest command or line of a payload, and the longest payload.
+/// The maximum length of a command or payload line, and of a whole payload, in bytes.
 const LONGEST_LINE: usize = 64 << 10;
 const LONGEST_PAYLOAD: usize = 64 << 20;
 /// Bytes that are read at once.
 const PIECE: usize = 16 << 10;
-/// A client that says nothing for so long behind a `;` waits for its answers.
+/// A client that is silent for this long after a `;` is assumed to be waiting for its responses.
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// A client's connection.
@@ -31,17 +31,17 @@ pub(super) enum Client {
     Tcp(TcpStream),
 }
 
-/// What a client has chosen so far.
+/// The settings and state of one API connection.
 #[derive(Debug)]
 pub(super) struct Session {
     pub(super) level: Level,
-    /// For a script, the `World::loaded` of its files.
+    /// For a script, the `Generation::loaded` of its configuration.
     pub(super) script: Option<u64>,
     /// `prompt`: the connection stays open.
     pub(super) interactive: bool,
-    /// `> ` follows each answer, but after `prompt i`.
+    /// `> ` follows each response, except after `prompt i`.
     pub(super) prompt: bool,
-    /// `wait`: what has to come before its answer.
+    /// `wait`: the condition to await before responding.
     pub(super) wait: Option<Wait>,
     /// `quit`
     pub(super) over: bool,
@@ -51,14 +51,14 @@ pub(super) struct Session {
     pub(super) severity: Severity,
     /// `experimental-mode on`
     pub(super) experimental: bool,
-    /// No empty line follows this answer, as in HAProxy.
+    /// No empty line follows the current response, as in HAProxy.
     pub(super) bare: bool,
-    /// The generation of the first reload since it connected.
+    /// The id of the generation created by the first reload since the client connected.
     pub(super) replaced: Arc<OnceLock<u64>>,
 }
 
 impl Session {
-    /// What a client has at the start.
+    /// The initial state of a connection.
     pub(super) fn new(level: Level, timeout: Duration) -> Self {
         Self {
             level,
@@ -76,7 +76,7 @@ impl Session {
     }
 }
 
-/// `severity-output`: how answers say what they are.
+/// `severity-output`: how responses show their severity.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Severity {
     #[default]
@@ -97,7 +97,7 @@ impl Severity {
         })
     }
 
-    /// Marks an answer with its importance, as syslog counts. Data has none.
+    /// Prefixes a response with its syslog severity. Data has none.
     pub(super) fn mark(self, importance: Option<u8>, text: String) -> String {
         let Some(number) = importance.filter(|_| !text.is_empty()) else { return text };
         let word = match number {
@@ -114,8 +114,8 @@ impl Severity {
     }
 }
 
-/// Answers a client until it or we have had enough. A soft stop waits for that, but not for one who sits at the prompt or
-/// follows a ring: that may last for ever.
+/// Serves a client until either side ends the session. A soft stop waits for that, except for a client that is idle at
+/// the prompt or follows a ring, which may last forever.
 pub(super) async fn talk(
     client: Client,
     awaited: Awaited,
@@ -154,7 +154,7 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
     proxy: &dyn Running,
 ) -> io::Result<()> {
     'lines: while let Some(line) = next.take().filter(|line| !is_http(line)) {
-        // A prompt outlasts reloads, and its orders count for the new configuration.
+        // A prompt outlasts reloads, and its commands apply to the new configuration.
         if session.interactive {
             let Some(level) = level_now(bind, proxy) else { break };
             session.level = session.level.min(level);
@@ -170,7 +170,7 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
         };
         let mut commands = split(&commands, [';']).peekable();
         while let Some(one) = commands.next() {
-            // A blank at its end may be escaped.
+            // Keep trailing spaces: they may be escaped.
             let one = one.trim_matches('\r');
             let words: Vec<_> = split(one, [' ', '\t']).filter(|word| !word.is_empty()).collect();
             let words: Vec<_> = words.iter().map(|word| unescape(word)).collect();
@@ -179,7 +179,8 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
             if verb == "show" || words.iter().take(2).eq(["del", "server"]) {
                 catch_up(proxy).await;
             }
-            // Who follows a ring or waits is not to keep a configuration alive that a reload replaces meanwhile.
+            // A client that follows a ring or waits must not keep alive a configuration that a reload replaces in the
+            // meantime.
             let mut answer = match words.as_slice() {
                 [] if session.interactive => String::new(),
                 words if follows(one) && session.level >= Level::Operator => {
@@ -193,7 +194,7 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
                 }
                 words => command::run(words, payload, &mut session, proxy),
             };
-            // Each thread accepts with the old certificates until it has taken the new ones from its orders.
+            // Each thread uses the old certificates until it has read the new ones from its command queue.
             if matches!(verb, "add" | "commit" | "del" | "set")
                 && words.get(1).is_some_and(|word| word == "ssl")
             {
@@ -211,17 +212,18 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
             if !std::mem::take(&mut session.bare) {
                 answer.push('\n');
             }
-            // In one piece with the answer: some clients take an empty line at the end of what they have read for its end.
+            // Send the prompt in the same write: some clients treat a trailing empty line as the end of the output.
             if session.prompt {
                 answer.push_str("> ");
             }
             match write(stream, &raw::show(answer.as_bytes()), session.timeout).await {
-                // Scripts send orders and close. But who leaves while it looks or waits wants nothing more.
+                // Scripts send commands and close, so continue. But a client that leaves during `show` or `wait` wants
+                // nothing more.
                 Err(error) if has_left(&error) && !matches!(verb, "show" | "wait") => {}
                 written => written?,
             }
         }
-        // Without a prompt only those lines count that came with the first one.
+        // Without a prompt, only lines that arrived with the first one are run.
         if !session.interactive && !input.has_more(stream).await {
             break;
         }
@@ -229,18 +231,18 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
         next = input.commands(stream, session.timeout).await?;
     }
     drop(awaited);
-    // Whatever the client still sends would turn the end of our answer into a reset.
+    // Drain the input: unread data would make the close a reset and truncate the response.
     stream.shutdown().await?;
     let mut rest = [0; 4096];
     let drain = async { while stream.read(&mut rest).await.is_ok_and(|length| length > 0) {} };
-    // A client that neither reads nor closes is left alone.
+    // Give up on a client that neither reads nor closes.
     let _ = tokio::time::timeout(Duration::from_secs(1), drain).await;
     Ok(())
 }
 
-/// What the configuration in force allows at the sockets of this line. `None`: it has none of them.
+/// The level that the active configuration grants on the sockets of `bind`. `None`: it has none of these sockets.
 fn level_now(bind: &Bind, proxy: &dyn Running) -> Option<Level> {
-    // The master's clients come by no line.
+    // The master's clients have no `stats socket` line.
     if bind.endpoints.is_empty() {
         return Some(bind.level);
     }
@@ -254,8 +256,9 @@ fn has_left(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset)
 }
 
-/// A thread counts a request after it has sent the answer. Whoever has that answer and asks here next is to find it
-/// counted, and its server free; but a thread that hangs must not keep an operator waiting.
+/// Waits briefly for the threads to finish their pending work. A thread counts a request after sending the response,
+/// and a client that has the response must find it counted and its server free. A hung thread must not block the
+/// operator.
 async fn catch_up(proxy: &dyn Running) {
     const PATIENCE: Duration = Duration::from_millis(100);
     let (token, mut dropped) = mpsc::channel(1);
@@ -263,7 +266,7 @@ async fn catch_up(proxy: &dyn Running) {
     let _ = tokio::time::timeout(PATIENCE, dropped.recv()).await;
 }
 
-/// Whether the answer to a command goes on until the client says something: `show events <ring> -w`.
+/// Whether a command streams output until the client sends something: `show events <ring> -w`.
 pub fn follows(command: &str) -> bool {
     let mut words = command.split_ascii_whitespace();
     words.next() == Some("show")
@@ -271,7 +274,7 @@ pub fn follows(command: &str) -> bool {
         && words.skip(1).any(|word| show::has_flag(word, 'w'))
 }
 
-/// Sends an answer to a client who may read slowly, but reads.
+/// Writes a response. The timeout applies to each write, so a slow reader is served.
 pub(super) async fn write<S: AsyncWrite + Unpin>(
     stream: &mut S,
     mut text: &[u8],
@@ -286,14 +289,15 @@ pub(super) async fn write<S: AsyncWrite + Unpin>(
     Ok(())
 }
 
-/// Whether a line begins a request of HTTP. It ends the session: any web page can make a browser send one, and the
-/// lines of its body would be commands.
+/// Whether a line starts an HTTP request. That ends the session: any web page can make a browser send one, and the
+/// lines of its body would run as commands.
 pub fn is_http(line: &str) -> bool {
     let method = line.split_once(" /").map_or("", |(method, _)| method);
     !method.is_empty() && method.bytes().all(|byte| byte.is_ascii_uppercase())
 }
 
-/// The commands of a line that a payload follows, and the line that ends that. `<<` within a word is a part of it.
+/// If a payload follows this line, returns the line's commands and the payload's terminator. `<<` inside a word is part
+/// of that word.
 pub fn with_payload(line: &str) -> Option<(&str, &str)> {
     let (commands, end) = line.rsplit_once("<<")?;
     let end = end.trim();
@@ -301,7 +305,7 @@ pub fn with_payload(line: &str) -> Option<(&str, &str)> {
     (end.is_empty() || is_word).then_some((commands, end))
 }
 
-/// Parts between separators that no backslash escapes.
+/// Splits at unescaped separators.
 pub fn split<const N: usize>(text: &str, separators: [char; N]) -> impl Iterator<Item = &str> {
     let mut escaped = false;
     text.split(move |c| {
@@ -311,13 +315,13 @@ pub fn split<const N: usize>(text: &str, separators: [char; N]) -> impl Iterator
     })
 }
 
-/// The place of the last `;` that no backslash escapes.
+/// The index of the last unescaped `;`.
 pub fn last_border(text: &[u8]) -> Option<usize> {
     let escapes = |at: usize| text[..at].iter().rev().take_while(|byte| **byte == b'\\').count();
     (0..text.len()).rfind(|at| text[*at] == b';' && escapes(*at) % 2 == 0)
 }
 
-/// A word without the backslashes that escape.
+/// Removes the escaping backslashes from a word.
 fn unescape(word: &str) -> String {
     let mut out = String::with_capacity(word.len());
     let mut chars = word.chars();
@@ -327,7 +331,7 @@ fn unescape(word: &str) -> String {
     out
 }
 
-/// What a client has sent and nobody has read yet.
+/// Buffered input from a client.
 #[derive(Debug, Default)]
 struct Input {
     bytes: Vec<u8>,
@@ -335,8 +339,8 @@ struct Input {
 }
 
 impl Input {
-    /// The next line of commands. A `;` ends a command too: of a line that is very long or does not go on, those
-    /// that are whole.
+    /// Reads the next line of commands. A `;` also ends a command, so if a line is very long or stalls, this returns
+    /// its complete commands.
     async fn commands<S: AsyncRead + Unpin>(
         &mut self,
         stream: &mut S,
@@ -344,7 +348,7 @@ impl Input {
     ) -> io::Result<Option<String>> {
         while !self.bytes.contains(&b'\n') {
             let is_long = self.bytes.len() > LONGEST_LINE;
-            // Something of a long line stays, by which it is known that more is to come.
+            // Leave part of a long line in the buffer, to show that more will follow.
             let end = last_border(&self.bytes[..self.bytes.len() - usize::from(is_long)]);
             if !self.ended && !is_long {
                 let patience = if end.is_some() { PAUSE } else { timeout };
@@ -362,7 +366,7 @@ impl Input {
         self.line(stream, timeout).await
     }
 
-    /// The next line without its end. `None`: the client has ended, or has said nothing for too long.
+    /// Reads the next line, without its terminator. `None`: end of input, or a timeout.
     async fn line<S: AsyncRead + Unpin>(
         &mut self,
         stream: &mut S,
@@ -374,7 +378,7 @@ impl Input {
                 let line = raw::hide(&line);
                 return Ok(Some(line.trim_end_matches(['\r', '\n']).to_owned()));
             }
-            // Half a line is no command: `…/s1` may be the begin of `…/s10`.
+            // A partial line is not a command: `…/s1` may be a prefix of `…/s10`.
             if self.ended {
                 return Ok(None);
             }
@@ -388,10 +392,10 @@ impl Input {
         }
     }
 
-    /// Whether the client has sent more by now. What was read last may have ended just where a line does.
+    /// Whether more input is available now. The last read may have ended exactly at the end of a line.
     async fn has_more<S: AsyncRead + Unpin>(&mut self, stream: &mut S) -> bool {
         if self.bytes.is_empty() {
-            // The thread looks at its sockets before it comes back here.
+            // Let the runtime poll its sockets first.
             tokio::task::yield_now().await;
             tokio::select! {
                 biased;
@@ -402,14 +406,14 @@ impl Input {
         !self.bytes.is_empty()
     }
 
-    /// Waits for more bytes, or for their end.
+    /// Waits for more bytes, or for the end of input.
     async fn fill<S: AsyncRead + Unpin>(&mut self, stream: &mut S) -> io::Result<()> {
         self.bytes.reserve(PIECE);
         self.ended = stream.read_buf(&mut self.bytes).await? == 0;
         Ok(())
     }
 
-    /// Lines until one that is `end`. What is cut off before it is no payload.
+    /// Reads lines up to one that equals `end`. A truncated payload is an error.
     async fn payload<S: AsyncRead + Unpin>(
         &mut self,
         stream: &mut S,

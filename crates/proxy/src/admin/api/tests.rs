@@ -1,4 +1,4 @@
-//! Answers beside those of HAProxy 2.6.12 for the same configuration and the same commands.
+//! Compares responses with those of HAProxy 2.6.12 for the same configuration and commands.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -17,7 +17,7 @@ use crate::running::{Running, Token};
 
 struct Still {
     world: Arc<World>,
-    /// What a reload has brought since then.
+    /// The active configuration, which a reload may have replaced since.
     in_force: Mutex<Config>,
     /// How often the threads were waited for.
     waits: Mutex<u32>,
@@ -89,7 +89,7 @@ fn an_order_that_comes_during_a_reload_does_not_undo_it() {
     assert_eq!(names.collect::<Vec<_>>(), [("f", 0), ("new", 0)]);
 }
 
-/// Two that give orders at the same time: what the choice of servers knows in the end is what they left.
+/// After two concurrent commands, the pool must agree with the server's final health state.
 #[test]
 fn servers_are_used_as_their_health_says_whoever_was_last() {
     let proxy = proxy("backend b\n server s 192.0.2.1:80\n");
@@ -183,7 +183,7 @@ const OBJECTS: &str = include_str!("../stats/tests/objects.cfg");
 fn the_state_of_servers_is_written_as_haproxy_does() {
     let theirs = include_str!("../stats/tests/haproxy-2.6.12.state").trim_end();
     let ours = say(&proxy(OBJECTS), Level::User, "show servers state");
-    // The time since the last change is a matter of the moment.
+    // The time since the last change varies between runs.
     let still = |text: &str| {
         let lines = text.trim_end().lines().map(|line| {
             let words = line.split(' ').enumerate();
@@ -442,7 +442,7 @@ fn stick_tables_answer_as_haproxys_do() {
     );
 }
 
-/// Half a line, or half a payload, may mean something else than the whole.
+/// A partial line or payload may mean something different from the complete one.
 #[tokio::test]
 async fn what_is_cut_off_is_no_command() {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -467,7 +467,7 @@ async fn what_is_cut_off_is_no_command() {
     }
 }
 
-/// The whole way over a socket whose client has shut its writing side.
+/// End to end, over a socket whose client has shut down its write side.
 #[tokio::test]
 async fn a_client_that_has_said_all_gets_all_answers() {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

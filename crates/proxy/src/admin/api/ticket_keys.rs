@@ -1,5 +1,5 @@
-//! `show tls-keys` and `set ssl tls-key`: the keys of `tls-ticket-keys` files, which an operator may let wander
-//! on without a reload.
+//! `show tls-keys` and `set ssl tls-key`: the keys of `tls-ticket-keys` files, which an operator can rotate without a
+//! reload.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -9,8 +9,7 @@ use haproxy_cfg::model::bind::{Bind, Level, TicketKeys};
 
 use super::command::{Answer, Call, DENIED};
 
-/// The files that the configuration uses, each once: their places here are their numbers. As in HAProxy the
-/// last one has the first number.
+/// The distinct key files of the configuration. A file's index is its id. As in HAProxy, the last file has id 0.
 fn files(config: &Config) -> Vec<&TicketKeys> {
     let binds = config.proxies.iter().flat_map(|proxy| &proxy.binds);
     let mut all: Vec<&TicketKeys> = Vec::new();
@@ -23,7 +22,7 @@ fn files(config: &Config) -> Vec<&TicketKeys> {
     all
 }
 
-/// The place of a file by its number (`#0`) or its path.
+/// The index of a file, given its id (`#0`) or its path.
 fn find(all: &[&TicketKeys], wanted: &str) -> Option<usize> {
     match wanted.strip_prefix('#') {
         Some(number) => number.parse().ok().filter(|place| *place < all.len()),
@@ -31,7 +30,7 @@ fn find(all: &[&TicketKeys], wanted: &str) -> Option<usize> {
     }
 }
 
-/// `show tls-keys`: who may only look sees no secrets.
+/// `show tls-keys`: level `user` cannot see the keys.
 pub(super) fn show(call: &mut Call<'_>) -> Answer {
     let all = files(&call.world.config);
     let wanted = call.word(0);
@@ -58,7 +57,7 @@ pub(super) fn show(call: &mut Call<'_>) -> Answer {
     Ok(text)
 }
 
-/// `set ssl tls-key`: a new key comes in, and the oldest one goes.
+/// `set ssl tls-key`: adds a key and drops the oldest one.
 pub(super) fn set(call: &mut Call<'_>) -> Answer {
     let (name, key) = (call.word(0), call.word(1));
     if name.is_empty() || key.is_empty() {

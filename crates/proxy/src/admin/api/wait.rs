@@ -9,7 +9,7 @@ use super::talk::Session;
 use super::{dynamic, limit, server};
 use crate::running::Running;
 
-/// How often the server is looked at: requests tell nobody that they have ended.
+/// How often the server is polled: there is no notification when a request ends.
 const LOOK: Duration = Duration::from_millis(20);
 
 const USAGE: &str = "Usage: wait <delay> [srv-removable <backend>/<server>]\n";
@@ -22,7 +22,7 @@ pub(super) struct Wait {
     server: Option<String>,
 }
 
-/// `wait`: commands cannot pause, so this one leaves its wish in the session.
+/// `wait`: handlers cannot block, so this one stores the condition in the session.
 pub(super) fn begin(call: &mut Call<'_>) -> Answer {
     let longest = limit::time(call.word(0), "ms").map_err(|_| USAGE)?;
     let server = match &call.words[1..] {
@@ -35,7 +35,7 @@ pub(super) fn begin(call: &mut Call<'_>) -> Answer {
 }
 
 impl Wait {
-    /// Waits; returns the answer.
+    /// Waits, and returns the response.
     pub(super) async fn end(self, session: &mut Session, proxy: &dyn Running) -> String {
         let (importance, text) = match self.server {
             None => {
@@ -56,7 +56,7 @@ async fn removable(
 ) -> (u8, &'static str) {
     let began = Instant::now();
     loop {
-        // A reload may have replaced the server since the last look.
+        // A reload may have replaced the server since the last poll.
         let call = Call { words, payload: None, session, proxy, world: proxy.world() };
         let busy = server::find(&call).and_then(|it| dynamic::is_busy(&call, &it));
         drop(call);

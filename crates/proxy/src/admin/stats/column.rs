@@ -1,5 +1,5 @@
-//! The columns of the statistics, in HAProxy's order: for which objects each is, where it comes from,
-//! and what it means. `;csv`, `;typed`, `;json`, the page and Prometheus are made from this list.
+//! The statistics columns, in HAProxy's order, each with the objects that have it, its source and its description.
+//! `;csv`, `;typed`, `;json`, the page and the Prometheus metrics are generated from this list.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -38,7 +38,7 @@ impl Column {
         if self.of & object.kind.bit() == 0 { Value::None } else { (self.read)(object) }
     }
 
-    /// Tags as an object has them: of backends, rates are gauges; of servers, `act` and `bck` are states.
+    /// The tags for this object: a backend's rates are gauges, and a server's `act` and `bck` are states.
     pub(super) fn tags_of(&self, object: &Object<'_>) -> &'static str {
         match (object.kind.bit(), self.name) {
             (B, "rate" | "rate_max") => "MGP",
@@ -269,21 +269,21 @@ pub(super) static COLUMNS: [Column; 103] = [
         "Servers of the backend by the result of their last check (Prometheus only)"),
 ];
 
-/// What clients sent, and what they got.
+/// Bytes received from clients, and bytes sent to them.
 const TO_US: fn(&Counters) -> u64 = |it| it.bytes_in.load(Relaxed);
 const FROM_US: fn(&Counters) -> u64 = |it| it.bytes_out.load(Relaxed);
 
-/// What the modules of HAProxy count that does not happen here: HTTP/2, splicing.
+/// The value of HAProxy module counters that are not counted here: HTTP/2, splicing.
 fn nothing(_: &Object<'_>) -> Value {
     of(0)
 }
 
-/// Those of [`MODULES`] that count something here.
+/// The columns of [`MODULES`] that have real values.
 pub(super) fn counted_modules() -> impl Iterator<Item = &'static Column> {
     MODULES.iter().filter(|column| column.about != UNCOUNTED)
 }
 
-/// What follows the `-`: counters of HAProxy's modules. Bytes are those of the messages.
+/// The columns after the `-`: counters of HAProxy's modules. Byte counts are those of the messages.
 #[rustfmt::skip]
 pub(super) static MODULES: [Column; 24] = [
     column("ssl_sess", "MCP", "u64", F | B | S | L, |o| number(&o.counters.tls[0]),
@@ -321,7 +321,7 @@ pub(super) static MODULES: [Column; 24] = [
     column("h1_spliced_bytes_out", "MCP", "u64", F | B, nothing, UNCOUNTED),
 ];
 
-/// All of them with their numbers; the `-` has none.
+/// All columns with their positions. The `-` has none.
 pub(super) fn numbered() -> impl Iterator<Item = (usize, &'static Column)> {
     COLUMNS.iter().chain(&MODULES).enumerate()
 }

@@ -1,5 +1,5 @@
-//! Facts of the process (`show info`), in HAProxy's order, with the names that Prometheus gives them.
-//! What has no counterpart here (pools, pipes, tasks) is 0, since tools expect every line.
+//! Process statistics (`show info`), in HAProxy's order, with their Prometheus names. Fields without a counterpart here
+//! (pools, pipes, tasks) are 0, since tools expect every line.
 
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;
@@ -18,14 +18,14 @@ use crate::running::node;
 pub(crate) const VERSION: &str = concat!("2.6.12-standfast", env!("CARGO_PKG_VERSION"));
 pub(super) const RELEASED: &str = "2026/12/17";
 
-/// What the lines are made from.
+/// The data that the fields are read from.
 pub(super) struct Info<'a> {
     process: &'a Process,
     global: &'a Global,
     threads: u32,
     listeners: u32,
     bytes_out: u64,
-    /// Since the start.
+    /// The uptime.
     pub(super) seconds: u64,
 }
 
@@ -46,15 +46,15 @@ impl<'a> Info<'a> {
     }
 }
 
-/// One line.
+/// One line of `show info`.
 pub(super) struct Fact {
-    /// Its number: some of HAProxy's are left out on Linux.
+    /// HAProxy's field number. Some are skipped on Linux.
     pub(super) position: u32,
     pub(super) name: &'static str,
     /// As [`super::column::Column::tags`].
     pub(super) tags: &'static str,
     pub(super) kind: &'static str,
-    /// After `haproxy_process_`, and whether it is a counter; empty: not for Prometheus.
+    /// The metric name after `haproxy_process_`, and whether it is a counter. An empty name is not exported.
     pub(super) metric: (&'static str, bool),
     pub(super) read: fn(&Info<'_>) -> Value,
     pub(super) about: &'static str,
@@ -77,7 +77,7 @@ pub(super) fn uptime(seconds: u64) -> String {
     format!("{days}d {hours}h{:02}m{:02}s", seconds / 60 % 60, seconds % 60)
 }
 
-/// Seconds from 1970 to the start. Always the same number: alerts take another one for a restart.
+/// The start time as Unix time. It is cached, because alerts treat any change as a restart.
 fn started() -> u64 {
     static STARTED: OnceLock<u64> = OnceLock::new();
     let read =
@@ -89,7 +89,7 @@ fn descriptors() -> u64 {
     sys::limits::raise_descriptors(0).unwrap_or(0)
 }
 
-/// Percent of the last second's TLS sessions that needed no new key.
+/// The percentage of the last second's TLS sessions that were resumed.
 fn reused(process: &Process) -> u32 {
     let (all, keys) = (process.tls_rate.read(), process.key_rate.read());
     all.saturating_sub(keys) * 100 / all.max(1)

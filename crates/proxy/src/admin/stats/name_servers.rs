@@ -8,14 +8,14 @@ use proxy_core::state::World;
 use super::output::{Form, tags};
 use crate::dns::tally::{Tallies, Tally};
 
-/// A name server and its counters by name. Tools look for all names of HAProxy.
+/// A name server and its named counters. Tools expect all of HAProxy's counters.
 pub(crate) struct NameServer<'a> {
     pub(crate) name: &'a str,
     pub(crate) section: &'a str,
     pub(crate) counters: [(&'static str, u64); 15],
 }
 
-/// The name servers of the sections that are wanted.
+/// The name servers of the sections that `is_wanted` selects.
 pub(crate) fn all<'a>(
     world: &'a World,
     is_wanted: impl Fn(&str) -> bool,

@@ -1,4 +1,4 @@
-//! One object of the statistics (a frontend, a server, a backend), and which are wanted.
+//! The objects of the statistics (frontends, listeners, servers, backends), and their selection.
 
 use std::borrow::Cow;
 use std::cell::OnceCell;
@@ -39,15 +39,15 @@ impl Kind {
     }
 }
 
-/// An object with everything that its columns show. What takes a lock is read when a column first asks for it:
-/// metrics visit each object once for each column.
+/// An object with the data for its columns. Data behind a lock is read on first use, because the metrics visit each
+/// object once per column.
 pub(crate) struct Object<'a> {
     pub(crate) kind: Kind,
     world: &'a World,
     pub(crate) proxy: &'a ProxyState,
     pub(crate) counters: &'a Counters,
     pub(crate) server: Option<&'a ServerState>,
-    /// Of the server in its backend.
+    /// The index of the server in its backend.
     place: usize,
     pub(crate) listening: Option<&'a Listening>,
     health: OnceCell<Box<HealthView>>,
@@ -56,16 +56,16 @@ pub(crate) struct Object<'a> {
     open: bool,
 }
 
-/// Which objects are wanted.
+/// Selects the objects to show.
 #[derive(Clone, Debug)]
 pub(crate) struct Selection {
     /// These proxies by name; empty: all.
     pub(crate) proxies: Vec<String>,
-    /// The proxy of this number.
+    /// The proxy with this id.
     pub(crate) proxy: Option<u32>,
     /// Kinds: 1 frontends, 2 backends, 4 servers, 8 listeners.
     pub(crate) kinds: u8,
-    /// The server of this number.
+    /// The server with this id.
     pub(crate) server: Option<u32>,
     /// Without servers that are down.
     pub(crate) up: bool,
@@ -107,7 +107,7 @@ impl Selection {
     }
 }
 
-/// The objects that are wanted, in the order of the file.
+/// The selected objects, in configuration order.
 pub(crate) fn objects<'a>(
     world: &'a World,
     wanted: &Selection,
@@ -116,7 +116,7 @@ pub(crate) fn objects<'a>(
     world.proxies.iter().flat_map(move |proxy| objects_of(world, proxy, wanted))
 }
 
-/// Those of one proxy: frontend, listeners, servers, backend.
+/// The selected objects of one proxy: frontend, listeners, servers, backend.
 pub(super) fn objects_of<'a>(
     world: &'a World,
     proxy: &'a ProxyState,
@@ -164,7 +164,7 @@ pub(crate) fn frontend_limit(world: &World, proxy: &ProxyState) -> u32 {
     }
 }
 
-/// Where a server is, as statistics show it.
+/// The address of a server, as the statistics show it.
 pub(crate) fn address(server: &ServerState) -> String {
     let port = server.port_or_offset();
     match (&server.config.address.host, server.own_address().map(|at| at.ip())) {
@@ -186,13 +186,13 @@ impl Object<'_> {
         }
     }
 
-    /// Of a server.
+    /// The health of a server. `None` for other objects.
     pub(crate) fn health(&self) -> Option<&HealthView> {
         let server = self.server?;
         Some(self.health.get_or_init(|| Box::new(HealthView::of(server, time()))))
     }
 
-    /// Of a backend or a server.
+    /// The pool state of a backend or a server.
     pub(crate) fn pool(&self) -> &PoolView {
         self.pool.get_or_init(|| match self.kind {
             Kind::Server => PoolView::of_server(self.proxy, self.place),
@@ -238,12 +238,12 @@ impl Object<'_> {
         }
     }
 
-    /// Connections to a server that wait for requests.
+    /// The number of idle connections to a server.
     pub(super) fn idle(&self) -> u32 {
         self.server.map_or(0, |server| server.idle.count())
     }
 
-    /// Of a server or a listener.
+    /// The address of a server or a listener.
     pub(crate) fn address(&self) -> String {
         match self.listening.map(|it| &it.endpoint) {
             Some(Endpoint::Ip(address)) => address.to_string(),
@@ -252,7 +252,7 @@ impl Object<'_> {
         }
     }
 
-    /// The name of a backend's cookie, or the value that stands for a server.
+    /// The name of a backend's cookie, or a server's cookie value.
     pub(super) fn cookie(&self) -> Cow<'_, str> {
         let cookie = match (self.server, &self.proxy.config.cookie) {
             (Some(server), Some(settings)) => server.cookie(settings),
@@ -277,7 +277,7 @@ impl Object<'_> {
         if self.http() { number(counter) } else { Value::None }
     }
 
-    /// A counter of HTTP/1, which is nothing in TCP mode.
+    /// An HTTP/1 counter, which is 0 in TCP mode.
     pub(super) fn h1(&self, counter: fn(&Counters) -> u64) -> Value {
         Value::Number(if self.http() { counter(self.counters) as i64 } else { 0 })
     }
@@ -287,12 +287,12 @@ impl Object<'_> {
         self.proxy.servers.iter().map(|server| HealthView::of(server, time())).collect()
     }
 
-    /// Something of a server's configuration.
+    /// Reads a value from a server's configuration.
     pub(super) fn server(&self, read: fn(&Server) -> Value) -> Value {
         self.server.map_or(Value::None, |server| read(&server.config))
     }
 
-    /// Something that only a server with checks has.
+    /// Reads a value that only a server with checks has.
     pub(super) fn checked(&self, read: fn(&HealthView) -> u32) -> Value {
         match (self.server, self.health()) {
             (Some(server), Some(health)) if server.config.check.enabled => of(read(health)),
@@ -300,17 +300,17 @@ impl Object<'_> {
         }
     }
 
-    /// Something of the last check.
+    /// Reads a value from the last health check.
     pub(super) fn check(&self, read: fn(&CheckView) -> Value) -> Value {
         self.health().and_then(|health| health.check.as_ref()).map_or(Value::None, read)
     }
 
-    /// Something of the agent's last answer.
+    /// Reads a value from the last agent check.
     pub(super) fn agent(&self, read: fn(&CheckView) -> Value) -> Value {
         self.health().and_then(|health| health.agent.as_ref()).map_or(Value::None, read)
     }
 
-    /// Text that not everybody may see.
+    /// Text that is only shown with `show_legends`.
     pub(super) fn open_text(&self, shown: &str) -> Value {
         if self.open && !shown.is_empty() { text(shown) } else { Value::None }
     }
@@ -339,7 +339,7 @@ pub(super) fn traffic_failures(object: &Object<'_>) -> Value {
     if observed { object.checked(|health| health.traffic_failures) } else { Value::None }
 }
 
-/// `req_tot`: also frontends in TCP mode have the column.
+/// `req_tot`: frontends have this column in TCP mode too.
 pub(super) fn requests(object: &Object<'_>) -> Value {
     match object.kind {
         Kind::Frontend => number(&object.counters.requests_total),

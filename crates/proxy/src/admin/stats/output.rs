@@ -1,4 +1,4 @@
-//! `;csv`, `;typed` and `;json`, and the forms of `show info`.
+//! The output formats: `;csv`, `;typed`, `;json`, and those of `show info`.
 
 use std::fmt::Write as _;
 
@@ -12,7 +12,7 @@ use super::value::Value;
 /// How statistics are written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Form {
-    /// A line for each object (`;csv`), or for each fact of the process.
+    /// One line per object (`;csv`), or per field of `show info`.
     #[default]
     Plain,
     /// A line for each value, with its type and tags.
@@ -29,7 +29,7 @@ pub(super) fn header() -> String {
     format!("# {}-,{}\n", names(&COLUMNS), names(&MODULES))
 }
 
-/// Objects in one of the forms; `about`: with the meaning of each value, in the typed form.
+/// Formats objects. `about` adds each value's description in the typed format.
 pub(crate) fn objects<'a>(
     objects: impl Iterator<Item = Object<'a>>,
     form: Form,
@@ -121,7 +121,7 @@ fn json(out: &mut String, object: &Object<'_>) {
     }
 }
 
-/// What the statistics have of one object. `kind`: its number in column `type`; `name`: of a server or a
+/// The column values of one object. `kind` is its number in column `type`, and `name` is that of a server or a
 /// listener.
 pub(crate) fn one(
     world: &World,
@@ -142,7 +142,7 @@ pub(crate) fn one(
     Some(COLUMNS.iter().map(|column| (column.name, column.value(&object))).collect())
 }
 
-/// What `show info` has, by name.
+/// The values of `show info`, by name.
 pub(crate) fn txn(world: &World) -> Vec<(&'static str, Value)> {
     let info = Info::of(world);
     FACTS.iter().map(|fact| (fact.name, (fact.read)(&info))).collect()
@@ -192,7 +192,7 @@ fn end(out: &mut String, about: &str, wanted: bool) {
     let _ = if wanted { writeln!(out, ":\"{about}\"") } else { writeln!(out) };
 }
 
-/// The letters of a typed line as JSON names them.
+/// The tags of a typed line, with their JSON names.
 pub(super) fn tags(letters: &str) -> serde_json::Value {
     let [origin, nature, scope] = tag_words(letters);
     serde_json::json!({ "origin": origin, "nature": nature, "scope": scope })
@@ -228,7 +228,7 @@ fn tag_words(letters: &str) -> [&'static str; 3] {
     [origin, nature, scope]
 }
 
-/// What [`Form::Json`] looks like, as a schema.
+/// The schema of [`OutputFormat::Json`].
 pub(crate) fn schema() -> serde_json::Value {
     let words = |words: &[&str]| serde_json::json!({ "type": "string", "enum": words });
     let number = serde_json::json!({ "type": "integer" });

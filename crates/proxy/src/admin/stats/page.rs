@@ -1,4 +1,4 @@
-//! The page for people: one HTML file without anything from elsewhere.
+//! The statistics page: one self-contained HTML document.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -20,7 +20,7 @@ use crate::running::node;
 
 const STYLE: &str = include_str!("page.css");
 
-/// Text in HTML.
+/// Displays text with HTML escaping.
 struct Html<'a>(&'a str);
 
 impl std::fmt::Display for Html<'_> {
@@ -36,7 +36,7 @@ impl std::fmt::Display for Html<'_> {
     }
 }
 
-/// What became of an order, by the word in `;st=`.
+/// The CSS class and message for the outcome code in `;st=`.
 fn outcome(word: &str) -> Option<(&'static str, &'static str)> {
     Some(match word {
         "" => return None,
@@ -50,7 +50,7 @@ fn outcome(word: &str) -> Option<(&'static str, &'static str)> {
     })
 }
 
-/// The page. Writing to a string cannot fail, so that the results of `write!` are dropped.
+/// Writes the page. Writing to a string cannot fail, so the results of `write!` are ignored.
 pub(super) async fn write(
     out: &mut Pieces,
     world: &World,
@@ -89,8 +89,8 @@ pub(super) async fn write(
     Ok(())
 }
 
-/// All above the first proxy. Monitoring (as Zabbix' template) looks for the title, `HAProxy version …,` and the time
-/// since the start, which are written as HAProxy writes them.
+/// Writes everything above the first proxy. Monitoring tools (such as Zabbix's template) search for the title,
+/// `HAProxy version …,` and the uptime, so these are in HAProxy's format.
 fn top(out: &mut String, world: &World, settings: &Stats, wanted: &Wanted) {
     let uri = &settings.uri;
     let name = settings.node.clone().unwrap_or_default();
@@ -218,7 +218,7 @@ fn end_section(out: &mut String, config: &Proxy, orders: bool) {
         for (word, _, text) in Order::FORM {
             let _ = write!(out, "<option value=\"{word}\">{text}</option>");
         }
-        // By its name: after a reload its number may be another backend's.
+        // Identify the backend by name: after a reload its id may belong to another backend.
         let _ = write!(
             out,
             "</select></label><input type=\"hidden\" name=\"b\" value=\"{name}\">\
@@ -228,13 +228,13 @@ fn end_section(out: &mut String, config: &Proxy, orders: bool) {
     out.push_str("</section>\n");
 }
 
-/// What an object has in the column of this name.
+/// An object's value in the named column.
 fn value_of(object: &Object<'_>, name: &str) -> Value {
     let column = COLUMNS.iter().find(|column| column.name == name);
     column.map_or(Value::None, |column| column.value(object))
 }
 
-/// All of a row but its end.
+/// Writes a row without its closing tag.
 fn row(out: &mut String, object: &Object<'_>, orders: bool) {
     let cell = |name: &str| value_of(object, name);
     let number = |name: &str| match cell(name) {
@@ -315,7 +315,7 @@ fn row(out: &mut String, object: &Object<'_>, orders: bool) {
     text("", &down);
 }
 
-/// The cell of `stats show-legends`, in the words of the configuration.
+/// The cell of `stats show-legends`, using configuration keywords.
 fn legend(out: &mut String, object: &Object<'_>) {
     let own = match object.kind {
         Kind::Frontend | Kind::Backend => [("balance ", "algo"), ("id ", "iid")],
@@ -331,7 +331,7 @@ fn legend(out: &mut String, object: &Object<'_>) {
     let _ = write!(out, "<td class=\"text\">{}</td>", Html(&parts.join(", ")));
 }
 
-/// The cell of `stats show-modules`: counters of TLS and HTTP, which open at a click.
+/// The cell of `stats show-modules`: TLS and HTTP counters, expanded by a click.
 fn modules(out: &mut String, object: &Object<'_>) {
     out.push_str("<td class=\"text\"><details><summary>Counters</summary>");
     for column in counted_modules() {

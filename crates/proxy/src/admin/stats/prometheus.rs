@@ -20,13 +20,13 @@ const COUNTER: &str = "counter";
 /// One family of metrics of proxies and servers.
 #[derive(Clone, Copy)]
 struct Metric {
-    /// After `haproxy_server_` and the like.
+    /// The name after a prefix such as `haproxy_server_`.
     name: &'static str,
     kind: &'static str,
     of: u8,
     /// The column that it shows.
     column: &'static str,
-    /// What it means; empty: as the column says.
+    /// The help text. If empty, the column's description is used.
     about: &'static str,
 }
 
@@ -124,27 +124,28 @@ const CHECK_STATES: [&str; 16] = [
 ];
 const CODES: [&str; 6] = ["1xx", "2xx", "3xx", "4xx", "5xx", "other"];
 
-/// Scopes beside the kinds of objects, as further bits.
+/// Scope bits in addition to those of the object kinds.
 const PROCESS: u8 = 16;
 const TABLES: u8 = 32;
 const NAME_SERVERS: u8 = 64;
 
-/// What a scrape asks for: its query.
+/// The parsed query string of a scrape.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Query {
     scopes: u8,
     no_maintenance: bool,
-    /// `extra-counters`: those of modules too.
+    /// `extra-counters`: include the module counters.
     modules: bool,
     /// `metrics=`: whether a metric is wanted, by its name.
     named: HashMap<String, bool>,
-    /// Some are named as wanted, so the others are not.
+    /// Some metrics were requested by name, so all others are excluded.
     only_named: bool,
 }
 
 impl Query {
-    /// `scope=global|frontend|listener|backend|server|sticktable|resolver|*` and `metrics=[-]NAME,…`, repeated,
-    /// `no-maint` and `extra-counters`. `None`: another scope, which is answered with 400.
+    /// Parses
+    /// `scope=global|frontend|listener|backend|server|sticktable|resolver|*` and `metrics=[-]NAME,…`, both repeatable, `no-maint` and `extra-counters`. `None`:
+    /// an unknown scope, which gets a 400 response.
     pub(super) fn parse(query: &[u8]) -> Option<Self> {
         let mut wanted = Self::default();
         let mut scopes = None;
@@ -292,10 +293,10 @@ struct Family {
     name: String,
     metric: Metric,
     column: &'static Column,
-    /// Of its column. Those of modules follow all others.
+    /// The index of its column. Module columns follow all others.
     place: usize,
     is_time: bool,
-    /// Its first line is written.
+    /// Whether `# HELP` and `# TYPE` have been written.
     has_begun: bool,
 }
 
@@ -314,7 +315,7 @@ impl Family {
         })
     }
 
-    /// A line without its value; `label`: one more, unless it is empty.
+    /// Writes a line up to its value. `label` is an extra label, unless it is empty.
     fn begin_line(&mut self, out: &mut String, object: &Object<'_>, label: &str, state: &str) {
         if !std::mem::replace(&mut self.has_begun, true) {
             let Metric { kind, about, .. } = self.metric;

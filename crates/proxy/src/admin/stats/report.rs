@@ -1,5 +1,5 @@
-//! Answers that grow with the number of servers. They are written piece by piece, as fast as their client reads:
-//! one that reads nothing holds a few pieces, and other clients have their turn between two.
+//! Responses that grow with the number of servers. They are streamed in chunks as fast as the client reads. A stalled
+//! client holds only a few chunks, and other clients are served between chunks.
 
 use std::io;
 use std::sync::Arc;
@@ -15,10 +15,10 @@ use super::object::{Selection, objects};
 use super::output::{self, Form, Listing};
 use super::{Wanted, page, prometheus};
 
-/// What is to be written.
+/// The report to generate.
 #[derive(Debug)]
 pub(crate) enum Report {
-    /// The page for people, by the settings of this proxy.
+    /// The HTML page, with the settings of this proxy.
     Page { proxy: Arc<Proxy>, wanted: Wanted, selection: Selection, admin: bool },
     /// `;csv`, `;typed` or `;json`
     Objects(Selection, Form),
@@ -80,13 +80,13 @@ impl control::Report for Report {
 
 /// Where a report is written.
 pub(super) struct Pieces {
-    /// What has not gone yet.
+    /// Text that has not been sent yet.
     pub(super) text: String,
     to: Option<(Socket, Framing)>,
 }
 
 impl Pieces {
-    /// Sends the text if it is enough for a piece, and waits until that has found room.
+    /// Sends the buffered text if it fills a chunk, waits until it is written, and yields.
     pub(super) async fn pass_on(&mut self) -> io::Result<()> {
         if self.text.len() >= PIECE && self.to.is_some() {
             self.send(b"").await?;
@@ -95,7 +95,7 @@ impl Pieces {
         Ok(())
     }
 
-    /// `behind`: what follows the text if that is a chunk.
+    /// Sends the buffered text. With chunked framing, `trailer` follows it.
     async fn send(&mut self, behind: &[u8]) -> io::Result<()> {
         let Some((pipe, framing)) = &mut self.to else { return Ok(()) };
         let (mut size, text) = (Vec::new(), self.text.as_bytes());

@@ -1,4 +1,4 @@
-//! Statistics beside those of HAProxy 2.6.12 for the same configuration (`objects.cfg`).
+//! Compares statistics with those of HAProxy 2.6.12 for the same configuration (`objects.cfg`).
 
 use std::path::PathBuf;
 
@@ -42,7 +42,7 @@ fn every_cell_is_haproxys() {
         let (theirs, ours): (Vec<_>, Vec<_>) =
             (theirs.split(',').collect(), ours.split(',').collect());
         assert_eq!(ours.len(), theirs.len());
-        // What follows the `-` we do not count; the last change may be a second ago.
+        // Skip the module counters after the `-`, and `lastchg`, which may be off by a second.
         let columns =
             names.iter().zip(theirs.iter().zip(&ours)).take_while(|(name, _)| **name != "-");
         for (name, (theirs_value, ours_value)) in columns.filter(|(name, _)| **name != "lastchg") {
@@ -175,7 +175,7 @@ fn averages_count_sessions_that_no_algorithm_has_placed() {
     assert_eq!(object::average(server, 1), Value::Number(20));
 }
 
-/// A report is written from the configuration with which it began, and shares the pool with the next one.
+/// A report uses the configuration that it started with, which shares the pool with the next one.
 #[test]
 fn a_new_server_gives_no_server_the_weight_of_another() {
     let world = |servers: &str, old: Option<&World>| {

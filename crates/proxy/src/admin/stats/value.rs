@@ -76,7 +76,7 @@ impl Value {
     }
 }
 
-/// As it stands in a line of its own.
+/// Formats the value without quoting.
 impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -7,13 +7,13 @@ use balance::health::{Counter, Verdict};
 use proxy_core::state::{ProxyState, ServerState};
 use proxy_io::lock::lock;
 
-/// A backend's pool, or a server's place in it, at one moment.
+/// A snapshot of a backend's pool, or of one server in it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct PoolView {
     pub(crate) queued: u32,
-    /// With slow start.
+    /// The effective weight, reduced during slow start.
     pub(crate) weight: u32,
-    /// As configured or set.
+    /// The weight as configured or set by a command.
     pub(crate) user_weight: u32,
     pub(crate) active: u32,
     pub(crate) backup: u32,
@@ -40,7 +40,7 @@ impl PoolView {
         }
     }
 
-    /// `place`: of the server in its backend. After a reload the pool may have it elsewhere.
+    /// `index` is the server's index in its backend. After a reload its index in the pool may differ.
     pub(crate) fn of_server(proxy: &ProxyState, place: usize) -> Self {
         let server = &proxy.servers[place];
         let pool = lock(&proxy.pool);
@@ -49,7 +49,7 @@ impl PoolView {
         Self {
             queued: place.map_or(0, |place| small(pool.queued_at(place))),
             weight: place.map_or(0, |place| pool.weight(place)),
-            // The pool of a disabled backend is empty. A state file must not say that its servers have no weight.
+            // The pool of a disabled backend is empty. A state file must not record a weight of 0 for its servers.
             user_weight: member.map_or(server.config.weight, |it| it.weight),
             active: u32::from(!server.config.backup),
             backup: u32::from(server.config.backup),
@@ -58,7 +58,7 @@ impl PoolView {
     }
 }
 
-/// The last verdict of checks or of an agent.
+/// The result of the last health check or agent check.
 #[derive(Clone, Debug)]
 pub(crate) struct CheckView {
     /// `L7OK`, with `* ` before it while the next check runs.
@@ -100,21 +100,21 @@ impl CheckView {
     }
 }
 
-/// A server's health at one moment.
+/// A snapshot of a server's health.
 #[derive(Clone, Debug)]
 pub(crate) struct HealthView {
     /// `UP 1/3`, `MAINT`, `no check`
     pub(crate) status: String,
-    /// The same in one word, as metrics have it: `UP`, `DOWN`, `MAINT`, `DRAIN`, `NOLB`
+    /// The status in one word, for metrics: `UP`, `DOWN`, `MAINT`, `DRAIN`, `NOLB`
     pub(crate) word: &'static str,
     /// Seconds since the last change.
     pub(crate) changed: u32,
-    /// Seconds that it was down in all.
+    /// Total downtime in seconds.
     pub(crate) downtime: u32,
     pub(crate) failed_checks: u32,
     pub(crate) traffic_failures: u32,
     pub(crate) times_down: u32,
-    /// Percent during a slow start.
+    /// The percentage of the weight in effect during slow start.
     pub(crate) throttle: Option<u32>,
     pub(crate) check: Option<CheckView>,
     pub(crate) agent: Option<CheckView>,

@@ -1,4 +1,4 @@
-//! The clients of sockets whose `bind` line has a `maxconn`.
+//! Connection counters for sockets whose `bind` line has a `maxconn`.
 
 use std::collections::HashMap;
 use std::sync::atomic::AtomicU32;
@@ -10,13 +10,14 @@ use proxy_io::lock::lock;
 /// Where a socket listens.
 type Address = (Endpoint, Network);
 
-/// How many clients each of them has, by its address and by how many earlier lines have that too: a reload forgets only
-/// those that it leaves behind.
+/// The connection count of each socket, keyed by its address and by the number of earlier lines with that address. A
+/// reload forgets only the draining clients.
 #[derive(Debug, Default)]
 pub(crate) struct SocketCounters(Mutex<HashMap<(Address, usize), Arc<AtomicU32>>>);
 
 impl SocketCounters {
-    /// Gives the counter for each address of each line of one configuration, in their order.
+    /// Returns a function that yields the counter for each address of each `bind` line of one configuration. Call it in
+    /// their order.
     pub(crate) fn in_turn(&self) -> impl FnMut(&Bind, &Endpoint) -> Arc<AtomicU32> + '_ {
         let mut seen: HashMap<Address, usize> = HashMap::new();
         move |bind: &Bind, endpoint: &Endpoint| {

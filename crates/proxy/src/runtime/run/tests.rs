@@ -26,7 +26,7 @@ fn start_with(config: Config) -> Proxy {
     Proxy::start(config, options, listeners).unwrap()
 }
 
-/// What the proxy says to a client that watches this part.
+/// The proxy's response to a client that watches this part.
 fn watch(mut client: &UnixStream, part: &str) -> String {
     writeln!(client, r#"{{"request":"watch","parts":["{part}"]}}"#).unwrap();
     BufReader::new(client).lines().next().unwrap().unwrap()
